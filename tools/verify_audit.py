@@ -10,7 +10,7 @@ permission for each operation. A file therefore cannot show a permission that wa
 
 Limits: the file may predate the latest revocation, so its creation time is printed. For a forked
 log, any binding pin is accepted as selecting the branch. The end of a log after too many rejected
-entries is not computed.
+entries is not computed. In a pruned mesh, the keeper vouches for omissions and blanked bodies.
 """
 
 from __future__ import annotations
@@ -67,8 +67,39 @@ def unpack(data: bytes) -> Any:
     return msgpack.unpackb(data, use_list=False, strict_map_key=False)
 
 
+def is_padding(op: Any) -> bool:
+    while isinstance(op, tuple) and len(op) == 1:
+        op = op[0]
+    return isinstance(op, bytes)
+
+
 def worknode(parent: bytes, key_class: int, key: bytes) -> bytes:
     return blake("worknode", parent + bytes([key_class]) + key, 16)
+
+
+class Pruning(NamedTuple):
+    """What the signer of a pruning vouches for (docs/internals/formats/pruning.md)."""
+
+    keeper: bytes
+    floors: dict[tuple[bytes, int], int]
+    kept: set[bytes]
+    blanked: dict[bytes, bytes]
+
+
+def read_pruning(data: bytes, mesh: bytes) -> Pruning:
+    if not data:
+        return Pruning(b"", {}, set(), {})
+    (*order, signature), manifest = unpack(data[1 : 1 + data[0]]), data[1 + data[0] :]
+    signed = b"worknode-mesh/v1/order\0" + mesh + msgpack.packb(order)
+    try:
+        VerifyKey(order[0]).verify(signed, signature)
+    except BadSignatureError:
+        raise Refused("the order of the pruning has a bad signature") from None
+    if blake("manifest", manifest) != order[4]:
+        raise Refused("the manifest of the pruning is not the signed one")
+    _, _, floors, _, kept, blanked, *_ = unpack(manifest)
+    ids = {kept[at : at + 32] for at in range(0, len(kept), 32)}
+    return Pruning(order[0], {row[:2]: row[2] for row in floors}, ids, dict(blanked))
 
 
 class AuditFile:
@@ -79,6 +110,7 @@ class AuditFile:
         self.entries: dict[bytes, Entry] = {}
         self.origins: dict[bytes, tuple[bytes, int, bytes]] = {}
         self.memo: dict[bytes, str | None] = {}
+        self.pruning = read_pruning(bytes.fromhex(document.get("pruning", "")), self.id)
         for text in document["authority"]:
             self.read(text)
         for header, signature in [
@@ -110,6 +142,10 @@ class AuditFile:
     def store(self, header: bytes, signature: bytes, body: bytes | None) -> Entry:
         _, author, lane, seq, prev, hlc, kind, leaf, _, hashed = unpack(header)
         name = blake("entry", header)
+        if seq <= self.pruning.floors.get((author, lane), 0) and name not in self.pruning.kept:
+            raise Refused(f"entry {name.hex()} is not among those that the pruning kept")
+        if lane:
+            hashed = self.pruning.blanked.get(name, hashed)
         if body is not None and blake("body", body) != hashed:
             raise Refused(f"entry {name.hex()} does not match its signed body hash")
         signed = b"worknode-mesh/v1/entry\0" + (self.id if kind else bytes(32)) + header
@@ -256,6 +292,15 @@ class AuditFile:
         good = [e for e in rotations if not e.leaf and e.body and e.body[0] == (e.author,)]
         return min((e for e in good if not self.why_not(e)), key=lambda e: e.seq, default=None)
 
+    def is_keeper(self, key: bytes) -> bool:
+        """Whether *key* founded the mesh or, after a rotation, leads it."""
+        if self.rotation() is None:
+            return key in self.roots
+        signed = [e for e in self.entries.values() if e.body and self.is_recovery_key(e.author)]
+        revoked = {e.body[0] for e in signed if e.kind in (REVOKE, SEAL)}
+        grants = (e for e in signed if e.kind == GRANT and e.id not in revoked)
+        return any((e.body[0], e.body[3]) == (key, ALL) and not self.why_not(e) for e in grants)
+
     def is_past_rotation(self, entry: Entry) -> bool:
         """Whether a replaced root key signed *entry* after the last entry that stays valid."""
         rotation = self.rotation()
@@ -295,8 +340,11 @@ class AuditFile:
             return False
         fork = self.forks.get((entry.author, entry.lane), tip[0] + 1)
         here = self.entries.get(tip[1])
-        while here is not None and here.seq > entry.seq:
+        floor = self.pruning.floors.get((entry.author, entry.lane), 0)
+        while here is not None and here.seq > max(entry.seq, floor):
             here = self.entries.get(here.prev)
+        if entry.seq <= floor and (tip[0] <= floor or here is not None):
+            return True
         return entry.seq < fork <= tip[0] or (here is not None and here.id == entry.id)
 
     def is_pinned(self, entry: Entry, chain: tuple[Entry, ...]) -> bool:
@@ -381,6 +429,8 @@ class AuditFile:
 def verify(document: dict[str, Any]) -> list[str]:
     """Describe each entry or operation that an audit file wrongly marks as valid."""
     mesh = AuditFile(document)
+    if mesh.pruning.keeper and not mesh.is_keeper(mesh.pruning.keeper):
+        raise Refused("the pruning was not signed by the mesh's keeper")
     problems = []
     for item in document["entries"]:
         entry = mesh.read(item["entry"])
@@ -392,12 +442,14 @@ def verify(document: dict[str, Any]) -> list[str]:
         ):
             reason, by = None, authority_entry
         name = f"entry {entry.id.hex()[:8]} of {entry.author.hex()[:8]}"
+        is_blanked = entry.id in mesh.pruning.blanked
+        if is_blanked != item.get("blanked", False):
+            problems.append(f"{name} is wrongly marked as {'whole' if is_blanked else 'blanked'}")
         if item["counts"] and reason is not None:
             problems.append(f"{name} is marked valid, but is not: {reason}")
         elif item["counts"] and entry.lane:
-            for index, (op, counts) in enumerate(
-                zip(entry.body[6], item["operations"], strict=True)
-            ):
+            ops = [op for op in entry.body[6] if not (is_blanked and is_padding(op))]
+            for index, (op, counts) in enumerate(zip(ops, item["operations"], strict=True)):
                 if counts and not mesh.allows(entry, op, by):
                     problems.append(
                         f"{name}: operation {index} is marked valid, but is not authorized"
@@ -419,6 +471,11 @@ def main() -> int:
     count = len(document.get("entries", ()))
     if not problems:
         print(f"✓ {count} entries verified against the grants known at {document['made_at']}")
+        if "pruning" in document:
+            blanked = sum(item.get("blanked", False) for item in document["entries"])
+            print(
+                f"  the mesh is pruned: {blanked} of them have a body that only the keeper signed"
+            )
     return bool(problems)
 
 

@@ -183,15 +183,25 @@ def audit(data: dict[str, Any]) -> str:
             _refusal(entry, action),
         )
         for entry in data["entries"]
-        for action in entry["did"] or [{"did": "unknown operation", "worknode": None}]
+        for action in entry["did"] or [_no_action(entry)]
     ]
     lines = provenance(data["task"]) if "task" in data else []
     lines.append(table(rows, ("AT", "BY", "ACTION", "ITEM", "GRANT", "")) or "nothing was written")
     for leaf, links in data["chains"].items():
         lines += ["", f"{labels[leaf]} authorized by this chain of grants:", *map(_link, links)]
+    if pruning := data.get("pruning"):
+        lines += [
+            "",
+            f"{one_line(pruning['by'])} last pruned this mesh at {pruning['at']}: "
+            "writes to pruned items are gone, and the keeper vouches for blanked entries",
+        ]
     if data["file"]:
         lines += ["", f"✓ {data['file']}", "  to verify: python tools/verify_audit.py FILE"]
     return "\n".join(lines)
+
+
+def _no_action(entry: dict[str, Any]) -> dict[str, Any]:
+    return {"did": "pruned" if entry.get("blanked") else "unknown operation", "worknode": None}
 
 
 def _action(action: dict[str, Any]) -> str:
@@ -211,7 +221,7 @@ def _refusal(entry: dict[str, Any], action: dict[str, Any]) -> str:
     reason = entry["reason"] or action.get("reason")
     if not entry["counts"] or not action.get("counts", True):
         return f"invalid: {reason}"
-    return str(reason or "")
+    return ", ".join(filter(None, (reason, "blanked" if entry.get("blanked") else "")))
 
 
 def _link(link: dict[str, Any]) -> str:

@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 import trio
 
 from capability import bodies, ops, permissions
-from capability.data_body import parse_op
+from capability.data_body import is_padding, parse_op
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import NodeKey
 from capability.limits import NEVER_MS
@@ -157,6 +157,15 @@ def _caveat(key: int, value: object) -> str:
     return f"{name}: {value.hex() if isinstance(value, bytes) else value}"
 
 
+class AuditPruning(TypedDict):
+    """The mesh's latest pruning: its number, time and keeper."""
+
+    generation: int
+    at: str
+    by: str
+    node_id: str
+
+
 class AuditResult(TypedDict):
     """The result of `mesh audit`: matching log entries, and the grants that authorize them."""
 
@@ -165,6 +174,7 @@ class AuditResult(TypedDict):
     entries: list[AuditEntry]
     chains: dict[str, list[ChainLink]]
     file: str | None
+    pruning: NotRequired[AuditPruning]
 
 
 async def audit(context: Context, args: AuditArgs) -> AuditResult:
@@ -188,6 +198,14 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
         "chains": {leaf: _chain_of(context, bytes.fromhex(leaf)) for leaf in leaves},
         "file": None,
     }
+    if (pruning := context.node.replica.entry_store.ledger.pruning) is not None:
+        order = pruning.order
+        result["pruning"] = {
+            "generation": order.generation,
+            "at": iso(order.at_ms),
+            "by": context.labels()(order.keeper) or order.keeper.hex()[:8],
+            "node_id": order.keeper.hex(),
+        }
     if target:
         await write_export(context, target, rows, {"what": kind, "name": name})
         result["file"] = str(target)
@@ -279,7 +297,7 @@ def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int
         return
     forked = sorted(((seq, i) for i, (seq, *_) in log.branches.items()), reverse=True)
     number = store.table.number
-    for seq in range(len(log), 0, -1):
+    for seq in log.seqs_backwards():
         while forked and forked[0][0] >= seq:
             yield number[forked.pop(0)[1]]
         yield number[log.at(seq)]
@@ -295,7 +313,7 @@ def _row(context: Context, n: int) -> AuditEntry:
     is_valid = table.verdicts[n] == Verdict.COUNTS
     session = data.session if data is not None else b""
     act = replica.entry_store.ledger.links.acts.get(entry.id)
-    return {
+    row: AuditEntry = {
         "entry": entry.id.hex(),
         "at": iso(milliseconds(header.hlc)),
         "by": views.author_name(header.author),
@@ -311,6 +329,9 @@ def _row(context: Context, n: int) -> AuditEntry:
         if data is None
         else _operations(replica, entry, n),
     }
+    if entry.is_blanked:
+        row["blanked"] = True
+    return row
 
 
 def _note(n: int, replica: Replica) -> str | None:
@@ -366,6 +387,8 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
     )
     operations: list[AuditOperation] = []
     for index in range(len(data.ops)):
+        if entry.is_blanked and is_padding(data.ops[index]):
+            continue
         op = parse_op(data, index)
         if op is None:
             operations.append(

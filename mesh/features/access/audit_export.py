@@ -12,7 +12,7 @@ import json
 import os
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Final, Literal, TypedDict
+from typing import Final, Literal, NotRequired, TypedDict
 
 import trio
 
@@ -56,6 +56,8 @@ class AuditEntry(TypedDict):
     counts: bool
     reason: str | None
     did: list[AuditOperation]
+    #: Present if a pruning removed operations or text, so that the keeper vouches for the body.
+    blanked: NotRequired[bool]
 
 
 async def write_export(
@@ -98,10 +100,13 @@ async def write_export(
                 "counts": row["counts"],
                 "reason": row["reason"],
                 "operations": [operation["counts"] for operation in row["did"]],
+                **({"blanked": True} if "blanked" in row else {}),
             }
             for n, row in zip(requested, rows, strict=True)
         ],
     }
+    if (pruning := replica.entry_store.ledger.pruning) is not None:
+        document["pruning"] = pruning.encode().hex()
     await trio.to_thread.run_sync(_write, target, json.dumps(document, indent=1))
 
 

@@ -9,7 +9,7 @@ from mesh.core.errors import NotFound
 from mesh.operations.args import OrderArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.replica.state.causality import has_seen
+from mesh.replica.state.causality import seen_before
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import iso
 from mesh.worknode.view import Views
@@ -17,7 +17,7 @@ from mesh.worknode.view import Views
 #: Minimum number of hex digits for text to be read as an entry id rather than a Worknode.
 _DIGITS_MIN = 12
 
-Order = Literal["same", "before", "after", "concurrent"]
+Order = Literal["same", "before", "after", "concurrent", "unknown"]
 
 
 class EntryRef(TypedDict):
@@ -44,19 +44,24 @@ async def order(context: Context, args: OrderArgs) -> OrderResult:
     """
     replica = context.node.replica
     first, second = _entry(replica, args["first"]), _entry(replica, args["second"])
-    relation: Order
-    if first == second:
-        relation = "same"
-    elif has_seen(replica.entry_store, second, first):
-        relation = "before"
-    else:
-        relation = "after" if has_seen(replica.entry_store, first, second) else "concurrent"
     views = Views(replica, label=context.labels())
     return {
-        "order": relation,
+        "order": _relation(replica, first, second),
         "first": _entry_ref(replica, views, first),
         "second": _entry_ref(replica, views, second),
     }
+
+
+def _relation(replica: Replica, first: int, second: int) -> Order:
+    entry_store = replica.entry_store
+    if first == second:
+        return "same"
+    if is_before := seen_before(entry_store, second, first):
+        return "before"
+    if is_after := seen_before(entry_store, first, second):
+        return "after"
+    is_pruned = entry_store.ledger.pruning is not None
+    return "unknown" if is_pruned and None in (is_before, is_after) else "concurrent"
 
 
 def _entry(replica: Replica, text: str) -> int:
