@@ -192,8 +192,8 @@ def audit(data: dict[str, Any]) -> str:
     if pruning := data.get("pruning"):
         lines += [
             "",
-            f"{one_line(pruning['by'])} last pruned this mesh at {pruning['at']}: "
-            "writes to pruned items are gone, and the keeper vouches for blanked entries",
+            f"{one_line(pruning['by'])} last pruned this mesh at {pruning['at']}",
+            "  writes to pruned items are gone, and the keeper vouches for blanked entries",
         ]
     if data["file"]:
         lines += ["", f"✓ {data['file']}", "  to verify: python tools/verify_audit.py FILE"]

@@ -10,13 +10,6 @@ repaired node cannot fork that log.
 
 from __future__ import annotations
 
-from capability.pruned_log import check_log, signed_pruning
-from capability.entry import Entry, LANE_AUTHORITY
-from capability.errors import FormError
-from capability.data_body import decode_data
-from mesh.replica.write.stubs import META_STUBS, read_stubs
-from mesh.replica.repair.rebuild import PlacedLog
-from mesh.core.chunks import META_BACKFILL
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -26,14 +19,17 @@ from typing import Any, Final
 
 from attrs import evolve
 
-from capability.entry import decode_entry, decode_signed_header
-from capability.errors import CapabilityError
+from capability.data_body import decode_data
+from capability.entry import LANE_AUTHORITY, Entry, decode_entry, decode_signed_header
+from capability.errors import CapabilityError, FormError
 from capability.form import record
 from capability.keys import SeedSigner
+from capability.pruned_log import check_log, signed_pruning
 from crdt.classes import frozen
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.consensus.voting import META_VOTING
+from mesh.core.chunks import META_BACKFILL
 from mesh.core.errors import MeshError, Precondition, StorageError
 from mesh.core.records import PutMeta, Record
 from mesh.node.clock import wall_ms
@@ -47,7 +43,7 @@ from mesh.node.swap import (
     remove,
     was_intact,
 )
-from mesh.replica.repair.rebuild import SalvagedHome, rebuild
+from mesh.replica.repair.rebuild import PlacedLog, SalvagedHome, rebuild
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
     META_RECOVER,
@@ -61,6 +57,7 @@ from mesh.replica.repair.recovery import (
 from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRANDED, decode_progress
 from mesh.replica.write.genesis import META_JOIN_CHAIN, META_MESH
 from mesh.replica.write.pending import decode_row
+from mesh.replica.write.stubs import META_STUBS, read_stubs
 from mesh.storage import Home, SqliteStore
 from mesh.storage.packing import unpack_events
 from mesh.storage.salvage import Salvage, copy_events, salvage

@@ -9,24 +9,24 @@ doctor` with files, the simulator in memory.
 
 from __future__ import annotations
 
-from attrs import evolve
-from capability.pruning import decode_pruning
-from mesh.core.records import PutPruning
-from mesh.replica.repair.kept_entries import pruned_log
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
+
+from attrs import evolve
 
 from capability.entry import KIND_GENESIS, LANE_DATA, Entry
 from capability.errors import CapabilityError
 from capability.ids import NodeKey
 from capability.lane import Placement
 from capability.ledger import Ledger
+from capability.pruning import decode_pruning
 from capability.verifier import data_of
 from crdt.classes import define, field, frozen
 from crdt.codec import decode
 from crdt.errors import CodecError
 from mesh.core.errors import StorageError
-from mesh.core.records import PutEntry, PutMeta, PutPeer, PutPending, PutProof, Record
+from mesh.core.records import PutEntry, PutMeta, PutPeer, PutPending, PutProof, PutPruning, Record
+from mesh.replica.repair.kept_entries import pruned_log
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
     META_RECOVER,

@@ -13,7 +13,6 @@ invalidates everything from there on. Earlier entries stay valid.
 
 from __future__ import annotations
 
-from mesh.replica.write.stubs import META_STUBS
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -32,7 +31,6 @@ from capability.errors import CapabilityError
 from capability.form import record
 from capability.ids import NodeKey
 from capability.keys import Signer
-from capability.ledger import Ledger
 from crdt.classes import frozen
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
@@ -64,6 +62,7 @@ from mesh.replica.repair.reissue import (
     reissue_order,
 )
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, encode_row_marker, entries_of
+from mesh.replica.write.stubs import META_STUBS
 
 _PROOF_BYTES_MAX: Final = 2048
 
