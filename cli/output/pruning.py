@@ -43,6 +43,16 @@ def outcome(data: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
+def summary(status: dict[str, Any]) -> str:
+    """Return the line of `mesh status`."""
+    parts = [f"last at {status['at']}" if status["at"] else "none yet"]
+    if status["daily_s"] is not None:
+        parts.append(f"daily, older than {span(status['daily_s'])}")
+    if status["holders"]:
+        parts.append(f"still holding pruned data: {_names(status['holders'])}")
+    return "; ".join(parts)
+
+
 def _nothing(data: dict[str, Any]) -> list[str]:
     return [f"nothing to prune from before {data['before']}", *_staying(data)]
 
@@ -56,6 +66,8 @@ def _figures(data: dict[str, Any]) -> list[str]:
         f"  {', '.join(counts) or 'no items'}",
         f"  {size(data['log_bytes'])} of the uncompressed log{files}",
     ]
+    if data.get("unfinished"):
+        lines.insert(1, f"  including {_count(data['unfinished'], 'unfinished archived task')}")
     if data["erased"]:
         lines.append(f"  redacted text in {_count(data['erased'], 'other item')}")
     return lines + _staying(data)

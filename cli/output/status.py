@@ -13,7 +13,7 @@ import textwrap
 from collections.abc import Iterator
 from typing import Any, Final
 
-from cli.output import diagnostics
+from cli.output import diagnostics, pruning
 from cli.output.diagnostics import Finding, count
 from cli.output.processes import size
 from cli.output.render import UNKNOWN, one_line, or_dash, peer_name, table
@@ -92,14 +92,20 @@ def _tickets(tickets: list[dict[str, Any]]) -> Iterator[str]:
         yield f"         and {len(tickets) - _TICKETS_MAX} more: mesh status --json"
 
 
+def _storage(data: dict[str, Any], columns: int) -> Iterator[str]:
+    if disk := data.get("disk"):
+        yield from _wrap("disk     ", _disk(disk), columns, 1)
+    if pruned := data.get("pruning"):
+        yield from _wrap("pruning  ", pruning.summary(pruned), columns, _FOUND_LINES_MAX)
+
+
 def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
     running = f"up at {', '.join(data['listen'] or [])}" if data["running"] else "not running"
     yield f"node     {or_dash(data['name'])} ({data['node_id'][:8]})  {running}"
     yield f"mesh     {or_dash(data['mesh_name'])} ({data['mesh_id'][:8]})"
     worknodes = count(data["worknodes"], "item", "items")
     yield f"data     {worknodes} in {count(data['entries'], 'entry', 'entries')}"
-    if disk := data.get("disk"):
-        yield from _wrap("disk     ", _disk(disk), columns, 1)
+    yield from _storage(data, columns)
     yield f"state    {data['state_hash'][:32]}"
     yield f"log hash {data['frontier_hash']}"
     pending = [f"{data[key]} {what}" for key, what in _WAITING if data.get(key)]
@@ -171,6 +177,8 @@ def _problems(data: dict[str, Any]) -> Iterator[Finding]:
     if not data["running"]:
         yield Finding("node", False, "the node is not running", "start it: mesh up")
     yield from (finding for finding in diagnostics.check_node(data) if not finding.ok)
+    for problem in (data.get("pruning") or {}).get("problems", ()):
+        yield Finding("pruning", False, problem["found"], problem["remedy"])
     # Nodes of the first release do not send this key.
     if (
         "free_bytes" in data

@@ -46,6 +46,14 @@ def is_catching_up(node: Node) -> bool:
     return bool(node.catch_ups.awaited(node.now().mono_ms)) or _awaits_contact(node)
 
 
+def why_claims_wait(node: Node) -> str:
+    attempt = node.prunings.attempt() if node.prunings.holds_claims() else None
+    if attempt is None:
+        return REASON
+    failure = "" if attempt.error is None else f", which has failed: {attempt.error.message}"
+    return f"this node hands out no tasks until it has followed a pruning{failure}"
+
+
 def missing_entries(node: Node) -> int:
     """Count the entries that claims are known to wait for, going by the peer that has the most."""
     awaited = node.catch_ups.awaited(node.now().mono_ms)
@@ -93,8 +101,8 @@ async def _wait_while(condition: Callable[[Node], bool], node: Node, deadline_s:
 async def require_caught_up(node: Node, *, may_wait: bool = True) -> None:
     """Raise CatchingUp unless the node may hand out tasks, now or within `CALL_WAIT_S_MAX`."""
     if not await catch_up(node, CALL_WAIT_S_MAX if may_wait else 0):
-        missing = missing_entries(node)
+        missing, why = missing_entries(node), why_claims_wait(node)
         raise CatchingUp(
-            f"{REASON} (entries to come: {missing:,})" if missing else REASON,
+            f"{why} (entries to come: {missing:,})" if missing else why,
             hint="wait for that, and try again: mesh sync --wait",
         )

@@ -23,7 +23,7 @@ from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.verbs import Aliases
 from mesh.api.sdk.work import RELEASE_S_MAX, Origin, Task, Work
 from mesh.core import sessions
-from mesh.core.errors import MeshError, NotFound, Unavailable
+from mesh.core.errors import Denied, MeshError, NotFound, Unavailable
 from mesh.observe.processes import inspect_process
 from mesh.operations.specs import OPERATIONS
 
@@ -84,6 +84,8 @@ class Session(Aliases):
         args = self.caller.arguments(operation, arguments)
         if operation not in OPERATIONS:
             return await self._ask_unknown(operation, args)
+        if operation == "prune" and "MESH_TASK_ID" in os.environ:
+            raise Denied("a task's program may not prune", hint="a person can run `mesh prune`")
         is_ending = operation in _ENDING_OPERATIONS
         with self.state.ending(str(args.get("node"))) if is_ending else nullcontext():
             result = await self.perform(operation, args)

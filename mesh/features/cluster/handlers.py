@@ -26,6 +26,7 @@ from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import resolve_writes
+from mesh.features.pruning.status import PruningStatus, pruning_status
 from mesh.features.tasks.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
@@ -70,6 +71,7 @@ class StatusResult(NodeStatus):
     disk: DiskUsage
     expiring: list[ExpiringGrant]
     tickets: list[TicketView]
+    pruning: NotRequired[PruningStatus]
 
 
 class SyncResult(TypedDict):
@@ -119,7 +121,7 @@ def status_of(context: Context) -> NodeStatus:
 
 async def status(context: Context, _: StatusArgs) -> StatusResult:
     home = context.node.home.path
-    return {
+    result: StatusResult = {
         **status_of(context),
         "version": VERSION,
         "region": context.node.beats.region,
@@ -132,6 +134,9 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "expiring": expiring_grants(context),
         "tickets": ticket_views(context),
     }
+    if pruning := pruning_status(context):
+        result["pruning"] = pruning
+    return result
 
 
 async def _duplicates(context: Context) -> int:

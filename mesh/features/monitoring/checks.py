@@ -17,6 +17,7 @@ from mesh.features.monitoring.peer_down import down_peers
 from mesh.features.policy.budgets import unknown_cost_warning, warning_of
 from mesh.features.policy.spending import all_spending
 from mesh.features.processes.service import supervisor_of
+from mesh.features.pruning import status as pruning
 from mesh.features.reporting.causes import SEPARATE, causes, headline
 from mesh.features.reporting.setup_needed import SERVICE_FAILING, WARNINGS, setup_needed
 from mesh.features.reporting.waits import Found, Waits
@@ -186,6 +187,10 @@ async def _landing(node: Node, _: str) -> list[Problem]:
     ]
 
 
+async def _pruning(node: Node, _: str) -> list[Problem]:
+    return [Problem(**problem) for problem in pruning.problems(node)]
+
+
 async def _peers(node: Node, _: str) -> list[Problem]:
     await node.settled()
     return list(down_peers(node))
@@ -203,5 +208,6 @@ CHECKS: Final = (
     Check("workers", _workers, 5, 1, False, "high", is_shared=True),
     Check("landing", _landing, 10, 10, False, "high", cool_down_s=600, is_shared=True),
     Check("services", _services, 30, 5, False, "high", after_s=30, is_shared=True, is_warning=True),
+    Check("pruning", _pruning, 10, 5, False, "high", is_warning=True),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
 )

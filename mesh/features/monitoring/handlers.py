@@ -15,6 +15,7 @@ from mesh.features.monitoring.alerts import Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import backup_folder_of, run_check
 from mesh.features.processes.handlers import is_process, output_of
+from mesh.features.pruning.status import warn_of_pruning
 from mesh.features.reporting import warnings
 from mesh.operations.args import HealthArgs, LogsArgs
 from mesh.operations.context import Context
@@ -68,6 +69,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     # A node that fails a critical check may not answer further questions.
     if all(result["ok"] for result in results if result["critical"]):
         with suppress(MeshError):
+            warn_of_pruning(context)
             await warnings.add_warnings(context, expects_worker=True)
     return results
 

@@ -15,7 +15,7 @@ from mesh.storage.spool import write_durably
 
 @frozen
 class KeeperFile:
-    """The contents of `pruning.json`."""
+    """The contents of `pruning.json`, under the node's id."""
 
     #: The period of the daily pruning; None if it is off.
     daily_s: int | None = None
@@ -30,11 +30,11 @@ def _path(node: Node) -> Path:
 
 
 def load(node: Node) -> KeeperFile:
-    """Read the file. If it is missing or damaged, the daily pruning is off."""
+    """Read the file. If it is missing, damaged or another key's, the daily pruning is off."""
     try:
-        found = KeeperFile(**json.loads(_path(node).read_bytes()))
+        found = KeeperFile(**json.loads(_path(node).read_bytes())[node.node_key.hex()])
         found = evolve(found, ran_ms=int(found.ran_ms), too_old=tuple(map(str, found.too_old)))
-    except (OSError, ValueError, TypeError):
+    except (OSError, ValueError, TypeError, KeyError, OverflowError):
         return KeeperFile()
     is_period = type(found.daily_s) is int and found.daily_s >= 0
     return found if is_period else evolve(found, daily_s=None)
@@ -44,7 +44,7 @@ def save(node: Node, contents: KeeperFile) -> None:
     if contents == load(node):
         return
     try:
-        write_durably(_path(node), json.dumps(asdict(contents)))
+        write_durably(_path(node), json.dumps({node.node_key.hex(): asdict(contents)}))
     except OSError as error:
         raise LocalError(
             f"cannot write {_path(node)}: {error.strerror}", hint="free up space, and try again"

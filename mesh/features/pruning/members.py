@@ -10,7 +10,7 @@ from attrs import evolve
 
 from capability.ids import NodeKey
 from mesh.core.errors import Denied, Precondition
-from mesh.engine.hello import PROTO_PRUNED, is_member
+from mesh.engine.hello import is_member
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.pruning import keeper_file
 from mesh.node.node import Node
@@ -38,7 +38,7 @@ def too_old(node: Node) -> list[NodeKey]:
     return [
         key
         for key in lasting(node)
-        if (hellos[key].proto_max < PROTO_PRUNED if key in hellos else key.hex() in noted)
+        if (not hellos[key].can_prune if key in hellos else key.hex() in noted)
     ]
 
 

@@ -8,8 +8,10 @@ from functools import partial
 from attrs import evolve
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
+from mesh.features.files.retention import KEEP, is_live
 from mesh.features.landing import changed_checks
 from mesh.features.policy.pruned_spending import spending_notes
 from mesh.features.reporting.incidents import INCIDENT_MS, unhandled
@@ -18,7 +20,10 @@ from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.expiry import Stays
 from mesh.replica.pruning.policy import Selection, select
+from mesh.worknode.files import FileRecord, file_record
 from mesh.worknode.gates import lineage
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.reading import register
 from mesh.worknode.redaction import secrets_of
 
 
@@ -54,11 +59,21 @@ def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Com
 
 
 def _objection(node: Node, awaiting: set[WorknodeId], item: WorknodeId) -> Stays | None:
-    """Keep what `mesh report` still asks a person to look at."""
+    """Keep what `mesh report` still asks a person to look at, and files that are still wanted."""
     replica, store = node.replica, node.replica.store
     if awaiting and not awaiting.isdisjoint(lineage(store, item)):
         return Stays.NEEDS_PERSON
     age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])
     if age_ms < INCIDENT_MS and is_task(store, item) and unhandled(replica, item):
         return Stays.NEEDS_PERSON
-    return None
+    file = file_record(store, item)
+    return Stays.LASTING if file is not None and _is_wanted(node, file) else None
+
+
+def _is_wanted(node: Node, file: FileRecord) -> bool:
+    """Whether a person has chosen its period, or it may be the only copy of a finished change."""
+    store = node.replica.store
+    has_period = any(register(node.replica, it, NS_PLAIN, KEEP) for it in lineage(store, file.id))
+    history = history_of(store, file.owner) if file.role in {"bundle", "patch"} else None
+    is_unlanded = history is not None and history.completion is not None and not history.landing
+    return (has_period or is_unlanded) and is_live(node, file)

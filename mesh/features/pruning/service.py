@@ -7,9 +7,11 @@ from typing import Final
 
 from attrs import evolve
 
+from capability.pruning import Order
 from crdt.classes import define
-from mesh.core.errors import MeshError
+from mesh.core.errors import MeshError, Unavailable
 from mesh.features.pruning import keeper, keeper_file, members
+from mesh.features.pruning.ended_agents import mark_ended_agents
 from mesh.node.node import Node
 from mesh.node.polling import poll
 
@@ -28,6 +30,13 @@ class LastFailure:
     retry_ms: int = 0
 
 
+@define
+class _Tidied:
+    """The last order after which this node has marked its ended agents."""
+
+    order: Order | None = None
+
+
 async def keep_pruned(node: Node) -> None:
     await poll(node, "pruning", partial(tend, node), _PERIOD_S, quiet_s=_QUIET_S)
 
@@ -36,6 +45,10 @@ async def tend(node: Node) -> None:
     """Make one pass."""
     await node.settled()
     await members.record_followed(node)
+    tidied = node.services.get(_Tidied)
+    if tidied.order != node.prunings.own:
+        tidied.order = node.prunings.own
+        await mark_ended_agents(node)
     if not node.replica.entry_store.ledger.is_keeper(node.node_key):
         return
     members.note_versions(node)
@@ -46,7 +59,10 @@ async def tend(node: Node) -> None:
         await keeper.renew_order(node)
         await _prune_if_due(node)
     except MeshError as error:
-        failure.error, failure.retry_ms = error, node.now().mono_ms + RETRY_MS
+        # A keeper is often without its peers for some hours.
+        is_overdue = node.now().wall_ms - keeper_file.load(node).ran_ms > 2 * DAY_MS
+        failure.error = error if is_overdue or not isinstance(error, Unavailable) else None
+        failure.retry_ms = node.now().mono_ms + RETRY_MS
         raise
     failure.error = None
 

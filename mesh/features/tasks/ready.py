@@ -26,7 +26,7 @@ from mesh.features.tasks.breakdown import is_settling
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
 from mesh.features.tasks.outside_project import warn_of_outsiders
 from mesh.features.tasks.pacing import ReachedRates
-from mesh.node.first_sync import REASON, missing_entries
+from mesh.node.first_sync import missing_entries, why_claims_wait
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
 from mesh.swarm.offers import Offers
@@ -127,10 +127,10 @@ async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
     task_filter = TaskFilter.of(args)
     warn_if_unable_to_validate(context, task_filter)
     counts = count(context, task_filter)
-    if missing_entries(context.node):
+    if missing_entries(context.node) or context.node.prunings.holds_claims():
         # Workers, also released ones, end when nothing is ready, claimed or deferred.
         counts["later"] = max(counts["later"], 1)
-        context.warn(REASON)
+        context.warn(why_claims_wait(context.node))
     return counts
 
 

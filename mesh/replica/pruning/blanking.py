@@ -12,9 +12,10 @@ from typing import Final
 from attrs import evolve
 
 from capability.data_body import Data, encode_data, is_padding, padding, parse_op
+from capability.entry import LANE_DATA
 from capability.ids import WorknodeId
-from capability.ops import Op, Register
-from crdt.cells import REGISTER, RegisterCell, dot
+from capability.ops import NS_SELF, Op, Register
+from crdt.cells import REGISTER, RegisterCell, dot, dot_entry
 from crdt.classes import define, field
 from crdt.codec import Value, encode
 from crdt.hlc import milliseconds
@@ -71,4 +72,9 @@ class Blanking:
             return False
         # An invalid write that is the later one may still be adopted.
         is_earlier = table.hlcs[n] - op.age <= cell.hlc
-        return is_earlier and milliseconds(cell.hlc) < self.choice.horizon_ms
+        # A node that reports on itself every day never has a current value that is old.
+        last = dot_entry(cell.dot)
+        is_own = write.ns == NS_SELF and table.authors[last] == table.authors[n]
+        is_kept = table.seqs[last] <= self.choice.floors.seq((table.authors[last], LANE_DATA))
+        outdated_hlc = table.hlcs[n] if is_own and is_kept else cell.hlc
+        return is_earlier and milliseconds(outdated_hlc) < self.choice.horizon_ms

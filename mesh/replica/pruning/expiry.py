@@ -32,6 +32,7 @@ from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_bytes
 from mesh.worknode.view import kind_of
 
+DISCONNECTED: Final = "disconnected"
 #: Kinds that are part of the task above them.
 _PARTS: Final = frozenset({"result", files.KIND, "folder", "plan", *MARKER_KINDS})
 #: Kinds that outlast the archiving of an ancestor.
@@ -115,13 +116,13 @@ class Expiry:
             return True
         fields = read_fields(self.replica, agent)
         is_registered = any(ns == NS_PLAIN and name != "title" for ns, name, _ in fields.cells)
-        return fields.register(*STATUS) == "disconnected" and not is_registered
+        return fields.register(*STATUS) == DISCONNECTED and not is_registered
 
     def _is_over(self, item: WorknodeId, kind: str, above: list[WorknodeId]) -> bool:
         store, fields = self.replica.store, read_fields(self.replica, item)
         file = files.file_record(store, item)
-        if file is not None and file.is_pinned and not file.is_deleted:
-            return False
+        if file is not None and (file.is_pinned or file.is_deleted):
+            return file.is_deleted
         if kind in _PARTS:
             is_part = any(is_task(store, it) or kind_of(store, it) == STUB for it in above)
             return is_part and not stops.standing(store, item)

@@ -1,0 +1,80 @@
+"""What `mesh status`, `mesh health` and the alerts say about pruning."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, TypedDict
+
+from mesh.features.agents.principals import member_refs
+from mesh.features.pruning import keeper, keeper_file, members
+from mesh.features.pruning.service import LastFailure
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.replica.pruning.safeguards import PruningRefused
+from mesh.worknode.node_profile import MemberRef
+from mesh.worknode.text import iso
+
+#: Fewer failures in a row are usually a peer that has gone away. A guess.
+FAILURES_MIN: Final = 3
+
+
+class PruningProblem(TypedDict):
+    """Why a pruning does not happen, and the next step."""
+
+    subject: str
+    found: str
+    remedy: str
+
+
+class PruningStatus(TypedDict):
+    """The last pruning. Only the keeper knows `daily_s`."""
+
+    generation: int
+    at: str | None
+    daily_s: int | None
+    holders: list[MemberRef]
+    problems: list[PruningProblem]
+
+
+def pruning_status(context: Context) -> PruningStatus | None:
+    """Return None if no person has asked for a pruning."""
+    node = context.node
+    own, daily_s, found = node.prunings.own, keeper_file.load(node).daily_s, list(problems(node))
+    if own is None and daily_s is None and not found:
+        return None
+    return {
+        "generation": own.generation if own else 0,
+        "at": iso(own.at_ms) if own else None,
+        "daily_s": daily_s,
+        "holders": member_refs(context, members.holders(node)),
+        "problems": found,
+    }
+
+
+def problems(node: Node) -> Iterator[PruningProblem]:
+    if (attempt := node.prunings.attempt()) is not None and (error := attempt.error) is not None:
+        is_refused = isinstance(error, PruningRefused)
+        if is_refused or attempt.failures >= FAILURES_MIN:
+            verb = "refuses" if is_refused else "cannot follow"
+            found = f"this node {verb} a pruning, and keeps its data: {error.message}"
+            yield {"subject": "follow", "found": found, "remedy": error.hint or "run mesh doctor"}
+    if twins := keeper.twins(node):
+        yield {
+            "subject": "twin",
+            "found": f"a copy of the keeper has pruned differently: {members.names(node, twins)}",
+            "remedy": "run only one copy of the keeper, let it sync, and run `mesh prune` there",
+        }
+    if (error := node.services.get(LastFailure).error) is not None:
+        found = f"the automatic pruning has failed: {error.message}"
+        yield {"subject": "keeper", "found": found, "remedy": error.hint or "run mesh doctor"}
+
+
+def warn_of_pruning(context: Context) -> None:
+    node = context.node
+    for problem in problems(node):
+        context.warn(f"{problem['found']}; {problem['remedy']}")
+    if holders := members.holders(node):
+        context.warn(
+            f"these members still hold pruned data: {members.names(node, holders)}; let them "
+            "sync, or run `mesh health` there"
+        )
