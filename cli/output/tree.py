@@ -141,6 +141,9 @@ def describe_level(level: dict[str, Any]) -> str:
 def _task_state(task: dict[str, Any]) -> list[str]:
     """Render who has claimed or completed a task, or why it cannot start."""
     lines, claim, result = [], task.get("claim"), task.get("result")
+    for late in task.get("late_results", ()):
+        lines.append(f"  late run  by {one_line(late['by'])} at {late['at']}")
+        lines += _result("result", late)
     if claim is not None and claim["lease"] != "over":
         # Older nodes do not send this key.
         away = ", whose machine is unreachable" if claim.get("away") else ""
@@ -170,7 +173,7 @@ def _wait(task: dict[str, Any]) -> list[str]:
         return [f"  next      mesh redrive {short(task)}"]
     return [
         f"  {'' if line.startswith('→') else 'waits':<9} {line}"
-        for line in wait_lines(wait, task["why"])
+        for line in wait_lines(wait, task.get("why"))
     ]
 
 

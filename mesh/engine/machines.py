@@ -191,6 +191,9 @@ class Machines:
 def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
     """Whether the replica shows that a task's claim has ended: released, finished or taken over."""
     store = replica.store
+    # A missing record proves nothing, since the task may not have arrived yet.
+    if holding.node in store.pruned_keys:
+        return True
     record, state = store.worknodes.get(holding.node), store.task_state(holding.node)
     # Attempt numbers continue from those that earlier voters granted.
     bases = [] if record is None else [s.base for s in record.seats if s.lot == holding.lot]

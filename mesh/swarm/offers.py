@@ -24,6 +24,7 @@ from mesh.swarm.regions import has_waited_enough, overloaded_regions, task_to_he
 from mesh.swarm.selection import candidates, missing
 from mesh.swarm.shares import Shares
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.pruned import is_stub
 from mesh.worknode.store import Store
 
 #: A task, and how many seconds to wait for other nodes before claiming it. Seconds without a task
@@ -110,6 +111,7 @@ class Offers:
             task
             for task in (backlog.claimed(gone) if gone else ())
             if is_holder_unresponsive(beats, backlog.store, task)
+            and not is_stub(backlog.store, task)
             and self.wanted(task)
             and in_regions(task)
         )

@@ -26,6 +26,7 @@ from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.effects import CREATED_BY, ESCALATES, PERSON
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
+from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
 from mesh.worknode.text import node_of, to_json
@@ -132,7 +133,7 @@ class Escalations:
                 return
             key = digest(_KEY, alert + f"{number} {step.to}".encode())
             message = worknode_id(alert, CLASS_SHARED, key)
-            if not self.store.exists(message) and self._is_turn(evaluator, alert, key, at_ms):
+            if not was_created(self.store, message) and self._is_turn(evaluator, alert, key, at_ms):
                 writes = _notification_writes(replica, alert, message, key, step)
                 call = title_of(replica, alert) if step.to.startswith(PERSON) else ""
                 yield Action(alert, alert, writes, call=call)

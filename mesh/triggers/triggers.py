@@ -23,8 +23,10 @@ from mesh.triggers.conditions import ConditionEvaluator, is_open, is_open_task
 from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.cron import missed_firings, next_firing
 from mesh.triggers.effects import Cause, effects, generation_of, is_created_by, key_of
+from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.names import ancestors_of, is_archived
+from mesh.worknode.pruned import is_stub, was_created
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
@@ -205,7 +207,7 @@ class Triggers:
         missing = [
             effect
             for effect in effects(view.replica, trigger, cause)
-            if not self.store.exists(effect.node)
+            if not was_created(self.store, effect.node)
         ]
         if not missing:
             return
@@ -251,6 +253,7 @@ class Triggers:
         """
         span_ms = 1_000 * max(1, trigger.span_s)
         last_ms = max(self._last_activity_ms.get(trigger.node, 0), trigger.since_ms)
+        last_ms = max(last_ms, pruned_activity_ms(self.store, trigger.node))
         if self._evaluator.wall_ms < last_ms + span_ms:
             self._agenda.put(item, last_ms + span_ms)
         elif any(
@@ -263,6 +266,8 @@ class Triggers:
         """Yield the reason, if any, why an event or deadline trigger fires for one item."""
         subject, replica = item[1], self._evaluator.view.replica
         if is_created_by(replica, subject, trigger.node) or is_archived(self.store, subject):
+            return
+        if is_stub(self.store, subject):
             return
         timing = (
             self._due(trigger, subject)

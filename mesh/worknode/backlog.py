@@ -443,6 +443,8 @@ class Backlog:
         """
         self.refresh()
         row = self.row(node)
+        if row is not None and row.is_stub:
+            return Obstacle(WaitReason.NOT_A_TASK, "was pruned, so it does not run again")
         if row is None or not row.is_task:
             return Obstacle(WaitReason.NOT_A_TASK, "is not a task")
         own = own_obstacle(
@@ -557,6 +559,8 @@ class Backlog:
         if needs := self._open_needs(node):
             if circle := self.dependency_path(node, node):
                 return Obstacle(WaitReason.CYCLE, "is in a dependency cycle:", circle)
+            if pruned := tuple(filter(self.is_pruned, needs)):
+                return Obstacle(WaitReason.PRUNED, "needs the result of a pruned task:", pruned)
             return Obstacle(WaitReason.DEPENDENCIES, "waits for", needs)
         below = self._open_below(node)
         return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below) if below else None
@@ -851,7 +855,13 @@ class Backlog:
         if not row.needs and not blockers:
             return ()
         needs = row.needs.union(blockers or ()) - row.waived
-        return tuple(sorted(other for other in needs if self._is_open(other)))
+        missing = {other for other in row.late_needs if not self.store.exists(other)}
+        return tuple(sorted(other for other in needs if self._is_open(other) or other in missing))
+
+    def is_pruned(self, need: WorknodeId) -> bool:
+        """Whether an item that a task waits for is a stub, or has yet to get one."""
+        row = self.row(need)
+        return self.store.manifest is not None and (row is None or row.is_stub)
 
     def needs(self, node: WorknodeId) -> frozenset[WorknodeId]:
         """Return all direct dependencies of an item, including finished and waived ones."""

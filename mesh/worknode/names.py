@@ -18,6 +18,7 @@ from capability.ops import NS_PLAIN
 from crdt.classes import define, field, frozen
 from mesh.core.limits import TREE_DEPTH_MAX
 from mesh.worknode.reading import FieldReader, Readable, read_fields
+from mesh.worknode.record import STUB
 from mesh.worknode.redaction import redacted
 from mesh.worknode.store import Store
 from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, TRASH_NAME, id_text
@@ -26,6 +27,7 @@ from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, TRASH_NAME, id_t
 NAME_CHARACTERS_MAX: Final = 80
 #: Names in one path: the depth to which a node creates items.
 PATH_NAMES_MAX: Final = TREE_DEPTH_MAX
+STUB_TITLE: Final = "(pruned task)"
 #: Replaces the start of a longer path.
 _ELLIPSIS: Final = "…"
 _BITS: Final = 8 * WORKNODE_BYTES
@@ -118,6 +120,8 @@ def title_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = N
     title = (reader or read_fields(replica, node)).register(NS_PLAIN, "title")
     if isinstance(title, str) and title:
         return redacted(replica, title)
+    if replica.store.manifest and (made := replica.store.creation(node)) and made[1].kind == STUB:
+        return STUB_TITLE
     return replica.name if node == replica.store.root else ""
 
 

@@ -29,6 +29,8 @@ class WaitReason(Enum):
     #: It depends, directly or indirectly, on itself.
     CYCLE = auto()
     DEPENDENCIES = auto()
+    #: A dependency was pruned with its result.
+    PRUNED = auto()
     SUBTASKS = auto()
     CLAIMED = auto()
     #: Its status says that work has started, but there is no claim.
@@ -161,6 +163,8 @@ def column_of(obstacle: Obstacle | None) -> Column:
         return "claimed"
     if obstacle.reason is WaitReason.DEFERRED:
         return "later"
+    if obstacle.reason is WaitReason.PRUNED:
+        return "stuck"
     is_waiting = obstacle.on or obstacle.reason in {WaitReason.DELIVERED, WaitReason.PAUSED}
     return "waiting" if is_waiting else "stuck"
 

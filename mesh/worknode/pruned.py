@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
+from hashlib import blake2b
 from typing import Final
 
-from capability.ids import WorknodeId
-from capability.ops import NS_WORK, OP_REGISTER, OP_RESULT
-from crdt.cells import LOG, CellKey, Dot, DotCell, RegisterCell, dot_entry
+from capability.entry import LANE_DATA
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_PLAIN, NS_WORK, OP_REGISTER, OP_RESULT
+from capability.pruning import Manifest
+from crdt.cells import LOG, REGISTER, SET, CellKey, Dot, DotCell, RegisterCell, dot_entry
 from crdt.classes import define, field
 from mesh.core.errors import NotFound, Pruned
+from mesh.core.writes import SetRegister
 from mesh.worknode.names import is_archived
 from mesh.worknode.record import STUB, Worknode
 from mesh.worknode.store import Store
-from mesh.worknode.task_state import is_ok
-from mesh.worknode.text import SHORT_CHARACTERS, id_text, iso
+from mesh.worknode.task_state import FREE, STARTED, is_ok
+from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, id_bytes, id_text, iso, node_of
 
 #: On a stub: the task's pruned runs, with the usage that the manifest has counted.
 PRUNED_RUNS: Final[CellKey] = (NS_WORK, "_pruned_runs", LOG)
+#: On a stub: the digest of the late writes that a person has seen.
+_REVIEWED: Final = (NS_WORK, "_reviewed_late")
 
 
 def is_stub(store: Store, item: WorknodeId) -> bool:
@@ -28,6 +35,21 @@ def is_stub(store: Store, item: WorknodeId) -> bool:
 def was_created(store: Store, item: WorknodeId) -> bool:
     """Whether a keyed item exists or was pruned, and so must not be created."""
     return store.exists(item) or item in store.pruned_keys
+
+
+def is_spent(store: Store, item: WorknodeId) -> bool:
+    """Whether *item* is known to be pruned, by its key or its stub."""
+    return item in store.pruned_keys or is_stub(store, item)
+
+
+def spent_id(store: Store, text: str) -> WorknodeId | None:
+    """Return the pruned keyed item of which *text* is the id or the short id."""
+    keys, prefix = store.pruned_keys, text.lower()
+    lowest = id_bytes(prefix.ljust(ID_CHARACTERS, "a")) if len(text) >= SHORT_CHARACTERS else None
+    if lowest is None or (at := bisect_left(keys, lowest)) == len(keys):
+        return None
+    found = WorknodeId(keys[at])
+    return found if id_text(found).startswith(prefix) else None
 
 
 def pruned_error(store: Store, item: WorknodeId) -> Pruned:
@@ -56,25 +78,53 @@ def not_found(store: Store, message: str, hint: str) -> NotFound:
     return NotFound(message, hint=hint)
 
 
+def is_late(store: Store, at: Dot, manifest: Manifest) -> bool:
+    """Whether an operation of *store* is beyond the floors of *manifest*."""
+    author, seq, _ = store.order(dot_entry(at))
+    return seq > manifest.floor(author, LANE_DATA)
+
+
+def late_dependencies(store: Store, item: WorknodeId) -> Iterator[WorknodeId]:
+    """Yield the dependencies that the keeper did not know of, and so may have pruned."""
+    cell = store.cell(item, (NS_PLAIN, "depends_on", SET))
+    if store.manifest is not None and isinstance(cell, DotCell):
+        for at, (_, value) in cell.dots.items():
+            if is_late(store, at, store.manifest) and (other := node_of(value)):
+                yield other
+
+
 def needs_review(store: Store, item: WorknodeId) -> bool:
-    """Whether *item* is a stub with writes that a person should see. Archiving dismisses it."""
+    """Whether *item* is a stub with writes that no person has dismissed."""
     if not is_stub(store, item) or is_archived(store, item):
+        return False
+    cell = store.cell(item, (*_REVIEWED, REGISTER))
+    if isinstance(cell, RegisterCell) and cell.value == review_write(store, item).value:
         return False
     return any(late_writes(store.worknodes[item]))
 
 
+def review_write(store: Store, stub: WorknodeId) -> SetRegister:
+    """Return the write that dismisses a stub, until another late write arrives."""
+    seen = sorted(store.dot_id(at) for _, at in late_writes(store.worknodes[stub]))
+    return SetRegister(stub, *_REVIEWED, blake2b(b"".join(seen), digest_size=16).digest())
+
+
 def late_writes(stub: Worknode) -> Iterator[tuple[str, Dot]]:
     """
-    Yield the field and dot of each write to a stub, with `result` as the field of a result.
+    Yield the name and dot of each write to a stub: a field, `result`, `reopening` or `move`.
 
     It omits bookkeeping, and the fields that came with a create.
     """
     creating = set(map(dot_entry, stub.creates))
+    first, made = min(stub.creates.items(), key=lambda it: it[1].hlc)
+    if any(move.parent != TRASH and move.key < (made.hlc,) for move in stub.moves.values()):
+        # A move has no dot. This one is what made its author create the stub.
+        yield "move", first
     for step in stub.steps:
         if step.code == OP_RESULT and is_ok(step):
             yield "result", step.at
         elif step.code == OP_REGISTER and dot_entry(step.at) not in creating:
-            yield "status", step.at
+            yield "reopening" if step.value in FREE | STARTED else "status", step.at
     for (_, name, _), cell in sorted(stub.cells.items()):
         if name.startswith("_") or name in {"status", "progress"}:
             continue

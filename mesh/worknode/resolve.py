@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
-from mesh.core.errors import NotFound, UsageError
+from mesh.core.errors import UsageError
 from mesh.worknode.compose import shared_key
 from mesh.worknode.fuzzy_match import composed, searchable
 from mesh.worknode.names import (
@@ -27,9 +27,10 @@ from mesh.worknode.names import (
     short_id,
     title_of,
 )
+from mesh.worknode.pruned import not_found, pruned_error, spent_id
 from mesh.worknode.reading import Readable, register
 from mesh.worknode.store import STATUS, Store
-from mesh.worknode.text import TRASH_NAME
+from mesh.worknode.text import TRASH_NAME, id_bytes
 from mesh.worknode.unfinished import sibling_key
 
 Normalizer: TypeAlias = Callable[[str], str]
@@ -73,8 +74,16 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
     if not matches and _SOURCE_ID.fullmatch(text):
         matches = _by_source_id(replica, text)
     if not matches:
-        raise NotFound(f"no item matches {text!r:.200}", hint=_HINT)
+        if (spent := spent_id(store, text)) is not None:
+            raise pruned_error(store, spent)
+        raise not_found(store, f"no item matches {text!r:.200}", _HINT)
     return _single_match(replica, text, matches)
+
+
+def resolve_run(replica: Readable, text: str) -> WorknodeId:
+    """Resolve the task of a run. It may have been pruned since the run lost its claim."""
+    whole_id = id_bytes(text) if replica.store.manifest else None
+    return whole_id or resolve(replica, text)
 
 
 def by_prefix(store: Store, text: str) -> list[WorknodeId]:
@@ -171,5 +180,6 @@ __all__ = [
     "by_prefix",
     "index_of",
     "resolve",
+    "resolve_run",
     "short_id",
 ]

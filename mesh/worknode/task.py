@@ -6,6 +6,8 @@ import sys
 from collections.abc import Iterable
 from typing import Final
 
+from attrs import evolve
+
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_PLAN
 from capability.values import TAG_INSTANT
@@ -25,12 +27,13 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.fuzzy_match import is_deferred
-from mesh.worknode.gates import gate_cells
+from mesh.worknode.gates import checked_task, gate_cells
 from mesh.worknode.goals import is_goal
 from mesh.worknode.lifecycle.history import History, history_of, is_plain
 from mesh.worknode.lifecycle.status import standing_status, status_of
 from mesh.worknode.markers import MARKER_KINDS
-from mesh.worknode.record import CLAIMABLE, CLOSED
+from mesh.worknode.pruned import is_stub, late_dependencies
+from mesh.worknode.record import CLAIMABLE, CLOSED, STUB
 from mesh.worknode.stage import Stage
 from mesh.worknode.stops import (
     PAUSES,
@@ -144,12 +147,18 @@ class Row:
     has_budget: bool
     is_goal: bool
     has_race: bool
+    is_stub: bool = False
+    #: Needs that were added since the last pruning. One that is missing has yet to get its stub.
+    late_needs: frozenset[WorknodeId] = frozenset()
 
     @property
     def is_open(self) -> bool:
         """Whether this item is unfinished, so that tasks that depend on it must keep waiting."""
         if self.is_task:
             return self.status not in CLOSED or self.parked is not None
+        if self.is_stub:
+            # Its result is gone, so a person decides whether a dependant can do without.
+            return True
         return bool(self.status) and self.status not in SETTLED
 
     @property
@@ -199,7 +208,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
     not_before_ms = _instant(cells, "not_before") or 0
     stops = standing(store, node, state)
     respects_assignees = _register(cells, "respect_assignees")
-    return Row(
+    row = Row(
         is_task=kind in CLAIMABLE,
         status=state,
         parent=store.parent(node),
@@ -235,6 +244,16 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         has_race=history is not None and history.has_race,
         is_duplicated=len(task_state.claims) > 1 and duplication(record, task_state) is not None,
     )
+    return _after_pruning(store, node, row, kind) if store.manifest else row
+
+
+def _after_pruning(store: Store, node: WorknodeId, row: Row, kind: str) -> Row:
+    if kind == STUB:
+        return evolve(row, is_stub=True, parked=None, is_goal=False, has_race=False)
+    if (checked := checked_task(store, node)) and is_stub(store, checked):
+        # No verdict could have an effect. It waits until the reconciler has cancelled it.
+        return evolve(row, needs=row.needs | {checked})
+    return evolve(row, late_needs=frozenset(late_dependencies(store, node))) if row.needs else row
 
 
 def _parked(stops: Iterable[Stop], status: str, history: History | None) -> Stage | None:

@@ -29,7 +29,7 @@ from mesh.api.bridge.stores import NOTE, FinalStatus, NewTask, Store
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.session import Session
-from mesh.core.errors import MeshError, NotFound, PlanViolation, Unavailable, Unknown
+from mesh.core.errors import MeshError, NotFound, PlanViolation, Pruned, Unavailable, Unknown
 from mesh.features.imports.claude_flow.values import STATUSES
 from mesh.features.imports.items import Item, pack
 from mesh.swarm.selection import PROPAGATION_S
@@ -212,6 +212,9 @@ class Bridge:
         node_ids = list(nodes)
         results = await self.mesh.ask(operation, node=node_ids, **more) if node_ids else []
         succeeded = [result for result in results if "error" not in result]
+        for result in results:
+            if "error" in result and result["error"]["code"] == Pruned.code:
+                self._states[result["node"]] = "ended"
         if operation != "show":
             self._dirty.update(set(node_ids).difference(result["id"] for result in succeeded))
         return succeeded

@@ -13,6 +13,7 @@ from mesh.core.errors import (
     MeshError,
     NotFound,
     Precondition,
+    Pruned,
     StorageError,
     Unavailable,
     Unknown,
@@ -24,6 +25,7 @@ _BY_CODE: Final = {
     for error_class in (
         UsageError,
         NotFound,
+        Pruned,
         Conflict,
         Precondition,
         Denied,

@@ -22,7 +22,7 @@ from mesh.api.sdk.errors import Unsupported, error_of, log_warning
 from mesh.api.sdk.helpers import RETRY_S, masked, repeated
 from mesh.api.sdk.results import WAIT_S, Awaited, value_of
 from mesh.api.sdk.values import json_text
-from mesh.core.errors import BackPressure, Conflict, UsageError
+from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
 
 if TYPE_CHECKING:
     from mesh.api.sdk.session import Session
@@ -151,6 +151,11 @@ class Batch:
         tasks = [self._creation(it) for it in self._unsent]
         response = await repeated(self._session, "values_create", tasks=tasks, answer="short")
         created = response["created"]
+        if any(task["kind"] == "pruned_task" for task in created):
+            raise Pruned(
+                f"a pruning has removed the tasks and results of the map {self._key!r:.60}",
+                hint="to run it again, use a new key",
+            )
         if response["differs"]:
             raise Conflict(
                 f"input {self._unsent[len(created) - 1].position} differs from that of the earlier "

@@ -13,7 +13,12 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from mesh.core.errors import Conflict, Precondition, Unavailable, UsageError
 from mesh.core.writes import Create, Write
 from mesh.features.imports.batches import Batch
-from mesh.features.imports.identity import is_keyed_by_title, stored_fingerprints, with_stored_keys
+from mesh.features.imports.identity import (
+    is_keyed_by_title,
+    stored_fingerprints,
+    title_id,
+    with_stored_keys,
+)
 from mesh.features.imports.items import list_key, unpack
 from mesh.features.imports.plan import BEADS, ISSUES_PER_STEP, ImportPlan, Source, plan_import
 from mesh.features.imports.records import Issue, Remark, read_lines
@@ -97,7 +102,7 @@ async def import_place(context: Context, args: ImportPlaceArgs) -> list[str]:
     return [
         id_text(under)
         for under, folder in folders.items()
-        if folder in parents
+        if replica.store.exists(folder)
         and context.can_see(folder)
         and any(_contains(replica, folder, issue) for issue in issues)
     ]
@@ -117,6 +122,8 @@ def _contains(replica: Replica, folder: WorknodeId, issue: Issue) -> bool:
     The title must match too, because ids may be mere row numbers.
     """
     item_id = worknode_id(folder, CLASS_SHARED, shared_key(issue.id))
+    if item_id in replica.store.pruned_keys:
+        return title_id(folder, str(issue.registers["title"])) in replica.store.pruned_keys
     return replica.store.exists(item_id) and title_of(replica, item_id) == issue.registers["title"]
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict, deque
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from attrs import evolve
@@ -103,6 +103,30 @@ def stored_fingerprints(replica: Readable, folder: WorknodeId) -> Iterator[Finge
                 reader.register(NS_WORK, "status") == "completed",
                 digests[0],
             )
+
+
+def title_id(folder: WorknodeId, title: str) -> WorknodeId:
+    """Return the id that a row with this title gets if it matches no stored item."""
+    return worknode_id(folder, CLASS_SHARED, shared_key(title_key(title)))
+
+
+def spent_titles(
+    replica: Readable, keyed: Iterable[WorknodeId]
+) -> Generator[None, None, set[WorknodeId]]:
+    """
+    Return the further keys that a pruning of the items *keyed* must remember.
+
+    A reworded row has kept its first key. Once its item is gone, only its title identifies it.
+    """
+    store, found = replica.store, set()
+    for item in store.in_page_order(keyed):
+        if stored_digests(replica, item):
+            title = _text(read_fields(replica, item).register(NS_PLAIN, "title"))
+            alias = title_id(store.origins[item].parent, title) if title.strip() else item
+            if alias not in store.origins:
+                found.add(alias)
+        yield
+    return found
 
 
 def _text(value: Value) -> str:

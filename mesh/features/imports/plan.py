@@ -51,9 +51,10 @@ from mesh.worknode.compose import shared_key
 from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import is_archived
+from mesh.worknode.pruned import is_spent, was_created
 from mesh.worknode.reading import Readable, log, members, read_fields, register
 from mesh.worknode.schema import Field
-from mesh.worknode.text import instant_value, node_value, parse_decimal, parse_nanoseconds
+from mesh.worknode.text import instant_value, node_of, node_value, parse_decimal, parse_nanoseconds
 from mesh.worknode.view import comment_key
 
 #: Issues between two yields to the event loop, so that an import does not stall the node.
@@ -106,6 +107,7 @@ class ImportPlan:
     _older_parents: dict[str, set[str]] = field(factory=dict, init=False)
     #: Issues for which an earlier import had a newer version than this file.
     _stale: set[str] = field(factory=set, init=False)
+    _pruned: list[Issue] = field(factory=list, init=False)
     #: Worknodes whose update was refused, with the reason.
     refused: dict[WorknodeId, str] = field(factory=dict, init=False)
 
@@ -177,6 +179,9 @@ class ImportPlan:
             issue = present[item_id]
             self._changed.discard(issue.id)
             report.skipped.append(Remark(issue.line, f"{issue.id}: not updated: {reason}"))
+        if self._pruned:
+            others = f", like {len(self._pruned) - 1} more" if len(self._pruned) > 1 else ""
+            self._warn(self._pruned[0], f"pruned here{others}; not imported again")
         report.created, report.updated = len(self._created), len(self._changed)
         report.unchanged = len(issues) - report.created - report.updated - len(self.refused)
         projects = set(map(project_of, issues))
@@ -206,6 +211,9 @@ class ImportPlan:
 
     def _fields(self, issue: Issue) -> list[Write]:
         item_id = self.node(issue.id)
+        if is_spent(self.replica.store, item_id):
+            self._pruned.append(issue)
+            return []
         writes: list[Write] = []
         is_new = not self.replica.store.exists(item_id)
         if is_new:
@@ -308,7 +316,7 @@ class ImportPlan:
         writes: list[Write] = [
             AddToSet(item_id, ns, name, value)
             for key, value in wanted.items()
-            if key not in before and key not in stored
+            if key not in before and key not in stored and not self._names_pruned(value)
         ]
         writes += [
             RemoveFromSet(item_id, ns, name, value)
@@ -316,6 +324,9 @@ class ImportPlan:
             if key in before and key not in wanted
         ]
         return writes
+
+    def _names_pruned(self, value: Value) -> bool:
+        return (item := node_of(value)) is not None and is_spent(self.replica.store, item)
 
     def _comments(self, item_id: WorknodeId, issue: Issue) -> list[Write]:
         """
@@ -356,10 +367,13 @@ class ImportPlan:
         last = register(self.replica, item_id, NS_PLAIN, PARENT_FIELD) or ""
         older = {self._parent_node(other) for other in self._older_parents.get(source_id, ())}
         is_placed = last == parent and store.parent(item_id) not in older
-        if is_placed or source_id in self._stale:
+        if is_placed or source_id in self._stale or is_spent(store, item_id):
             return []
         if is_archived(store, item_id):
             self._warn(issue, "archived here; not moved")
+            return []
+        if is_spent(store, self._target(source_id)):
+            self._warn(issue, f"its parent {parent} was pruned here; not moved")
             return []
         if self._is_above_target(source_id):
             self._warn(issue, f"an ancestor of its new parent {parent} here; not moved")
@@ -405,7 +419,7 @@ def plan_import(
     root = worknode_id(under, CLASS_SHARED, source.key)
 
     def was_imported(source_id: str) -> bool:
-        return replica.store.exists(worknode_id(root, CLASS_SHARED, shared_key(source_id)))
+        return was_created(replica.store, worknode_id(root, CLASS_SHARED, shared_key(source_id)))
 
     hierarchy = Hierarchy(issues, was_imported, is_tracker=source.is_tracker)
     report = Report(root, list(skipped), superseded=superseded)

@@ -13,6 +13,7 @@ from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.operations.args import IssueTaskArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.pruned import is_spent, pruned_error
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json
 
@@ -24,6 +25,8 @@ async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:
     task = (
         resolve(replica, args["node"]) if args["node"] else worknode_id(parent, CLASS_SHARED, key)
     )
+    if is_spent(replica.store, task):
+        raise pruned_error(replica.store, task)
     writes: list[Write] = []
     if not replica.store.exists(task):
         writes.append(Create(parent, "task", shared_key=key))

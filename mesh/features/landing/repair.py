@@ -21,6 +21,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import ancestors_of, short_id, title_of
+from mesh.worknode.pruned import is_spent
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -86,7 +87,8 @@ def create_writes(context: Context, args: LandingTargetRecordArgs, *, is_new: bo
     parent = _project(replica, args["under"], args["node"])
     # Landers on both sides of a partition create the same task.
     key = f"repair {args['commit']}".encode()
-    task = worknode_id(parent, CLASS_SHARED, key)
+    while is_spent(replica.store, task := worknode_id(parent, CLASS_SHARED, key)):
+        key = b"repair " + task
     if replica.store.exists(task):
         return writer_for(context, task).queued()
     output = "\n".join(f"    {line}" for line in (args["output"] or "(none)").splitlines())

@@ -59,6 +59,7 @@ from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.markers import OF_REVERT, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.obstacles import SEARCH_MAX
+from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -100,6 +101,7 @@ class DueRevert(WorknodeRef):
 async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopened:
     replica = context.node.replica
     task = resolve(replica, args["node"])
+    require_unpruned(replica.store, task)
     if (original := original_of(replica, task)) and replica.store.task_state(task).result:
         raise Precondition(
             f"{short_id(replica, task)} is a revert that has landed, and is not made twice",

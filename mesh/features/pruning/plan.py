@@ -12,6 +12,7 @@ from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.features.files.retention import KEEP, is_live
+from mesh.features.imports.identity import spent_titles
 from mesh.features.landing import changed_checks
 from mesh.features.policy.pruned_spending import spending_notes
 from mesh.features.reporting.incidents import INCIDENT_MS, unhandled
@@ -20,6 +21,7 @@ from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.expiry import Stays
 from mesh.replica.pruning.policy import Selection, select
+from mesh.triggers.pruned_activity import activity_notes
 from mesh.worknode.files import FileRecord, file_record
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
@@ -55,7 +57,9 @@ def plan(node: Node, before_ms: int, subtree: WorknodeId | None) -> Generator[No
 
 def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Composed]:
     notes = yield from spending_notes(node.replica, choice.floors, choice.items, node.now().wall_ms)
-    return (yield from compose(node.replica.entry_store, evolve(choice, notes=notes)))
+    notes |= yield from activity_notes(node.replica, choice.items)
+    keys = choice.keys | (yield from spent_titles(node.replica, choice.keys))
+    return (yield from compose(node.replica.entry_store, evolve(choice, notes=notes, keys=keys)))
 
 
 def _objection(node: Node, awaiting: set[WorknodeId], item: WorknodeId) -> Stays | None:

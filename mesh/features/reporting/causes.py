@@ -20,6 +20,7 @@ from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST, troubled
 from mesh.features.reporting.incidents import incidents
 from mesh.features.reporting.late_machines import late_machines
+from mesh.features.reporting.late_writes import unreviewed_stubs
 from mesh.features.reporting.reused_tickets import reused_tickets
 from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.survey import Survey
@@ -55,7 +56,7 @@ _HINTS: Final = {
 }
 _HANDLED: Final = "see mesh diff TASK; then mesh reopen TASK --revert, or mesh comment TASK TEXT"
 #: Causes that raise one alert, although each of their tasks needs a decision of its own.
-SEPARATE: Final = frozenset({HELD, *_INCIDENTS})
+SEPARATE: Final = frozenset({HELD, "pruned_reopened", *_INCIDENTS})
 #: The latest alerts that are listed.
 ALERTS_MAX: Final = 50
 _RAISED: Final = f"""
@@ -103,7 +104,8 @@ async def causes(
     await refresh_backlog(node, slices)
     groups, is_inside = _Groups(), inside(node.replica.store, root)
     waits = survey.waits if survey else Waits(context)
-    for task, incident in await incident_waits(context):
+    late = [(stub, Found(wait)) for stub, wait in unreviewed_stubs(context)]
+    for task, incident in [*await incident_waits(context), *late]:
         # An archived task counts where it was.
         if is_within(node.replica.store, task, root):
             groups.add(incident, task)
@@ -171,7 +173,7 @@ async def _name_tasks(
 
 
 def raises_alert(code: str, *, needs_person: bool) -> bool:
-    is_unusual = code == HELD or code not in {*KINDS, PULL_REQUEST}
+    is_unusual = code in {HELD, "pruned_reopened"} or code not in {*KINDS, PULL_REQUEST}
     return code == TARGET_FAILING or (is_unusual and needs_person)
 
 

@@ -10,6 +10,7 @@ from mesh.core.errors import NotFound
 from mesh.core.waits import Wait
 from mesh.features.access import audit as log_audit
 from mesh.features.agents.attempt_notes import summary_of
+from mesh.features.agents.claim_views import ResultView
 from mesh.features.landing import diff as patches
 from mesh.features.landing.corrections import CorrectionView, correction_views
 from mesh.features.landing.receipts import LandingStatus
@@ -28,6 +29,7 @@ from mesh.features.reporting.commits import (
     provenance_of,
     task_of_commit,
 )
+from mesh.features.reporting.late_writes import late_results
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.staleness import Staleness, staleness
@@ -50,6 +52,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.pruned import is_stub
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
@@ -68,6 +71,13 @@ class TaskDetails(items.TaskDetails, DeliveryOutcome, _OnRequest):
     corrections: list[CorrectionView]
     #: The id of the task whose landing this one takes back.
     reverts: str | None
+
+
+class StubDetails(items.WorknodeDetails):
+    """A pruned task in `mesh show`, with the results that have arrived since."""
+
+    wait: Wait | None
+    late_results: list[ResultView]
 
 
 class Explanation(shortcuts.Cause):
@@ -132,6 +142,10 @@ def _wait(waits: Waits, task: WorknodeId) -> Wait | None:
 async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | TaskDetails:
     replica = context.node.replica
     item = resolve(replica, args["node"])
+    if is_stub(replica.store, item):
+        plain: items.WorknodeDetails = await items.show(context, args)
+        wait, results = _wait(Waits(context), item), late_results(context, item)
+        return StubDetails(**plain, wait=wait, late_results=results)
     if kind_of(replica.store, item) not in CLAIMABLE:
         return await items.show(context, args)
     details = cast("items.TaskDetails", await items.show(context, args))

@@ -23,6 +23,7 @@ from mesh.features.policy.budgets import reported_fraction, share_view, warning_
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
+from mesh.features.reporting.late_writes import LATE, stub_wait
 from mesh.features.reporting.paused_workers import paused_machines, stopped_workers
 from mesh.features.reporting.untaken import UNTAKEN, file_away, untaken
 from mesh.features.tasks import file_requests, follow_ups, judgement
@@ -52,6 +53,11 @@ _BEFORE_A_RUN: Final = frozenset({Stage.WAITING, Stage.READY, Stage.RUNNING, Sta
 #: For the waits that each task has of its own: the heading of their list, and the next step.
 KINDS: Final = {
     **UNTAKEN,
+    **LATE,
+    "pruned_dependency": (
+        "waiting for a pruned task",
+        "to run it without that result: mesh dep waive {task} OTHER; or: mesh cancel {task}",
+    ),
     "question": ("waiting for an answer", "mesh answer {task} TEXT"),
     "review": ("waiting for a review", "see mesh review {task}, then add --approve or --reject"),
     HELD: ("held for a review", "mesh diff {task}, then mesh review {task} --approve"),
@@ -123,6 +129,8 @@ class Waits:
         """Return why a task waits; None if it is running, finished, or ready with nothing amiss."""
         node, now_ms = self._context.node, self._context.node.now().wall_ms
         stage = node.tasks.stage(task, now_ms)
+        if stage is None and (late := stub_wait(self._context, task)):
+            return Found(late)
         if stage in _BEFORE_A_RUN and (names := conflicting_fields(self._replica, task)):
             why = (
                 f"concurrent edits of its {' and '.join(names)} conflict, so no agent starts on it"
@@ -267,6 +275,8 @@ class Waits:
             )
         if stage is Stage.PAUSED and (stop := self._context.node.tasks.barrier(task, stops.OFFER)):
             return self._stopped("paused", stop, obstacle)
+        if obstacle.reason is WaitReason.PRUNED:
+            return self._own("pruned_dependency", task, why)
         if obstacle.reason is WaitReason.CYCLE:
             return self._own("cycle", task, why)
         if obstacle.reason is WaitReason.STATUS:

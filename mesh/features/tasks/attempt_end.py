@@ -20,7 +20,7 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import scoped_arguments
 from mesh.worknode.names import short_id
-from mesh.worknode.resolve import resolve
+from mesh.worknode.resolve import resolve, resolve_run
 from mesh.worknode.text import id_bytes
 
 #: These only write to the log once they have submitted anything, so they may share an entry.
@@ -51,7 +51,7 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
     wanted = _claim_arguments(context, args["next"]) if args["next"] else None
     await refresh_backlog(context.node, TimeSlices(context.node))
     async with context.node.one_entry():
-        task = resolve(context.node.replica, args["node"])
+        task = resolve_run(context.node.replica, args["node"])
         is_held = worker_queue.finished_state(context, task, args["attempt"]) is ClaimState.HELD
         if is_held:
             await perform_all(context, args["calls"])

@@ -83,6 +83,7 @@ from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Choice
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -360,6 +361,7 @@ def prepare_claim(
 ) -> ClaimTask:
     """Return the write that claims a free task, or takes over one whose lease has expired."""
     replica, backlog = context.node.replica, context.node.tasks
+    require_unpruned(replica.store, task_id)
     kind = kind_of(replica.store, task_id)
     if kind not in CLAIMABLE:
         raise Precondition(
@@ -396,6 +398,8 @@ def _next_step(context: Context, task_id: WorknodeId, obstacle: Obstacle) -> str
         case WaitReason.DEPENDENCIES:
             first = short_id(replica, obstacle.on[0])
             return f"finish that task first, or skip the dependency: mesh dep waive {short} {first}"
+        case WaitReason.PRUNED:
+            return f"to do without it: mesh dep waive {short} {short_id(replica, obstacle.on[0])}"
         case WaitReason.DELIVERED:
             return f"check its current state: mesh show {short}"
         case WaitReason.NEEDS_ANSWER:

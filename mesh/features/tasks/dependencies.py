@@ -7,7 +7,9 @@ from itertools import chain, islice
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition
+from mesh.core.writes import AddToSet
 from mesh.features.agents.claim_views import TaskRef, task_ref, work_view
 from mesh.features.files.retention import is_live
 from mesh.features.files.save import local_path, save_all
@@ -18,9 +20,10 @@ from mesh.operations.args import ArtifactsArgs, DepAddArgs, DepRemoveArgs, DepTr
 from mesh.operations.context import Context
 from mesh.worknode.files import INTERNAL_ROLES, file_record, files_of, is_internal
 from mesh.worknode.names import short_id, title_of
+from mesh.worknode.pruned import pruned_error
 from mesh.worknode.resolve import resolve
 from mesh.worknode.step_order import is_step
-from mesh.worknode.text import Json, id_text
+from mesh.worknode.text import Json, id_text, node_value
 from mesh.worknode.view import WorknodeSummary, kind_of
 
 #: Kinds that count as artifacts.
@@ -84,7 +87,16 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
 
 
 async def waive(context: Context, args: DepWaiveArgs) -> WorknodeSummary:
-    task_id, other = _resolve_pair(context, args["node"], args["on"])
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    for need in context.node.tasks.needs(task_id) if replica.store.manifest else ():
+        if not replica.store.exists(need) and args["on"] in {
+            id_text(need),
+            short_id(replica, need),
+        }:
+            await context.submit([AddToSet(task_id, NS_PLAIN, "waived", node_value(need))])
+            return await show(context, {"node": args["node"], "work_log": False})
+    other = resolve(replica, args["on"])
     _require_dependency(context, task_id, other)
     await update_sets(context, task_id, add=(("waived", id_text(other)),))
     return await show(context, {"node": args["node"], "work_log": False})
@@ -136,6 +148,9 @@ async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
     folder = None if args["save"] is None else local_path(context, args["save"])
     task_id = resolve(context.node.replica, args["node"])
     needs = sorted(context.node.tasks.needs(task_id), key=context.node.tasks.urgency)
+    for need in context.node.tasks.prerequisites(task_id):
+        if context.node.tasks.is_pruned(need):
+            raise pruned_error(context.node.replica.store, need)
     all_artifacts = chain.from_iterable(_artifacts_of(context, task) for task in [*needs, task_id])
     listed = list(islice(all_artifacts, TREE_MAX))
     if folder is not None:

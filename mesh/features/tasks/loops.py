@@ -52,7 +52,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.gates import lineage
 from mesh.worknode.inputs import input_of
 from mesh.worknode.reading import read_fields
-from mesh.worknode.resolve import resolve
+from mesh.worknode.resolve import resolve, resolve_run
 from mesh.worknode.text import id_text
 
 #: Spending changes without any change of the task, so it is read this often below a hard budget.
@@ -203,7 +203,7 @@ async def watch(context: Context, args: LoopWatchArgs) -> list[RunState]:
 def _attempts(context: Context, pairs: Sequence[tuple[str, Any]]) -> list[tuple[WorknodeId, int]]:
     if any(type(attempt) is not int for _, attempt in pairs):
         raise UsageError("an attempt is not a whole number", hint="send [task, attempt] pairs")
-    return [(resolve(context.node.replica, name), attempt) for name, attempt in pairs]
+    return [(resolve_run(context.node.replica, name), attempt) for name, attempt in pairs]
 
 
 def _is_holder(context: Context, task: WorknodeId, attempt: int | None = None) -> bool:
@@ -223,7 +223,7 @@ def _run_state(context: Context, task: WorknodeId, attempt: int) -> RunState:
 async def report(context: Context, args: LoopReportArgs) -> list[RunState]:
     """Write the usage and the ends of several runs together. Repeating a report is safe."""
     node = context.node
-    reports = [(resolve(node.replica, name), check(REPORT, it)) for name, it in args["runs"]]
+    reports = [(resolve_run(node.replica, name), check(REPORT, it)) for name, it in args["runs"]]
     await refresh_backlog(node, TimeSlices(node))
     refusals: list[dict[str, Any] | None] = []
     async with node.one_entry():

@@ -24,6 +24,7 @@ from mesh.operations.context import Context
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import instant_value, parse_duration, to_json
@@ -127,6 +128,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
 async def wait(context: Context, args: WaitArgs) -> WaitResult:
     """Wait until an item has the requested status, or until the timeout."""
     worknode_id = resolve(context.node.replica, args["node"])
+    require_unpruned(context.node.replica.store, worknode_id)
     wanted = _parse_status(context, worknode_id, args["for"])
     reached = _has_reached(context, worknode_id, wanted)
     if not reached and not context.is_running:
@@ -139,6 +141,7 @@ async def wait(context: Context, args: WaitArgs) -> WaitResult:
             with trio.move_on_after(_POLL_S):
                 await anext(events)
             await context.node.settled()
+            require_unpruned(context.node.replica.store, worknode_id)
             reached = _has_reached(context, worknode_id, wanted)
     return {**context.response(worknode_id), "reached": reached}
 

@@ -31,13 +31,15 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode import stops
 from mesh.worknode.delivery import ATTESTED, reopened_hlc
-from mesh.worknode.gates import check_id
+from mesh.worknode.gates import check_id, checked_task
 from mesh.worknode.goals import is_judged
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.mirror import mirror_writes
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import is_archived
+from mesh.worknode.pruned import is_stub
 from mesh.worknode.stage import Stage
+from mesh.worknode.store import Store
 from mesh.worknode.task import Row
 from mesh.worknode.task_state import CANCELLED, COMPLETED
 
@@ -100,7 +102,8 @@ async def settle(node: Node, task: WorknodeId) -> None:
     elif node.tasks.claims.get(node.node_key, task):
         await _stop_runs(node, [task])
     context = Context(node, is_running=True)
-    for _ in range(_STEPS_MAX if _may_lack_writes(row) else 0):
+    may_lack_writes = _may_lack_writes(row) or _checks_stub(node.replica.store, task, row)
+    for _ in range(_STEPS_MAX if may_lack_writes else 0):
         await node.settled()
         node.tasks.refresh()
         if not (writes := due(context, task)) or not permission_filter(context, WRITE)(task):
@@ -114,6 +117,11 @@ async def settle(node: Node, task: WorknodeId) -> None:
 def _may_lack_writes(row: Row) -> bool:
     has_mirror = row.has_race or row.has_stop_marks or row.has_budget
     return has_mirror or row.is_goal or row.parked is Stage.REVIEW
+
+
+def _checks_stub(store: Store, task: WorknodeId, row: Row) -> bool:
+    checked = checked_task(store, task) if row.needs and row.is_open else None
+    return checked is not None and is_stub(store, checked)
 
 
 def _mirror_writes(context: Context, item: WorknodeId, row: Row) -> list[Write]:
@@ -135,6 +143,8 @@ def due(context: Context, task: WorknodeId) -> list[Write]:
         return []
     if (writes := _mirror_writes(context, task, row)) or not row.is_task:
         return writes
+    if _checks_stub(store, task, row):
+        return writer_for(context, task).decided(CANCELLED, "the task that it checks was pruned")
     if is_archived(store, task):
         return rival_plans.rescue_writes(store, task) if row.status == COMPLETED else []
     if row.is_goal and row.is_open:

@@ -36,8 +36,9 @@ from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.pruned import is_stub, review_write
 from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
@@ -86,9 +87,13 @@ async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
     """Close an item: finish a task as `mesh done` does, or set another item's final status."""
     replica = context.node.replica
     item, reason = resolve(replica, args["node"]), args["reason"]
-    if args["duplicate_of"]:
+    holder = replica.store.task_state(item).holder
+    is_held = holder is not None and Caller.of(context).has_made(replica, holder)
+    if is_stub(replica.store, item) and not is_held:
+        await context.submit([review_write(replica.store, item)])
+    elif args["duplicate_of"]:
         await _close_duplicate(context, item, resolve(replica, args["duplicate_of"]), reason)
-    elif kind_of(replica.store, item) in CLAIMABLE:
+    elif kind_of(replica.store, item) in {*CLAIMABLE, STUB}:
         default_args: DoneArgs = defaults(OPERATIONS["done"].arguments)
         return await done(
             context,
@@ -222,7 +227,7 @@ async def why(context: Context, args: WhyArgs) -> list[Cause]:
     eligibility = Eligibility(context, TaskFilter(trust=trust))
     replica = context.node.replica
     item = resolve(replica, args["node"])
-    if kind_of(replica.store, item) not in CLAIMABLE:
+    if kind_of(replica.store, item) not in CLAIMABLE and not is_stub(replica.store, item):
         context.warn(
             f"for the tasks below it: mesh ready --explain --under {short_id(replica, item)}"
         )

@@ -24,6 +24,8 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.inputs import input_of
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.pruned import require_unpruned
+from mesh.worknode.record import STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.text import id_text
@@ -36,6 +38,7 @@ _ENDED_MAX: Final = 200
 _HINTS: Final = {
     WaitReason.BUDGET: "`mesh report` has the amounts; raise it with m.set_budget, or wait",
     WaitReason.NEEDS_ANSWER: "see m.questions(), or: mesh questions",
+    WaitReason.PRUNED: "to do without it: mesh dep waive TASK OTHER",
     WaitReason.PAUSED: "to go on: mesh resume ITEM",
 }
 
@@ -97,7 +100,7 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
             except MeshError as error:
                 response["refusal"] = {**failure(error), "status": status_of(error)}
                 break
-            if task["existed"]:
+            if task["existed"] and task["kind"] != STUB:
                 replica = context.node.replica
                 stored = input_of(replica, resolve(replica, task["id"]))
                 response["differs"] = not is_same_input(stored, more.get("input"))
@@ -108,7 +111,11 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
 
 
 async def input_(context: Context, args: ValuesInputArgs) -> str | None:
-    return input_of(context.node.replica, resolve(context.node.replica, args["node"]))
+    replica = context.node.replica
+    task = resolve(replica, args["node"])
+    if (text := input_of(replica, task)) is None:
+        require_unpruned(replica.store, task)
+    return text
 
 
 async def results(context: Context, args: ValuesResultsArgs) -> Results:
@@ -155,6 +162,7 @@ def _take_ended(context: Context, watch: ItemWatch, changed: set[WorknodeId]) ->
 
 def _end_of(context: Context, task: WorknodeId) -> Ended | None:
     replica = context.node.replica
+    require_unpruned(replica.store, task)
     stage = context.node.tasks.stage(task, context.node.now().wall_ms)
     if stage is None:
         raise Precondition(

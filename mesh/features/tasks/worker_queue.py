@@ -53,7 +53,8 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.write.grants import revoked_by
 from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.worknode.gates import lineage
-from mesh.worknode.resolve import resolve
+from mesh.worknode.pruned import is_stub
+from mesh.worknode.resolve import resolve_run
 from mesh.worknode.task_state import TAKEN_OVER
 from mesh.worknode.text import id_bytes
 
@@ -386,7 +387,9 @@ def held_claim(context: Context, *, besides: WorknodeId | None = None) -> Worker
     if caller.session not in node.tasks.claims.sessions(caller.author):
         return None
     for task, claim in node.tasks.claims_of(caller.author).items():
-        if claim.session == caller.session and task != besides and not is_called_off(node, task):
+        if task == besides or is_stub(node.replica.store, task):
+            continue
+        if claim.session == caller.session and not is_called_off(node, task):
             return _claimed(context, work_view(context, task))
     return None
 
@@ -499,7 +502,7 @@ def finished_state(context: Context, task: WorknodeId, attempt: int) -> ClaimSta
 
 
 async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
-    task = resolve(context.node.replica, args["node"])
+    task = resolve_run(context.node.replica, args["node"])
     if args["finished"]:
         state = finished_state(context, task, args["attempt"])
     else:
@@ -519,7 +522,7 @@ def _status(context: Context, task: WorknodeId, state: ClaimState) -> WorkerStat
 
 async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
     """Emit the state of the caller's claim, and then each change, until its command has exited."""
-    node, task = context.node, resolve(context.node.replica, args["node"])
+    node, task = context.node, resolve_run(context.node.replica, args["node"])
     state = claim_state(context, task, args["attempt"])
     if not (context.has_listener and context.is_running and _has_claimed(context, task)):
         return {"state": state}

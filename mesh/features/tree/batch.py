@@ -25,6 +25,7 @@ from mesh.operations.context import Context
 from mesh.operations.specs.tasks import BATCH_MAX
 from mesh.worknode.compose import create_writes
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.pruned import not_found
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, node_value
 from mesh.worknode.voters import nearest_voters
@@ -216,7 +217,8 @@ def _existing(context: Context, step: Step, name: str, key: str) -> WorknodeId:
         return resolve(context.node.replica, name)
     except NotFound:
         relation = "depends on" if key == "after" else "has the parent"
-        raise NotFound(
+        raise not_found(
+            context.node.replica.store,
             f"{step.title!r:.80} {relation} {name!r:.80}, which does not exist",
             hint=f"in `{key}`, use a ref or title from the batch, or the id of an existing task",
         ) from None

@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from capability.ids import NONCE_BYTES, TRASH, WorknodeId
+from capability.ids import CLASS_SHARED, NONCE_BYTES, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from crdt.text import has_conflict
 from mesh.core.errors import Precondition, UsageError
@@ -60,10 +60,11 @@ from mesh.worknode.files import INTERNAL_ROLES, files_of
 from mesh.worknode.goals import BREAKDOWN, JUDGE, is_judged
 from mesh.worknode.inputs import input_preview, with_input
 from mesh.worknode.markers import OF_GOAL, marker_writes
-from mesh.worknode.names import ancestors_of, is_archived, short_id
+from mesh.worknode.names import STUB_TITLE, ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.pruned import is_spent
 from mesh.worknode.reading import read_fields
-from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
@@ -124,12 +125,15 @@ async def create(context: Context, args: CreateArgs) -> Created:
     key = None if args["key"] is None else shared_key(args["key"])
     if args["follow_up"] and (args["kind"] not in CLAIMABLE or not args["under"]):
         raise UsageError("a follow-up is a task that another has found", hint="leave out --kind")
-    parent, after = context.subtree(args["under"]), [resolve(replica, t) for t in args["after"]]
+    finder = parent = context.subtree(args["under"])
     if args["follow_up"]:
-        finder, parent = parent, follow_ups.folder_for(replica.store, parent)
+        parent = follow_ups.folder_for(replica.store, finder)
         # The key makes a later attempt that discovers the same work propose it only once.
-        key, after = key or shared_key(args["title"]), [*after, finder]
+        key = key or shared_key(args["title"])
         fields["discovered_from"] = [*fields.get("discovered_from", ()), id_text(finder)]
+    if key and is_spent(replica.store, item := worknode_id(parent, CLASS_SHARED, key)):
+        return _pruned_already(context, item)
+    after = [resolve(replica, name) for name in args["after"]]
     composed = create_writes(
         parse_context(context),
         author=replica.author,
@@ -139,7 +143,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
         fields=fields,
         key=key,
         nonce=os.urandom(NONCE_BYTES) if key is None else None,
-        after=after,
+        after=[*after, finder] if args["follow_up"] else after,
     )
     writes: Sequence[Write] = composed.writes
     has_key = key is not None
@@ -170,6 +174,12 @@ async def create(context: Context, args: CreateArgs) -> Created:
     elif args["attach"]:
         context.warn("the item exists, so nothing was attached; to add files: mesh attach")
     return {**context.response(composed.node), "existed": existed}
+
+
+def _pruned_already(context: Context, item: WorknodeId) -> Created:
+    """A spent key counts as an existing item, so a script that is run again goes on."""
+    context.warn("the item with this key has ended and was pruned; to run it again, use a new key")
+    return {**context.response(item), "kind": STUB, "title": STUB_TITLE, "existed": True}
 
 
 async def _submit_creation(

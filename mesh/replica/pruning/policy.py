@@ -134,6 +134,9 @@ class _Candidates:
 
     def _must_not_recur(self, item: WorknodeId, kind: str) -> bool:
         store = self.replica.store
+        if store.worknodes[item].is_exclusive:
+            # Its voters forget its holder only once they know that it is over.
+            return True
         if kind == "process":
             return is_firing(self.replica, item)
         if kind in _RENEWABLE or store.origins[item].key_class != CLASS_SHARED:

@@ -35,7 +35,7 @@ from mesh.replica.state import snapshot
 from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIED, EntryStore
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.load import empty_entry_store, read_proof
-from mesh.replica.write.stubs import LateWrites, stubs_record
+from mesh.replica.write.stubs import LateWrites, held_claims, stubs_record
 from mesh.worknode.redaction import secrets_of
 from mesh.worknode.store import Store
 
@@ -164,7 +164,11 @@ class Rewrite:
         self._late.named.update(self.replica.pending.nodes())
         secrets = self.secrets()
         for_repair = set_aside_stubs(self.replica, self.new, self._late, secrets)
+        self.old.claims.refresh()
+        held = self.old.claims.open - self.old.claims.lost
+        self._late.named.update(held)
         stubs = self._late.stubs(self.old.store, self.new.store, secrets) + for_repair
+        stubs += held_claims(self.old.store, self.new.store, self.replica.author, held)
         loan = (META_UNVERIFIED, META_BACKFILL, META_BOOTSTRAP_FAILED)
         return [stubs_record(self.replica.stubs + stubs), *(PutMeta(key, b"") for key in loan)]
 

@@ -14,7 +14,7 @@ from typing import Final
 from capability.authority import Authority
 from capability.data_body import Data, is_padding, parse_op
 from capability.entry import Entry
-from capability.ids import NodeKey, WorknodeId
+from capability.ids import CLASS_OWN, NodeKey, WorknodeId
 from capability.ledger import Ledger
 from capability.ops import (
     LOOSE,
@@ -32,7 +32,7 @@ from capability.ops import (
     SetRemove,
     WireDot,
 )
-from capability.permissions import APPROVE
+from capability.permissions import APPROVE, CLAIM, COMMENT, CREATE
 from capability.verdict import Verdict
 from crdt import tree
 from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot
@@ -54,6 +54,7 @@ _ALLOWED_MAX: Final = 4_096
 _ALLOWED_GRANTS_MAX: Final = 64
 #: Decoded bodies cached for waiting operations. An estimate: one per author who is ahead.
 _BODIES_MAX: Final = 8
+_LATE_WRITERS: Final = COMMENT | CLAIM | CREATE | APPROVE
 
 
 def entry_info(n: int, entry: Entry) -> EntryInfo:
@@ -108,6 +109,8 @@ class Fold:
     waiting: dict[WorknodeId, dict[tuple[int, int], None]] = field(factory=dict)
     #: Rejected operations since start-up, by reason; for `status` and the audit.
     refused: dict[str, int] = field(factory=dict)
+    #: Creates of stubs by members that may write to a task, but may not create it.
+    refused_stubs: list[Op] = field(factory=list)
     drafts: list[Draft] = field(factory=list)
     #: Suppresses events while old entries are reapplied.
     is_quiet: bool = False
@@ -315,7 +318,18 @@ class Fold:
                 self._stops.add(authority.scopes, self.origins)
         else:
             self.refuse(found.reason)
+            if self.ledger.pruning is not None and self._asks_for_stub(op, authority):
+                self.refused_stubs.append(op)
         return False
+
+    def _asks_for_stub(self, op: Op, authority: Authority) -> bool:
+        create = op.payload
+        if not isinstance(create, Create) or create.kind != STUB:
+            return False
+        # A stub must not use up a key that is still free.
+        is_spent = create.key_class == CLASS_OWN or op.node in self.store.pruned_keys
+        is_in_scope, _ = self.origins.missing_ancestor(create.parent, frozenset(authority.scopes))
+        return is_spent and is_in_scope and bool(authority.perms & _LATE_WRITERS)
 
     def refuse(self, reason: str) -> None:
         self.refused[reason] = self.refused.get(reason, 0) + 1

@@ -22,7 +22,7 @@ from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
 from crdt.errors import CodecError
 from crdt.hlc import COUNTER_BITS
-from mesh.core.errors import BackPressure, NotFound, Precondition, Pruned, UsageError
+from mesh.core.errors import BackPressure, Precondition, UsageError
 from mesh.core.limits import TEXT_BYTES_MAX, TREE_DEPTH_MAX
 from mesh.core.writes import (
     AddToSet,
@@ -40,6 +40,8 @@ from mesh.core.writes import (
 )
 from mesh.replica.write.group import Group
 from mesh.replica.write.task_ops import Citer, TaskOpPlanner
+from mesh.worknode.pruned import not_found, pruned_error
+from mesh.worknode.record import STUB
 from mesh.worknode.store import STATUS, Origin, Store
 
 #: Encoded size of a dot, [r, index], and of an id among the references.
@@ -178,10 +180,9 @@ class Planner:
             node = origin.parent
         node, origin = self.identify(write)
         if node in self.store.pruned_keys:
-            raise Pruned(
-                f"the item with this key, {node.hex()[:8]}, has ended and was pruned",
-                hint="to do the work again, give it another key",
-            )
+            raise pruned_error(self.store, node)
+        if write.kind == STUB:
+            raise UsageError(f"only a pruning creates a {STUB}", hint="choose another kind")
         self.fresh[node] = origin
 
     def _check_move(self, write: Move) -> None:
@@ -204,9 +205,8 @@ class Planner:
 
     def _exists(self, node: WorknodeId) -> None:
         if not (self.store.exists(node) or node in self.fresh):
-            raise NotFound(
-                f"no item has the id {node.hex()[:8]}…", hint="run `mesh list` to see the items"
-            )
+            message = f"no item has the id {node.hex()[:8]}…"
+            raise not_found(self.store, message, "run `mesh list` to see the items")
 
     def identify(self, write: Create) -> tuple[WorknodeId, Origin]:
         """Return the id and origin of the item that a write creates."""

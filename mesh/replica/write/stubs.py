@@ -20,7 +20,7 @@ from capability import ops
 from capability.data_body import Data, build_data, decode_data, encode_data, parse_op
 from capability.entry import LANE_DATA
 from capability.form import array, binary
-from capability.ids import WorknodeId
+from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import Op
 from capability.values import TAG_NODE
 from crdt.cells import RegisterCell
@@ -31,6 +31,8 @@ from mesh.core.errors import Denied, Precondition
 from mesh.core.inputs import Now
 from mesh.core.records import PutMeta
 from mesh.replica.state.dots import is_status_echo
+from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.write.stub_runs import pruned_claim, run_records
 from mesh.replica.write.writer import Writer
 from mesh.worknode.erasure import erased
 from mesh.worknode.record import CLAIMABLE, STUB
@@ -45,7 +47,7 @@ class LateWrites:
     """The items that operations name, but whose origins a pruned replica did not have."""
 
     named: set[WorknodeId] = field(factory=set)
-    #: Those whose status was set, as by a reopening.
+    #: Those whose status was set, as by a reopening, or that were moved, as out of the archive.
     reopened: set[WorknodeId] = field(factory=set)
 
     def add(self, data: Data, store: Store) -> None:
@@ -56,7 +58,9 @@ class LateWrites:
                 nodes.append(write.parent)
             self.named.update(node for node in nodes if not store.exists(node))
             is_status = isinstance(write, ops.Register) and (write.ns, write.name) == STATUS
-            if is_status and not is_status_echo(op) and op.node not in store.origins:
+            is_restored = isinstance(write, ops.Move) and write.parent != TRASH
+            is_reopened = is_restored or (is_status and not is_status_echo(op))
+            if is_reopened and op.node not in store.origins:
                 self.reopened.add(op.node)
 
     def stubs(self, old: Store, new: Store, secrets: Sequence[str]) -> list[bytes]:
@@ -76,8 +80,25 @@ class LateWrites:
             for node in sorted(needed, key=lambda node: _depth(old, node))
             for op in _restated(old, node, secrets, is_reopened=node in self.reopened)
         ]
+        assert new.manifest is not None
+        restated += [op for node in needed for op in run_records(old, node, new.manifest)]
         restated.sort(key=lambda op: op.code != ops.OP_CREATE)
         return [encode_data(build_data([op])) for op in restated]
+
+
+def held_claims(
+    old: Store, new: Store, author: NodeKey, tasks: Iterable[WorknodeId]
+) -> list[bytes]:
+    """Return the bodies that restate this node's pruned claims on *tasks*, so its runs go on."""
+    assert new.manifest is not None
+    bodies = []
+    for task in sorted(tasks):
+        claim = pruned_claim(old, task, author, new.manifest)
+        if claim is not None and (author, claim.attempt) not in new.task_state(task).claims:
+            assert isinstance(claim.value, int)
+            op = Op(ops.OP_CLAIM, 0, task, (), ops.Claim(claim.attempt, claim.value))
+            bodies.append(encode_data(build_data([op], session=claim.session)))
+    return bodies
 
 
 def _items_in(value: Value) -> Iterable[WorknodeId]:
@@ -114,6 +135,15 @@ def _restated(
             yield Op(ops.OP_REGISTER, cell.hlc, node, (), write)
 
 
+def asked_stubs(entry_store: EntryStore) -> list[bytes]:
+    """On the keeper, return once the creates of stubs whose authors lacked the permission."""
+    asked, entry_store.fold.refused_stubs = entry_store.fold.refused_stubs, []
+    if not entry_store.ledger.is_keeper(entry_store.author):
+        return []
+    missing = (op for op in asked if not entry_store.store.exists(op.node))
+    return [encode_data(build_data([evolve(op, age=0, cites=())])) for op in missing]
+
+
 def stubs_record(bodies: Sequence[bytes]) -> PutMeta:
     return PutMeta(META_STUBS, encode(bodies) if bodies else b"")
 
@@ -136,18 +166,19 @@ def write_stubs(writer: Writer, bodies: Sequence[bytes], now: Now) -> list[Effec
     if not (candidates := grants.candidates(b"", now)):
         return None
     for body in bodies:
-        op = parse_op(decode_data(body), 0)
-        if op is None:
+        data = decode_data(body)
+        if (op := parse_op(data, 0)) is None:
             continue
         origins = writer.entry_store.store.authorization_origins()
         try:
-            authority = grants.covering([op], b"", now, origins=origins)
+            authority = grants.covering([op], data.session, now, origins=origins)
         except Denied:
-            if op.code != ops.OP_CREATE:
+            if not isinstance(op.payload, ops.Create):
                 continue
-            # Even an invalid create states its origin.
+            # Even an invalid create states its origin, and the keeper repeats that of a stub.
+            op = evolve(op, payload=evolve(op.payload, kind=STUB))
             authority = candidates[0]
-        effects += writer.open(authority, b"", 1, len(body), now)
+        effects += writer.open(authority, data.session, 1, len(body), now)
         group = writer.group
         assert group is not None
         group.size += len(body)

@@ -19,6 +19,7 @@ from crdt.classes import define, field
 from crdt.codec import INT_MAX
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, TaskWrite
+from mesh.worknode.pruned import is_stub, pruned_error
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import COMPLETED, LOST, Step, TaskState
 
@@ -68,6 +69,8 @@ class TaskOpPlanner:
             case ClaimTask(node=node, lease_ms=lease_ms, over=over):
                 if not 0 <= lease_ms <= INT_MAX:
                     raise UsageError(f"a lease of {lease_ms} ms is out of range")
+                if is_stub(self.store, node):
+                    raise pruned_error(self.store, node)
                 if task_state.is_ended:
                     raise Precondition(
                         f"the task is {task_state.status}, so it cannot be claimed",

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
+from mesh.core.errors import MeshError, Pruned
 from mesh.worker.forge import text
 from mesh.worker.forge.protocol import Comment, Forge, Issue, Labelling, PullRequest, State
 from mesh.worker.forge.rest import unless
@@ -26,6 +27,9 @@ _SLACK_S: Final = 1.0
 #: A field of a task has room for 64 KiB.
 BODY_BYTES_MAX: Final = 48_000
 _AGAIN: Final = "To start it again, remove the label and add it again."
+_PRUNED: Final = f"The task of this issue has ended, and was pruned. {_AGAIN}"
+#: A task that a status comment names, and that is unknown after this long, was pruned. A guess.
+_ARRIVAL_S_MAX: Final = 3_600.0
 _EDITED: Final = (
     "This issue has changed since it was labelled, and its author cannot write to the repository. "
     "To give it to an agent, read it, remove the label and add it again."
@@ -55,6 +59,10 @@ def set_status(forge: Forge, number: int, status: str, task: ForgeTask | None = 
     """Make *status* the only status comment of an issue or pull request."""
     link = task and task["issue"]
     names = f" {task['id']} {link['event']}" if task and link else ""
+    _set_comment(forge, number, names, status)
+
+
+def _set_comment(forge: Forge, number: int, names: str, status: str) -> None:
     body = f"<!-- worknode-mesh{names} -->\n{status}"
     if not (comments := _status_comments(forge, number)):
         forge.add_comment(number, body)
@@ -126,7 +134,7 @@ class Issues:
             if issue.updated_s <= labelling.at_s + _SLACK_S or self.forge.can_write(issue.author):
                 # A status with this event comes from a writer whose task has not arrived yet.
                 if event != str(labelling.id):
-                    task = self._take(client, issue, labelling, task)
+                    task = self._take(client, issue, labelling, task, is_again=bool(event))
             elif event != str(labelling.id) and (task is None or _has_ended(task)):
                 status = _EDITED
         if task is not None:
@@ -134,7 +142,8 @@ class Issues:
         if status := status or (task and _status(task)):
             set_status(self.forge, issue.number, status, task)
         # A second change within the same second would not show in the time.
-        if abs(client.clock.wall() - issue.updated_s) > 2 * _SLACK_S and (task or not named):
+        quiet_s = 2 * _SLACK_S if task or not named else _ARRIVAL_S_MAX
+        if abs(client.clock.wall() - issue.updated_s) > quiet_s:
             self._settled[issue.number] = subject
 
     def _find(self, client: Client, named: str | None, issue: Issue) -> ForgeTask | None:
@@ -145,8 +154,15 @@ class Issues:
         return None
 
     def _take(
-        self, client: Client, issue: Issue, labelling: Labelling, task: ForgeTask | None
+        self,
+        client: Client,
+        issue: Issue,
+        labelling: Labelling,
+        task: ForgeTask | None,
+        *,
+        is_again: bool,
     ) -> ForgeTask | None:
+        """With *is_again*, the status comment shows that an earlier labelling was taken."""
         body = text.visible(issue.body).strip()
         if len(encoded := body.encode()) > BODY_BYTES_MAX:
             body = f"{encoded[:BODY_BYTES_MAX].decode(errors='ignore')}\n\n(The rest is cut off.)"
@@ -162,7 +178,13 @@ class Issues:
             "title": one_line(issue.title) or f"Issue {issue.number}",
             "description": f"{body}\n\nFrom {issue.url}".strip(),
         }
-        taken = client.call("issue_task", arguments)
+        taken = _take_unless_pruned(client, arguments)
+        if taken is None and is_again:
+            key = f"{arguments['key']} {labelling.id}"
+            taken = _take_unless_pruned(client, {**arguments, "node": None, "key": key})
+        if taken is None:
+            _set_comment(self.forge, issue.number, f" pruned {labelling.id}", _PRUNED)
+            return None
         client.echo(f"issue #{issue.number} is task {taken['short']}  {taken['title'][:50]}")
         return self._find(client, taken["id"], issue)
 
@@ -182,6 +204,15 @@ class Issues:
                 set_status(self.forge, issue.number, _status(task, Stage.CANCELLED), task)
         client.call("cancel", {"node": task["id"], "reason": f"its issue was {why}: {link['url']}"})
         client.echo(f"cancelled {task['short']}  issue #{link['number']} was {why}")
+
+
+def _take_unless_pruned(client: Client, arguments: Mapping[str, Any]) -> Any:
+    try:
+        return client.call("issue_task", arguments)
+    except MeshError as error:
+        if error.code != Pruned.code:
+            raise
+        return None
 
 
 def _has_ended(task: ForgeTask) -> bool:

@@ -13,10 +13,10 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
-from mesh.core.errors import NotFound
+from mesh.core.errors import MeshError, NotFound, Pruned
 from mesh.worker import outside
 from mesh.worker.git import environments, references, spares
 from mesh.worker.git.preparation import THROWAWAY
@@ -115,8 +115,8 @@ def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None
         if Worktree(repository, top / short).is_taken_over():
             continue
         with suppress(Busy, NotFound, GitError):
-            task = client.call_once("show", {"node": short})
-            if task["stage"] not in _ENDED or not task["id"].startswith(short):
+            task = _shown(client, short)
+            if not task or task["stage"] not in _ENDED or not task["id"].startswith(short):
                 continue
             name = task["fields"].get("branch")
             if not (repository.is_branch_name(name) and name.startswith(prefix_of(task["id"]))):
@@ -130,6 +130,16 @@ def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None
                 client.echo(f"{short}: {note}")
             if branch.worktree.folder.exists():
                 kept.add(short)
+
+
+def _shown(client: Client, short: str) -> Any:
+    """Return a task; None if it is pruned or unknown, in which case its folder stays."""
+    try:
+        return client.call_once("show", {"node": short})
+    except MeshError as error:
+        if error.code not in {NotFound.code, Pruned.code}:
+            raise
+        return None
 
 
 def _is_landers(repository: Repository, folder: Path) -> bool:

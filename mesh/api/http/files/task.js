@@ -74,6 +74,7 @@ export async function showTask({ task: node, tab, attempt, log }) {
       decision(task, reviews.find(({ id }) => id === task.id)),
       waiting(task),
       outcome(task),
+      task.late_results?.map(lateResult),
       messageBox(task),
       revertBox(task),
       verdict(task, reviews.find(({ id }) => id === task.id)),
@@ -154,6 +155,9 @@ function waiting({ wait, stage, pull_request: pull }) {
     wait.code === 'pull_request' && pull ? [pullRequest(pull), h('p.wait', {}, `It ${pullReason(wait)}`)] : waitText(wait));
 }
 
+const lateResult = ({ by, at, text, document: long }) => h('section.callout', { 'data-key': `late ${by} ${at}`, 'data-tone': 'plain' },
+  h('h3', {}, `Late result from ${by}`, h('span.meta', {}, time(at))), text && markdown(text), long && longResult(long));
+
 function tabs(task, files, chosen, attempt, form) {
   const attached = files.filter(isAttachment);
   const hasChanges = task.fields.delivered?.commit || files.some(isEvidence);
@@ -225,6 +229,7 @@ function controls(task) {
   const isOpen = stage && !['done', 'cancelled', 'failed'].includes(stage);
   const canStart = ['waiting', 'ready', 'paused'].includes(stage);
   return h('div.actions', {},
+    task.late_results && task.wait && button('', 'dismissStub', 'Dismiss'),
     button('', 'edit', 'Edit'),
     canStart && status !== 'blocked' && button('', 'claim', 'Claim'),
     stage === 'running' && setStatus('Release', 'pending'),
@@ -252,6 +257,7 @@ export const actions = {
   close: () => sheet.close(),
   edit: async () => openForm({ task: await call('show', { node: shownId }) }),
   addChild: () => openForm({ under: shownId }),
+  dismissStub: () => perform('close', { node: shownId }, 'Dismissed'),
   claim: () => perform('claim', { node: shownId, person: true }, 'Claimed'),
   setStatus({ dataset: { node, status } }) {
     const set = [['status', status], ...(status === 'pending' ? [['not_before', null]] : [])];

@@ -320,6 +320,24 @@ def test_an_issue_is_taken_only_as_a_writer_labelled_it(team):
     assert len(team.comments(edited)) == 1
 
 
+@pytest.mark.full
+def test_the_issue_of_a_pruned_task_runs_again_only_if_it_is_labelled_again(team):
+    site, worker = team.site, team.worker(label="mesh")
+    site.label(number := site.open_issue("owner", "Add a"))
+    worker.land()
+    team.person.call("cancel", {"node": (task := team.issue_tasks()[number])})
+    team.person.call("prune", {"older_than": "0s", "yes": True})
+    worker.land()
+    assert team.issue_tasks() == {}
+    team.forge.edit_comment(team.forge.comments(number)[0], None)
+    team.worker(label="mesh").land()
+    assert team.issue_tasks() == {} and "was pruned" in team.comments(number)[0]
+    site.unlabel(number)
+    site.label(number)
+    team.worker(label="mesh").land()
+    assert team.issue_tasks()[number] != task
+
+
 @pytest.mark.parametrize("how", ["closed", "unlabelled", "deleted"])
 def test_dropping_an_issue_cancels_its_task_and_pull_request(team, how):
     site, worker = team.site, team.worker(label="mesh")

@@ -1,0 +1,41 @@
+"""A member that works offline while the keeper prunes."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+
+from crdt.hlc import milliseconds
+from mesh.features.pruning.plan import plan
+from mesh.operations.context import Context
+from tests.mesh.features.members import Member
+from tests.mesh.node.pruned import agree, offline
+
+
+async def prune(keeper):
+    """Prune all that has ended, without waiting for a peer's confirmation."""
+    node = keeper.node
+    await node.seal()
+    last_ms = milliseconds(node.replica.entry_store.clock.last)
+    async with node.pruner.lock:
+        planned = await node.pruner.work(plan(node, last_ms + 1, None))
+        await node.pruner.issue(planned.composed)
+
+
+@asynccontextmanager
+async def away(mesh, member):
+    await mesh.agree(mesh.anna, member)
+    await mesh.close(member.node.name)
+    async with offline(member.node.home.path) as node:
+        yield Member(Context(node, is_running=False))
+
+
+async def back(mesh, name="ben"):
+    member = await mesh.open(name)
+    await agree(mesh.anna.node, member.node)
+    return member
+
+
+async def finished(member, title="Old", **args):
+    task = await member.new(title, **args)
+    await member.do("done", node=task, result="42")
+    return task

@@ -1,0 +1,159 @@
+"""Late writes to pruned tasks: what a person sees, and what may still run."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+
+from cli.output.tree import show
+from mesh.core.errors import Pruned, UsageError
+from mesh.core.writes import AddToSet, ClaimTask, Create
+from mesh.features.tasks.reconciler import reconcile
+from mesh.worknode.record import STUB
+from mesh.worknode.text import id_bytes, node_value
+from tests.mesh.features.members import mesh_of
+from tests.mesh.features.pruning.apart import away, back, finished, prune
+
+pytestmark = pytest.mark.full
+
+
+async def causes(member):
+    found = (await member.do("report"))["causes"]
+    return {it["code"]: {task["id"] for task in it["tasks"]} for it in found if it["needs_person"]}
+
+
+async def ready(member):
+    return {task["id"] for task in await member.do("ready")}
+
+
+async def test_a_person_sees_late_writes_and_dismisses_them(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        reopened = await finished(anna, "Fix the login", description="It hangs.")
+        commented, needed = await finished(anna), await finished(anna)
+        async with away(mesh, await mesh.join("ben")) as ben:
+            await ben.do("reopen", node=reopened, reason="It still does.")
+            await ben.do("comment", node=commented, text="One more thing")
+            subtask = await ben.new("Part", under=commented)
+            dependant = await ben.new("Next", after=[needed])
+        await prune(anna)
+        await back(mesh)
+        await prune(anna)
+        assert await causes(anna) == {
+            "pruned_reopened": {reopened},
+            "pruned_written": {commented},
+            "pruned_dependency": {dependant},
+        }
+        text = show(await anna.do("show", node=reopened))
+        assert all(it in text for it in ("Fix the login", "It hangs.", "still does", "mesh close"))
+        assert "(pruned task)" in await anna.titles()
+        assert await ready(anna) == {subtask}
+        for operation in ("claim", "done", "reopen", "wait", "values_input"):
+            with pytest.raises(Pruned):
+                await anna.do(operation, node=reopened)
+        with pytest.raises(Pruned):
+            await anna.do("cancel", node=needed, revert=True)
+        with pytest.raises(Pruned):
+            await anna.do("values_results", nodes=[needed])
+        with pytest.raises(Pruned):
+            await anna.do("artifacts", node=dependant)
+        with pytest.raises(Pruned):
+            await anna.node.submit([ClaimTask(id_bytes(reopened), 0)])
+        with pytest.raises(UsageError):
+            await anna.node.submit([Create(id_bytes(subtask), STUB, b"key")])
+
+        await anna.do("close", node=[reopened, commented])
+        await anna.do("dep_waive", node=dependant, on=needed)
+        assert (await causes(anna), await ready(anna)) == ({}, {subtask, dependant})
+        for task in (subtask, dependant):
+            await anna.do("brief", node=task)
+            assert (await anna.do("done", node=task))["stage"] == "done"
+        await anna.do("comment", node=commented, text="And another")
+        assert await causes(anna) == {"pruned_written": {commented}}
+
+
+async def test_a_dependant_waits_even_before_the_stub_has_arrived(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        needed, task = await finished(anna), await anna.new("Next")
+        await prune(anna)
+        link = AddToSet(id_bytes(task), 0, "depends_on", node_value(id_bytes(needed)))
+        await anna.node.submit([link])
+        assert await ready(anna) == set()
+        assert (await anna.do("why", node=task))[0]["wait"]["code"] == "pruned_dependency"
+        await anna.do("dep_waive", node=task, on=needed[:8])
+        assert await ready(anna) == {task}
+
+
+async def test_runs_deliver_to_stubs_and_nothing_is_checked_or_landed(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        tasks = ended, running, gated = [await anna.new(title) for title in "abc"]
+        await anna.do("gate_add", name="tests", run="true", on=gated)
+        ben = await mesh.join("ben")
+        await ben.do("claim", "bot", node=tasks)
+        async with away(mesh, ben) as ben:
+            await ben.do("done", "bot", node=ended, result="first answer")
+            delivery = await ben.do("done", "bot", node=gated, result="third answer")
+        await anna.do("cancel", node=tasks)
+        await prune(anna)
+        ben = await back(mesh)
+        assert (await ben.do("worker_claim", "bot"))["task"] is None
+        calls = [["done", {"node": running, "result": "second answer"}]]
+        await ben.do("worker_finish", "bot", node=running, attempt=1, calls=calls)
+        await mesh.agree(anna, ben)
+        for task, word in zip(tasks, ("first", "second", "third"), strict=True):
+            assert f"{word} answer" in show(await anna.do("show", node=task))
+        await reconcile(anna.node)
+        assert (await anna.do("show", node=delivery["checked_by"]["id"]))["stage"] == "cancelled"
+        assert await causes(anna) == {"pruned_written": set(tasks)}
+
+
+async def test_the_keeper_creates_the_stub_for_a_member_that_may_not(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        task = await finished(mesh.anna, under=(goal := await mesh.anna.new("Goal")))
+        await mesh.anna.do("done", node=goal)
+        async with away(mesh, await mesh.join("ben", role="validator")) as ben:
+            await ben.do("comment", node=task, text="This is wrong")
+        await prune(mesh.anna)
+        ben = await back(mesh)
+        assert "This is wrong" in show(await ben.do("show", node=task))
+        assert await causes(mesh.anna) == {"pruned_written": {task}}
+
+
+LATE_DECISIONS = {
+    "claim": {},
+    "done": {"result": "late"},
+    "cancel": {},
+    "pause": {},
+    "move": {"under": "/Elsewhere"},
+    "archive": {},
+    "defer": {"until": "2099-01-01"},
+    "ask": {"text": "Which one?"},
+    "update": {"set": [["status", "blocked"], ["description", "new"]]},
+    "budget_set": {"runs": 1},
+}
+
+
+async def test_no_late_decision_runs_a_pruned_task_or_breaks_a_view(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, races = mesh.anna, product(("done", "cancel", "archive"), LATE_DECISIONS)
+        await anna.new("Elsewhere", kind="project")
+        tasks = {race: await anna.new(" ".join(race)) for race in races}
+        async with away(mesh, await mesh.join("ben", role="root")) as ben:
+            for (end, late), task in tasks.items():
+                await anna.do(end, node=task)
+                await ben.do(late, node=task, **LATE_DECISIONS[late])
+        await prune(anna)
+        for member in (anna, await back(mesh)):
+            await reconcile(member.node)
+            for task in tasks.values():
+                assert "pruned_task" in show(await member.do("show", node=task))
+                for view in ("why", "history", "dep_tree", "brief"):
+                    await member.do(view, node=task)
+            for view in ("board", "questions", "review", "agents", "period_summary", "prime"):
+                await member.do(view)
+            assert (await member.do("worker_claim", "bot", until_empty=True, seconds=30))["empty"]
+            shown = (await causes(member))["pruned_written"]
+            assert {tasks["done", late] for late in ("done", "ask", "update", "move")} <= shown
