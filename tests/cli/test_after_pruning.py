@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
 
 import pytest
 
+from mesh import Pruned, connect
 from mesh.worker.git.repository import Repository
+from tests.cli.coding_agents.test_mcp_stdio import lines
 from tests.cli.commands.test_clone_setup import PUSH, _isolated, set_up, shop, work
+from tests.cli.commands.test_ui import call
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge
@@ -99,3 +105,32 @@ def test_a_clone_that_is_set_up_lands_work_after_a_pruning(machine, shop):
     assert keeper.ok("why", third)[0]["stage"] == "done"
     assert keeper.ok("report", cwd=shop)["causes"] == []
     assert leftover.exists()
+
+
+def test_imports_repeat_nothing_and_each_interface_names_the_pruning(running, tmp_path):
+    database, plan = tmp_path / "tasks.db", tmp_path / "plan.md"
+    with connect(f"sqlite:{database}") as solo:
+        solo.done(solo.create("old"), result="two\nlines")
+    plan.write_text("# Steps\n- [ ] one\n- [ ] two\n")
+    imports = ("migrate", str(database)), ("import", "list", str(plan), "--in-order")
+    for command in imports:
+        running.ok(*command)
+    while ready := running.ok("ready"):
+        running.ok("done", task := ready[0]["id"])
+    running.ok(*PRUNE)
+    assert [running.ok(*command)["created"] for command in imports] == [0, 0]
+    plan.write_text(plan.read_text() + "- [ ] three\n")
+    running.ok(*imports[1])
+    assert [it["title"] for it in running.ok("ready")] == ["three"]
+
+    with connect(home=running.home) as blocking, pytest.raises(Pruned):
+        blocking.result(task)
+    show = {"name": "show", "arguments": {"id": task}}
+    answer = running.run("mcp", stdin=lines({"id": 1, "method": "tools/call", "params": show}))
+    assert "pruning" in answer.stdout and json.loads(answer.stdout)["result"]["isError"]
+    token = running.ok("token", "create", "--name", "reader")["token"]
+    with closing(HTTPConnection(urlsplit(call(running, "ui")["url"]).netloc)) as http:
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        http.request("POST", "/v1/op/show", json.dumps({"node": task}), headers)
+        response = http.getresponse()
+        assert (response.status, json.load(response)["error"]["code"]) == (404, "pruned")

@@ -110,17 +110,18 @@ def title_id(folder: WorknodeId, title: str) -> WorknodeId:
     return worknode_id(folder, CLASS_SHARED, shared_key(title_key(title)))
 
 
-def spent_titles(
-    replica: Readable, keyed: Iterable[WorknodeId]
+def spent_imports(
+    replica: Readable, gone: Iterable[WorknodeId]
 ) -> Generator[None, None, set[WorknodeId]]:
     """
-    Return the further keys that a pruning of the items *keyed* must remember.
+    Return the keys that keep imports from creating the items *gone* again, whatever their kind.
 
     A reworded row has kept its first key. Once its item is gone, only its title identifies it.
     """
     store, found = replica.store, set()
-    for item in store.in_page_order(keyed):
-        if stored_digests(replica, item):
+    for item in store.in_page_order(gone):
+        if store.origins[item].key_class == CLASS_SHARED and stored_digests(replica, item):
+            found.add(item)
             title = _text(read_fields(replica, item).register(NS_PLAIN, "title"))
             alias = title_id(store.origins[item].parent, title) if title.strip() else item
             if alias not in store.origins:

@@ -12,9 +12,10 @@ from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.features.files.retention import KEEP, is_live
-from mesh.features.imports.identity import spent_titles
+from mesh.features.imports.identity import spent_imports
 from mesh.features.landing import changed_checks
 from mesh.features.policy.pruned_spending import spending_notes
+from mesh.features.pruning.phases import Phases
 from mesh.features.reporting.incidents import INCIDENT_MS, unhandled
 from mesh.node.node import Node
 from mesh.replica.pruning.choice import Choice, is_task
@@ -47,7 +48,7 @@ def plan(node: Node, before_ms: int, subtree: WorknodeId | None) -> Generator[No
     """Work out a pruning, in steps for `Pruner.work`. It changes nothing."""
     if subtree is None:
         awaiting = {*node.astray.find(), *changed_checks.unanswered(node.replica)}
-        objection = partial(_objection, node, awaiting)
+        objection = partial(_objection, node, awaiting, Phases(node.replica))
         selection = yield from select(node.replica, before_ms, objection=objection)
     else:
         selection = yield from select(node.replica, before_ms, subtree=subtree)
@@ -58,11 +59,13 @@ def plan(node: Node, before_ms: int, subtree: WorknodeId | None) -> Generator[No
 def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Composed]:
     notes = yield from spending_notes(node.replica, choice.floors, choice.items, node.now().wall_ms)
     notes |= yield from activity_notes(node.replica, choice.items)
-    keys = choice.keys | (yield from spent_titles(node.replica, choice.keys))
+    keys = choice.keys | (yield from spent_imports(node.replica, choice.items))
     return (yield from compose(node.replica.entry_store, evolve(choice, notes=notes, keys=keys)))
 
 
-def _objection(node: Node, awaiting: set[WorknodeId], item: WorknodeId) -> Stays | None:
+def _objection(
+    node: Node, awaiting: set[WorknodeId], phases: Phases, item: WorknodeId
+) -> Stays | None:
     """Keep what `mesh report` still asks a person to look at, and files that are still wanted."""
     replica, store = node.replica, node.replica.store
     if awaiting and not awaiting.isdisjoint(lineage(store, item)):
@@ -70,6 +73,8 @@ def _objection(node: Node, awaiting: set[WorknodeId], item: WorknodeId) -> Stays
     age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])
     if age_ms < INCIDENT_MS and is_task(store, item) and unhandled(replica, item):
         return Stays.NEEDS_PERSON
+    if phases.keeps(item):
+        return Stays.NEEDED
     file = file_record(store, item)
     return Stays.LASTING if file is not None and _is_wanted(node, file) else None
 

@@ -121,16 +121,20 @@ async def test_a_trigger_does_not_fire_again(tmp_path, type_, when):
 
 
 @pytest.mark.full
-async def test_voters_forget_the_holders_of_pruned_tasks(tmp_path, monkeypatch):
+async def test_voters_forget_the_holders_and_fields_of_pruned_tasks(tmp_path, monkeypatch):
     monkeypatch.setattr(group, "CLEANUP_THRESHOLD", 1)
+    monkeypatch.setattr(group, "EVICTION_THRESHOLD", 1)
     async with mesh_of(tmp_path) as mesh:
         anna, key = mesh.anna, mesh.anna.node.node_key
         await anna.do("voters_add", who=key.hex())
+        await anna.do("levels_set", field="live", level="consensus")
         for _ in range(3):
-            await finished(anna, exclusive=True)
+            task = await finished(anna, exclusive=True)
+            await anna.do("update", node=task, set=[["live", "1.0"]])
             await prune(anna)
             assert await anna.do("list", kind="task") == []
-        assert len(anna.node.voting((key,)).state.holdings.held) == 1
+        state = anna.node.voting((key,)).state
+        assert len(state.holdings.held) == len(state.registers.known) == 1
 
 
 @pytest.mark.full
@@ -167,3 +171,19 @@ async def test_a_gate_binds_the_same_work_and_texts_still_merge(tmp_path):
                 text = (await member.do("show", node=shop))["fields"]["description"]
                 assert text.split() == ["A", "b", "C"]
             await prune(anna)
+
+
+async def test_a_plan_stays_in_its_phase_and_a_goal_keeps_its_progress(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("plan_add", phase=["design: docs/**", "build: src/**"], auto=True)
+        for _ in range(3):
+            await finished(anna, label=["design"])
+        goal = await anna.new("Goal", breakdown=True)
+        await anna.new("Code", label=["build"], under=goal)
+        await finished(anna, "Half", under=goal)
+        for _ in range(2):
+            await prune(anna)
+            titles = sorted(task["title"] for task in await anna.do("list", kind="task"))
+            assert titles == ["Code", "Goal", "Half", "Old"]
+            assert (await anna.do("plan_show"))[0]["phase"] == "build"
