@@ -53,7 +53,8 @@ def prune(app: App, operation: Operation, args: dict[str, Any]) -> int:
 
 
 def _ask(app: App, data: dict[str, Any], *, is_daily: bool) -> None:
-    app.note(printable(pruning.preview(data)))
+    if sys.stdin.isatty() or not app.is_json:
+        app.note(printable(pruning.preview(data)))
     if not sys.stdin.isatty():
         raise UsageError(
             "nothing was pruned: there is no terminal to ask for confirmation", hint="pass --yes"

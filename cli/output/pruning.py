@@ -66,7 +66,7 @@ def _figures(data: dict[str, Any]) -> list[str]:
         f"  {', '.join(counts) or 'no items'}",
         f"  {size(data['log_bytes'])} of the uncompressed log{files}",
     ]
-    if data.get("unfinished"):
+    if data["unfinished"]:
         lines.insert(1, f"  including {_count(data['unfinished'], 'unfinished archived task')}")
     if data["erased"]:
         lines.append(f"  redacted text in {_count(data['erased'], 'other item')}")

@@ -46,6 +46,7 @@ class PruneResult(Schedule):
     subtree: str | None
     items: int
     kinds: dict[str, int]
+    unfinished: int
     staying: dict[str, int]
     machines: int
     entries: int
@@ -165,6 +166,7 @@ async def _run(
         "subtree": None if subtree is None else id_text(subtree),
         "items": len(composed.choice.items),
         "kinds": dict(selection.kinds.most_common()),
+        "unfinished": selection.unfinished,
         "staying": {reason.value: count for reason, count in selection.staying.most_common()},
         "machines": sum(lane == LANE_DATA for _, lane in composed.manifest.departed),
         "entries": composed.entries_gone,

@@ -63,11 +63,11 @@ from mesh.features.tasks.ready import (
 from mesh.features.tasks.stacking import may_stack, stackable
 from mesh.features.voting.voters import claim_writes, voter_names
 from mesh.node.first_sync import (
-    REASON,
     CatchingUp,
     is_catching_up,
     missing_entries,
     require_caught_up,
+    why_claims_wait,
 )
 from mesh.operations import provisional
 from mesh.operations.args import (
@@ -124,10 +124,12 @@ async def ready(
             if not args["waits"]:
                 raise
             # A polling loop would end at an error. It asks `backlog` whether work remains.
-            context.warn(REASON if is_catching_up(context.node) else error.message)
+            context.warn(
+                why_claims_wait(context.node) if is_catching_up(context.node) else error.message
+            )
             return None
     if missing_entries(context.node):
-        context.warn(REASON)
+        context.warn(why_claims_wait(context.node))
     if args["brief"] and not args["explain"]:
         return brief(context, list(offered(context, task_filter)), args["limit"])
     return await (explain if args["explain"] else list_ready)(context, task_filter, args["limit"])

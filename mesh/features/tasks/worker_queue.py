@@ -39,7 +39,7 @@ from mesh.features.tasks.ready import count, offered
 from mesh.features.tasks.run_stops import Jobs, stop_reason
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
-from mesh.node.first_sync import REASON, CatchingUp, catch_up, is_catching_up
+from mesh.node.first_sync import CatchingUp, catch_up, is_catching_up, why_claims_wait
 from mesh.node.subscriptions import Subscription
 from mesh.operations import provisional
 from mesh.operations.args import (
@@ -205,7 +205,7 @@ class _Waiter:
                 return await self.claim(task_filter)
             with self._sleep:
                 if not await catch_up(self.context.node, _CATCH_UP_S):
-                    self.context.warn(REASON)
+                    self.context.warn(why_claims_wait(self.context.node))
                     break
         return {"task": None, "empty": False}
 

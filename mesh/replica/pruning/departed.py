@@ -10,6 +10,7 @@ from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import NodeKey
 from capability.ledger import Ledger
 from capability.links import AuthorityEntry
+from crdt.hlc import milliseconds
 from mesh.replica.pruning.choice import Choice
 from mesh.replica.transient import EPHEMERAL
 
@@ -23,12 +24,20 @@ def departures(
     Such a key belongs to an ephemeral machine or its ticket, and expired before the horizon. It is
     none of the *writers*, whose data entries stay, and it signed nothing that concerns other keys.
     """
-    keys = set()
-    for key in sorted({author for author, _ in choice.floors.tips} - writers):
+    keys, authors = set(), {author for author, _ in choice.floors.tips}
+    for key in sorted(authors - writers):
         if has_expired(ledger, choice, key):
             keys.add(key)
         yield
     acts = [(act, _subjects(ledger, act)) for act in ledger.links.acts.values()]
+    # A pin that was its lane's floor has outlasted the keys that it concerns.
+    keys |= {
+        key
+        for act, subjects in acts
+        if act.pin is not None and milliseconds(act.header.hlc) < choice.horizon_ms
+        for key in subjects
+        if not ledger.grants_held(key) and not ledger.links.is_root(key) and key not in authors
+    }
     while True:
         count, dropped = len(keys), set()
         for act, subjects in acts:

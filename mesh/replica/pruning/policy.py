@@ -24,8 +24,10 @@ from mesh.worknode.delivery import LAND
 from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.markers import MARKER_KINDS
+from mesh.worknode.names import is_archived
 from mesh.worknode.node_profile import folder_of
 from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.task import row_of
 from mesh.worknode.text import to_json
 from mesh.worknode.view import kind_of
 
@@ -43,6 +45,8 @@ class Selection:
     choice: Choice
     #: The items that go, by kind.
     kinds: Counter[str]
+    #: The archived tasks among them that were neither done nor cancelled.
+    unfinished: int
     #: The tasks that stay, by reason.
     staying: Counter[Stays]
     #: The size of the files that go, unless an item that stays has the same content.
@@ -90,7 +94,8 @@ def select(
     records = {it for it in store.tree.family(folder_of(store.root)) if machine_of(store, it)}
     choice = evolve(choice, items=gone, keys=found.keyed & gone, thinned=records - gone)
     sizes = (size for (_, size), items in found.contents.items() if gone.issuperset(items))
-    return Selection(choice, Counter(map(found.kinds.__getitem__, gone)), +staying, sum(sizes))
+    kinds = Counter(map(found.kinds.__getitem__, gone))
+    return Selection(choice, kinds, len(found.unfinished & gone), +staying, sum(sizes))
 
 
 def empty_choice(replica: Replica) -> Choice:
@@ -107,6 +112,7 @@ class _Candidates:
     ties: Ties
     kinds: dict[WorknodeId, str] = field(factory=dict)
     keyed: set[WorknodeId] = field(factory=set)
+    unfinished: set[WorknodeId] = field(factory=set)
     #: All files, by hash and size.
     contents: dict[tuple[bytes, int], list[WorknodeId]] = field(factory=dict)
     #: By target. A new clone learns from it that the branch has existed.
@@ -121,6 +127,9 @@ class _Candidates:
         if may_go:
             self.kinds[item] = kind
             self.ties.add(item, kind)
+            is_withdrawn = kind in CLAIMABLE and is_archived(store, item)
+            if is_withdrawn and (row := row_of(store, item)) and row.is_open:
+                self.unfinished.add(item)
             if self._must_not_recur(item, kind):
                 self.keyed.add(item)
 
