@@ -432,8 +432,9 @@ def verify(document: dict[str, Any]) -> list[str]:
     if mesh.pruning.keeper and not mesh.is_keeper(mesh.pruning.keeper):
         raise Refused("the pruning was not signed by the mesh's keeper")
     problems = []
-    for item in document["entries"]:
-        entry = mesh.read(item["entry"])
+    # The chain from an entry to a revocation's cutoff may lead through later ones.
+    entries = [mesh.read(item["entry"]) for item in document["entries"]]
+    for item, entry in zip(document["entries"], entries, strict=True):
         reason, by = mesh.why_not(entry), entry
         if (
             reason is not None
