@@ -191,13 +191,19 @@ def _read_pruning(connection: sqlite3.Connection, salvaged: Salvage, *, is_whole
     if any(_rows(connection, salvaged, "SELECT 1 FROM sqlite_master WHERE name = 'pruning'")):
         rows = _rows(connection, salvaged, "SELECT data FROM pruning")
         salvaged.pruning = b"".join(data for (data,) in rows if isinstance(data, bytes))
-        return
-    # A replaced first page does not list that table.
-    ids = {entry.id for entry in salvaged.entries}
-    has_gap = any(it.header.seq > 1 and it.header.prev not in ids for it in salvaged.entries)
-    is_blanked = any(entry.is_blanked for entry in salvaged.entries)
-    if salvaged.lost_first_page and (is_blanked or (is_whole and has_gap)):
+    elif salvaged.lost_first_page and _looks_pruned(salvaged, is_whole=is_whole):
+        # The new first page does not list that table.
         salvaged.pruning = b""
+
+
+def _looks_pruned(salvaged: Salvage, *, is_whole: bool) -> bool:
+    """Whether the log has a blanked entry, or a gap that damage does not explain."""
+    entries, mesh_id = salvaged.entries, salvaged.mesh_id() or b""
+    if any(entry.is_blanked for entry in entries):
+        return True
+    ids = {entry.id for entry in entries}
+    has_gap = any(it.header.seq > 1 and it.header.prev not in ids for it in entries)
+    return is_whole and has_gap and all(salvaged.is_signed(it, mesh_id) for it in entries)
 
 
 def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> int:

@@ -184,9 +184,11 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
             f"the export path must be absolute: {args['export']!r:.80}",
             hint="give the full path, starting with /",
         )
+    entry_store = context.node.replica.entry_store
     kind, name, numbers = await _select_entries(context, args["what"], args["limit"])
     rows = []
     for index, n in enumerate(numbers):
+        entry_store.require_current()
         rows.append(_row(context, n))
         if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()

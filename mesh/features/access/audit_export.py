@@ -111,10 +111,12 @@ async def write_export(
 
 
 async def _encoded(replica: Replica, numbers: Iterable[int]) -> AsyncIterator[bytes]:
+    entry_store = replica.entry_store
     for index, n in enumerate(numbers):
-        yield replica.entry_store.read(n).encode()
+        yield entry_store.read(n).encode()
         if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
+            entry_store.require_current()
 
 
 def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]:

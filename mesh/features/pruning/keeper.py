@@ -39,9 +39,14 @@ def twins(node: Node) -> list[NodeKey]:
 
 
 def has_inherited_order(node: Node) -> bool:
-    """Whether this node is the keeper, but has a former keeper's order."""
-    own, is_keeper = node.prunings.own, node.replica.entry_store.ledger.is_keeper
-    return own is not None and not is_keeper(own.keeper) and is_keeper(node.node_key)
+    """Whether this node is the keeper, but the mesh has a former keeper's order."""
+    own, ledger = node.prunings.own, node.replica.entry_store.ledger
+    if not ledger.is_keeper(node.node_key):
+        return False
+    if own is None:
+        # It refused a thief's order. Those that followed get their data back with the new one.
+        return any(ledger.is_retired_root(it.keeper) for it in node.prunings.offers.values())
+    return not ledger.is_keeper(own.keeper)
 
 
 async def renew_order(node: Node) -> None:
