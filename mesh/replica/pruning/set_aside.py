@@ -33,7 +33,7 @@ def set_aside_stubs(
     settled = Settled.of(new, recovery.set_aside).pruned | reissue.settled_in(new).pruned
     settled.update(entry.id for entry in reissue.entries[: reissue.done])
     earlier: dict[WorknodeId, list[Op]] = defaultdict(list)
-    own, visited = LateWrites(), set()
+    own, visited = LateWrites(), set[WorknodeId]()
     for entry in (*recovery.set_aside, *reissue.entries):
         if (data := new.data_of(entry)) is None:
             continue
