@@ -42,7 +42,7 @@ def test_an_old_node_keeps_its_data_and_follows_after_its_upgrade(tmp_path):
         other = ReleasedMachine(tmp_path / "other", BEFORE_PRUNING)
         for run in (old.run("list"), old.run("doctor", "--repair"), other.run("restore", backup)):
             assert run.returncode and "newer version" in run.stderr
-        upgraded.ok("doctor")
+        assert "all hashes and signatures are valid" in upgraded.run("doctor").stdout
 
         newcomer = Machine(tmp_path / "newcomer")
         try:

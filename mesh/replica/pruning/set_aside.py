@@ -30,10 +30,12 @@ def set_aside_stubs(
 ) -> list[bytes]:
     """Add the set-aside entries to *late*, and return the stubs that the old state cannot give."""
     reissue, recovery, old = replica.reissue, replica.recovery, replica.store
+    if not recovery.set_aside and not reissue.entries:
+        return []
     settled = Settled.of(new, recovery.set_aside).pruned | reissue.settled_in(new).pruned
     settled.update(entry.id for entry in reissue.entries[: reissue.done])
     earlier: dict[WorknodeId, list[Op]] = defaultdict(list)
-    own, visited = LateWrites(), set[WorknodeId]()
+    visited = set[WorknodeId]()
     for entry in (*recovery.set_aside, *reissue.entries):
         if (data := new.data_of(entry)) is None:
             continue
@@ -42,20 +44,19 @@ def set_aside_stubs(
             for op in operations:
                 earlier[op.node].append(evolve(op, age=entry.header.hlc - op.age, cites=()))
         else:
-            own.add(data, new.store)
             late.add(data, new.store)
             visited.update(op.node for op in operations if op.code == ops.OP_CREATE)
     restated: list[Op] = []
-    for named in sorted(own.named):
+    for named in sorted(late.named):
         node, path = named, list[Op]()
-        while not (node in visited or new.store.exists(node) or old.exists(node)):
+        while not (node in visited or node in new.store.origins or old.exists(node)):
             visited.add(node)
             creates = [op.payload for op in earlier[node] if isinstance(op.payload, ops.Create)]
             if node in old.origins:
                 creates.append(ops.Create(*old.origins[node], STUB, 0, ops.MODE_AP, b""))
             if not creates:
                 break
-            path[:0] = _restated(node, creates[0], earlier[node], own, secrets)
+            path[:0] = _restated(node, creates[0], earlier[node], late, secrets)
             node = creates[0].parent
         late.named.add(node)
         restated += path

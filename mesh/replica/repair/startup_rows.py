@@ -32,7 +32,7 @@ from mesh.core.errors import StorageError
 from mesh.core.inputs import Now
 from mesh.core.ports import LogReader
 from mesh.core.records import DeletePending, PutMeta, Record
-from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
+from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER, META_RESTORED
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, PendingRows, Row
 
@@ -97,6 +97,8 @@ class StartupRows:
     #: Rows up to this timestamp may come from a copy, and the log may contain them in coalesced
     #: form. Later rows, written before a repair, are this home's own.
     old_until: int = 0
+    #: Whether the rows come from a backup, and the log is not recovered yet.
+    is_restored: bool = False
     #: Records that are not persisted yet.
     unsaved: list[Record] = field(factory=list)
     #: What the log contained once it was fully recovered; None until then.
@@ -112,7 +114,9 @@ class StartupRows:
         now: Now,
     ) -> StartupRows:
         """Load the state. Rows wait for a peer's report, unless the mesh has no other member."""
-        startup_rows = cls(entry_store, author, pending)
+        startup_rows = cls(
+            entry_store, author, pending, is_restored=bool(reader.meta(META_RESTORED))
+        )
         mark = reader.meta(META_EARLY)
         pending.early += decode_ids(mark or b"")
         if mark and not pending.early:
@@ -193,6 +197,18 @@ class StartupRows:
         ops = tuple(op for at, op in enumerate(data.ops) if at not in duplicates)
         return encode_data(evolve(data, ops=ops, registers=None, parsed=None))
 
+    def items_in(self, pruned: EntryStore) -> set[WorknodeId]:
+        """Return the items of the rows that are still to be sealed into a pruned log."""
+        rows = self.pending.rows.values()
+        return {row.cell[0] for row in rows if not self._was_pruned(row, pruned)}
+
+    def _was_pruned(self, row: Row, entry_store: EntryStore) -> bool:
+        """Whether a backup's row went with its item: the original has written on since."""
+        lane = entry_store.ledger.lane(self.author, LANE_DATA)
+        if not self.is_restored or lane is None or not lane.floor:
+            return False
+        return row.hlc < lane.facts(lane.floor)[0] and not entry_store.store.exists(row.cell[0])
+
     def recovered(self) -> list[Record]:
         """
         Once the log is recovered, delete the rows that it contains and release the rest.
@@ -204,10 +220,11 @@ class StartupRows:
             slot
             for slot, row in sorted(self.pending.rows.items())
             if sealed.has(*_write_of(row), may_be_coalesced=row.hlc <= until)
+            or self._was_pruned(row, self.entry_store)
         ]
         self.pending.drop(slots)
         self.release()
-        self._sealed = None
+        self._sealed, self.is_restored = None, False
         records, self.unsaved = self.unsaved, []
         return [DeletePending(tuple(slots)), *records] if slots else records
 

@@ -57,16 +57,18 @@ async def member(keeper, path):
 @pytest.mark.parametrize("lost", ["keeper", "member"])
 async def test_a_restore_brings_no_pruned_work_back(tmp_path, lost, backup):
     async with running(founded(tmp_path / "keeper")) as keeper:
+        (shared,) = await add_tasks(keeper, 1, done=True)
         await member(keeper, tmp_path / "member")
     async with offline(tmp_path / lost) as node:
         stays, done = await one_of_two_done(node)
         await comment(node, stays, "buffered", level=LOCAL)
+        await comment(node, shared, "goes with its task", level=LOCAL)
         back_up(node.home, tmp_path / "before", wall_ms())
     async with running(tmp_path / ("member" if lost == "keeper" else "keeper")) as peer:
         async with running(tmp_path / lost, peer) as node:
             keeper = node if lost == "keeper" else peer
             await healed(node, peer)
-            await prune(keeper, [done])
+            await prune(keeper, [done, shared])
             await agree(node, peer)
             back_up(node.home, tmp_path / "after", wall_ms())
             later = await add_tasks(node, 1, done=True)
