@@ -114,6 +114,20 @@ class Recorder(Protocol):
     def committed(self, *, is_durable: bool) -> None:
         """Record, for replay, whether the database commit for a batch of inputs succeeded."""
 
+    def stop(self, reason: str) -> None:
+        """End the recording early."""
+
+
+@define(eq=False)
+class _Turn:
+    """A call of `Driver.alone`."""
+
+    prepare: Callable[[], None]
+    change: Callable[[], Input]
+    done: trio.Event = field(factory=trio.Event)
+    began_s: float = 0.0
+    error: Exception | None = None
+
 
 @define(eq=False)
 class Driver(Generic[E]):
@@ -148,8 +162,7 @@ class Driver(Generic[E]):
     #: Whether the last batch ended with inputs still waiting.
     is_overloaded: bool = False
     after_batch: Callable[[], None] = lambda: None
-    #: What `alone` waits to run, and the event that ends the wait.
-    _alone: tuple[Callable[[], Input], trio.Event] | None = None
+    _alone: _Turn | None = None
     _windows: Windows = field(factory=Windows)
     _hints: OrderedDict[Address, Found] = field(factory=OrderedDict)
     _first_link: int = 0
@@ -212,47 +225,45 @@ class Driver(Generic[E]):
             for window in seen:
                 window.check()
 
-    async def alone(self, change: Callable[[], Input]) -> float:
+    async def alone(self, prepare: Callable[[], None], change: Callable[[], Input]) -> float:
         """
-        Call *change* between two batches, and handle the input that it returns as a batch.
+        Call *prepare* and *change* between two batches, and handle the resulting input as a batch.
 
-        It may replace the database. If it raises, the engine is therefore reloaded, and the error
-        is raised here. Return how many seconds the node stood still.
+        An error of either is raised here. *change* may replace the database, so after its error the
+        engine is also reloaded. Return how many seconds the node stood still.
         """
-        began_s, done = 0.0, trio.Event()
-        errors: list[MeshError] = []
-
-        def guarded() -> Input:
-            nonlocal began_s
-            began_s = trio.current_time()
-            try:
-                return change()
-            except Exception as error:
-                errors.append(step.storage_error(error))
-                raise BatchFailed(StorageError(errors[0].message)) from error
-
-        self._alone = guarded, done
+        turn = self._alone = _Turn(prepare, change)
         self.inbox.put_back(())
         try:
-            await done.wait()
+            await turn.done.wait()
         finally:
             self._alone = None
-        if errors:
-            raise errors[0]
-        return trio.current_time() - began_s
+        if turn.error is not None:
+            raise turn.error
+        return trio.current_time() - turn.began_s
 
-    async def _run_alone(self, change: Callable[[], Input], done: trio.Event) -> None:
+    async def _run_alone(self, turn: _Turn) -> None:
         def collect(taken: list[Input], _: list[Effect]) -> list[Effect]:
             self.readers.close_barrier()
-            # A recording cannot be replayed across a change of the database.
-            self._recorder = None
-            taken.append(change())
+            if self._recorder is not None:
+                self._recorder.stop("a recording cannot be replayed across a pruning")
+                self._recorder = None
+            try:
+                taken.append(turn.change())
+            except Exception as error:
+                turn.error = error
+                raise BatchFailed(StorageError(f"cannot replace the database: {error}")) from error
             return self._flush(self._handle(taken[0], self._clock()))
 
-        self._alone = None
-        await self._attempt(collect)
-        self._note_change()
-        done.set()
+        self._alone, turn.began_s = None, trio.current_time()
+        try:
+            turn.prepare()
+        except Exception as error:  # noqa: BLE001 - `alone` raises it
+            turn.error = error
+        else:
+            await self._attempt(collect)
+            self._note_change()
+        turn.done.set()
 
     async def _window(self) -> Window | None:
         if self._windows.current() is None and self.failure is None and self.requests.is_open:
@@ -280,7 +291,7 @@ class Driver(Generic[E]):
                     self._fail([], self._rebuild_reason)
                     continue
                 if self._alone is not None:
-                    await self._run_alone(*self._alone)
+                    await self._run_alone(self._alone)
                     continue
                 window = None
                 if self._windows.is_wanted:

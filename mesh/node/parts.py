@@ -262,6 +262,7 @@ async def _config(store: SqliteStore, bound: Sequence[Address], options: Options
 def _load(
     store: SqliteStore, signer: SeedSigner, rng: random.Random, config: EngineConfig, now: Now
 ) -> Engine:
+    store.reopen()
     load = partial(Engine.load, store, signer=signer, rng=rng, config=config, now=now)
     return load_bootstrapped(store, signer.public, load) if store.meta(META_UNVERIFIED) else load()
 

@@ -7,9 +7,12 @@ start deletes the unfinished one. Links, heartbeats and claims are not interrupt
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Generator
+import shutil
+from collections.abc import Callable, Generator
+from contextlib import suppress
+from functools import partial
+from math import inf
 from pathlib import Path
-from time import perf_counter
 from typing import Any, Final, TypeVar
 
 import trio
@@ -18,24 +21,31 @@ from capability.pruning import Pruning
 from crdt.classes import define, field
 from crdt.hlc import pack
 from mesh.core.effects import Log
-from mesh.core.errors import MeshError, Unavailable
-from mesh.core.inputs import FetchKept, Swapped, Wanted
+from mesh.core.errors import MeshError, StorageError
+from mesh.core.inputs import Seal, Swapped, Wanted
 from mesh.engine.engine import Engine
 from mesh.node.clock import system_now
 from mesh.node.crashpoints import reach
 from mesh.node.driver import Driver
-from mesh.node.step import storage_error
+from mesh.node.pruned_files import PrunedFiles
+from mesh.node.sliced_work import in_slices, reloaded
+from mesh.node.step import internal_error, storage_error
 from mesh.node.swap import remove
 from mesh.replica.pruning.compose import Composed
 from mesh.replica.pruning.exchange import Attempt
-from mesh.replica.pruning.rewrite import Rewrite, fetch_manifest, sign
+from mesh.replica.pruning.rewrite import Rewrite, Steps, fetch_manifest, sign
 from mesh.storage import SqliteStore
 from mesh.storage.index_file import delete_index
+from mesh.storage.side_readers import DatabaseInUse, without_side_readers
 
 _T = TypeVar("_T")
-#: How long the work runs before the node gets a turn. No shorter than a batch, so that the rewrite
-#: gains on a busy node's log.
-SLICE_S: Final = 0.05
+#: The new database leaves this much of the disk to the one in use: twice its write-ahead log.
+RESERVE_BYTES: Final = 8 * 1024 * 1024
+#: How long the swap waits for a backup or another program to close the database. A guess.
+IN_USE_S_MAX: Final = 300.0
+IN_USE_POLL_S: Final = 1.0
+#: The pause before files that could not be deleted yet are tried again.
+_FILES_RETRY_S: Final = 60.0
 
 
 @define(eq=False)
@@ -49,11 +59,15 @@ class Pruner:
     lock: trio.Lock = field(factory=trio.Lock)
     #: The rewrite in progress.
     rewrite: Rewrite | None = None
-    #: Called when a rewrite has passed its checks, before the swap.
-    before_swap: list[Callable[[Rewrite], Awaitable[None]]] = field(factory=list)
-    #: Called once the node runs on the new database.
+    files: PrunedFiles = field(init=False)
+    #: Called when the new database has been swapped in. They must not read the replica.
     after_swap: list[Callable[[], None]] = field(factory=list)
-    _offered: trio.Event = field(factory=trio.Event)
+    _wake: trio.Event = field(factory=trio.Event)
+    #: When to delete the files of pruned items, on trio's clock.
+    _files_due_s: float = 0.0
+
+    def __attrs_post_init__(self) -> None:
+        self.files = PrunedFiles(self.store.path.parent, self.driver, self.log)
 
     @property
     def path(self) -> Path:
@@ -62,19 +76,24 @@ class Pruner:
 
     def after_batch(self) -> None:
         if self.driver.engine.machines.prunings.attempt() is not None:
-            self._offered.set()
+            self._wake.set()
 
     async def run(self) -> None:
         """Follow the orders that peers offer, until cancelled."""
         async with self.lock:
-            remove(self.path)
+            self._remove_target()
         while True:
-            await self._offered.wait()
-            self._offered = trio.Event()
+            self._wake = trio.Event()
             async with self.lock:
+                if trio.current_time() >= self._files_due_s:
+                    await self._delete_files()
                 attempt = self.driver.engine.machines.prunings.attempt()
-                if attempt is not None and system_now().mono_ms >= attempt.retry_ms:
+                pause_s = (attempt.retry_ms - system_now().mono_ms) / 1000 if attempt else inf
+                if attempt is not None and pause_s <= 0:
                     await self._follow(attempt)
+                    continue
+            with trio.move_on_at(min(trio.current_time() + pause_s, self._files_due_s)):
+                await self._wake.wait()
 
     async def _follow(self, attempt: Attempt) -> None:
         try:
@@ -84,7 +103,7 @@ class Pruner:
         except Exception as error:  # noqa: BLE001 - the node keeps its data, and goes on
             if self.driver.engine.machines.prunings.attempt() not in (attempt, None):
                 return  # The peer has moved on to a later order, which is followed instead.
-            attempt.fail(storage_error(error), system_now())
+            attempt.fail(_explained(error), system_now())
             fields = ("generation", attempt.order.generation), ("error", str(attempt.error))
             self.log(Log("warning", "pruning.failed", fields))
 
@@ -92,30 +111,15 @@ class Pruner:
         """As the keeper, sign a pruning and swap it in. The caller holds `lock`."""
         await self.driver.readers.settled()
         pruning = sign(self.driver.engine.replica, composed, system_now())
-        await self._prune(pruning, composed)
+        try:
+            await self._prune(pruning, composed)
+        except OSError as error:
+            raise storage_error(error) from error
         return pruning
 
     async def work(self, steps: Generator[Wanted | None, Any, _T]) -> _T:
         """Run *steps* in slices, each on durable state, and fetch what they want from a peer."""
-        entry_store = self.driver.engine.replica.entry_store
-        answer: object = None
-        while True:
-            await trio.lowlevel.checkpoint()
-            await self.driver.readers.settled()
-            if self.driver.engine.replica.entry_store is not entry_store:
-                raise _reloaded()
-            until_s = perf_counter() + SLICE_S
-            try:
-                wanted = steps.send(answer)
-                while wanted is None and perf_counter() < until_s:
-                    wanted = steps.send(None)
-            except StopIteration as end:
-                result: _T = end.value
-                return result
-            answer = None if wanted is None else await self._fetch(wanted)
-
-    async def _fetch(self, wanted: Wanted) -> object:
-        return await self.driver.request(lambda number: FetchKept(number, wanted))
+        return await in_slices(self.driver, steps)
 
     async def _prune(self, pruning: Pruning, composed: Composed | None) -> None:
         remove(self.path)
@@ -123,41 +127,85 @@ class Pruner:
             with SqliteStore(self.path) as target:
                 target.defer_syncs()
                 replica = self.driver.engine.replica
-                # Subscribers that lag may still resume from events that are this recent.
-                since_hlc = pack(pruning.manifest.horizon_ms, 0)
                 rewrite = self.rewrite = Rewrite(replica, pruning, target, system_now, composed)
                 reach("pruning_begun")
-                await self.work(rewrite.steps())
-                for prepare in self.before_swap:
-                    await prepare(rewrite)
+                await self._build(rewrite, rewrite.steps())
+                if rewrite.secrets():
+                    # Only an entry can be redacted again, and a buffered write is in none.
+                    await self.driver.request(Seal)
+                    await self.files.erase(rewrite)
                 await trio.to_thread.run_sync(target.sync)
-                await self.work(rewrite.catch_up())
-                reach("pruning_built")
-                stall_s = await self.driver.alone(lambda: self._swap(rewrite, target, since_hlc))
+                stall_s = await self._swap_when_unused(rewrite, target)
         finally:
             self.rewrite = None
-            remove(self.path)
-        for notify in self.after_swap:
-            notify()
+            self._remove_target()
         fields = ("generation", pruning.order.generation), ("stall_ms", round(stall_s * 1000))
         self.log(Log("info", "pruning.done", fields))
+        if rewrite.has_survivors:
+            self.log(Log("warning", "pruning.not_erased", (("where", str(self.store.path)),)))
+        await self._delete_files()
 
-    def _swap(self, rewrite: Rewrite, target: SqliteStore, since_hlc: int) -> Swapped:
+    async def _build(self, rewrite: Rewrite, steps: Steps[None]) -> None:
+        await in_slices(self.driver, steps, entry_store=rewrite.old, check=self._require_room)
+
+    def _require_room(self) -> None:
+        if shutil.disk_usage(self.path.parent).free < RESERVE_BYTES:
+            raise StorageError(
+                f"the disk of {self.path.parent} has no room for the pruned database",
+                hint="free some space: what stays is copied before the old database is deleted",
+            )
+
+    async def _swap_when_unused(self, rewrite: Rewrite, target: SqliteStore) -> float:
+        """Swap *target* in once nothing else has the database open. Return the stall in seconds."""
+        give_up_s = trio.current_time() + IN_USE_S_MAX
+        finish, swap = partial(self._finish, rewrite, target), partial(self._swap, rewrite, target)
+        while True:
+            await self._build(rewrite, rewrite.catch_up())
+            reach("pruning_built")
+            try:
+                with without_side_readers(self.store.path):
+                    return await self.driver.alone(finish, swap)
+            except DatabaseInUse:
+                if trio.current_time() >= give_up_s:
+                    raise
+            self.log(Log("info", "pruning.waiting"))
+            await trio.sleep(IN_USE_POLL_S)
+
+    def _finish(self, rewrite: Rewrite, target: SqliteStore) -> None:
         engine = self.driver.engine
         is_current = engine.machines.prunings.is_later(rewrite.pruning.order)
         if engine.replica.entry_store is not rewrite.old or not is_current:
-            raise _reloaded()
+            raise reloaded()
+        self.store.require_sole_use()
         metadata = rewrite.finish()
-        target.copy_local_data(self.store, since_hlc)
+        # Subscribers that lag may still resume from events that are this recent.
+        target.copy_local_data(self.store, pack(rewrite.pruning.manifest.horizon_ms, 0))
         target.commit(metadata)
+        target.sync()
+
+    def _swap(self, rewrite: Rewrite, target: SqliteStore) -> Swapped:
         # Before the rename, so that no crash leaves pruned text in it.
         delete_index(self.path.parent)
+        # The keeper's caller may hang up before it has deleted the files.
+        self._files_due_s = 0.0
+        self._wake.set()
         self.store.replace_with(target, reach)
+        for notify in self.after_swap:
+            notify()
         return Swapped(tuple(sorted(rewrite.changed)))
 
+    async def _delete_files(self) -> None:
+        is_done = False
+        try:
+            is_done = await self.files.delete_unused()
+        except Exception as error:  # noqa: BLE001 - the pruning itself has succeeded
+            self.log(Log("warning", "pruning.files_left", (("error", str(_explained(error))),)))
+        self._files_due_s = inf if is_done else trio.current_time() + _FILES_RETRY_S
 
-def _reloaded() -> MeshError:
-    return Unavailable(
-        "the node's state or the mesh's keeper changed during the pruning, so nothing was removed",
-        hint="try again",
-    )
+    def _remove_target(self) -> None:
+        with suppress(OSError):  # The next pruning reports it.
+            remove(self.path)
+
+
+def _explained(error: Exception) -> MeshError:
+    return storage_error(error) if isinstance(error, MeshError | OSError) else internal_error(error)

@@ -124,12 +124,12 @@ class Recorder:
             data = pack(frame)
         except CodecError as error:
             # A program can submit a malformed request, which the engine then rejects.
-            self._stop(f"an input cannot be encoded: {error}")
+            self.stop(f"an input cannot be encoded: {error}")
             return
         if self.bytes_written + len(data) > self.bytes_max:
             full = pack(("full",))
             self._guard(lambda file: file.write(len(full).to_bytes(_LENGTH_BYTES, "big") + full))
-            self._stop("the recording has reached its size limit")
+            self.stop("the recording has reached its size limit")
             return
         self.bytes_written += _LENGTH_BYTES + len(data)
         self._guard(lambda file: file.write(len(data).to_bytes(_LENGTH_BYTES, "big") + data))
@@ -140,9 +140,9 @@ class Recorder:
         try:
             action(self._file)
         except OSError as error:
-            self._stop(f"cannot write to the disk: {error.strerror}")
+            self.stop(f"cannot write to the disk: {error.strerror}")
 
-    def _stop(self, reason: str) -> None:
+    def stop(self, reason: str) -> None:
         self._log(Log("warning", "recorder.stopped", (("reason", reason),)))
         file, self._file = self._file, None
         if file is not None:

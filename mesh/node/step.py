@@ -56,7 +56,7 @@ def handle(engine: EnginePort, item: Input, now: Now) -> list[Effect]:
             return [_line("engine.refused", error, item)]
         return [Reply(number, error=error)]
     except Exception as error:
-        raise BatchFailed(_internal_error(error)) from error
+        raise BatchFailed(internal_error(error)) from error
 
 
 def _guard(step: Callable[[], list[Effect]]) -> list[Effect]:
@@ -65,7 +65,7 @@ def _guard(step: Callable[[], list[Effect]]) -> list[Effect]:
     except MeshError as error:
         raise BatchFailed(error) from error
     except Exception as error:
-        raise BatchFailed(_internal_error(error)) from error
+        raise BatchFailed(internal_error(error)) from error
 
 
 def _line(event: str, error: MeshError, item: Input) -> Log:
@@ -74,7 +74,7 @@ def _line(event: str, error: MeshError, item: Input) -> Log:
     return Log("warning", event, fields)
 
 
-def _internal_error(error: Exception) -> MeshError:
+def internal_error(error: Exception) -> MeshError:
     return MeshError(
         f"internal error: {type(error).__name__}: {error}",
         hint="nothing was written; please report it with node.log",

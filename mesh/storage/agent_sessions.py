@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -118,9 +118,15 @@ def prune(home: Path, has_ended: Mapping[str, bool], now_s: float) -> None:
                 marker.touch()
                 os.utime(marker, (now_s, now_s))
             elif marker.stat().st_mtime < now_s - KEEP_DAYS * 86_400:
-                for place, record in sessions_of(home, task):
-                    _delete_transcripts(record, (place / _RECORD).stat().st_mtime)
-                shutil.rmtree(marker.parent, ignore_errors=True)
+                delete(home, [task])
+
+
+def delete(home: Path, tasks: Iterable[str]) -> None:
+    """Delete the sessions of *tasks*. Raises OSError."""
+    for task in tasks:
+        for place, record in sessions_of(home, task):
+            _delete_transcripts(record, (place / _RECORD).stat().st_mtime)
+        shutil.rmtree(home / FOLDER / task, ignore_errors=True)
 
 
 def _delete_transcripts(record: SessionRecord, written_s: float) -> None:

@@ -12,6 +12,7 @@ import fcntl
 import os
 import re
 import shutil
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -125,6 +126,16 @@ def _open_locked(path: Path) -> int:
         os.close(descriptor)
         copy.unlink(missing_ok=True)
     return _open_locked(path)
+
+
+def delete(home: Path, tasks: Iterable[str]) -> None:
+    """Delete the logs of *tasks*, except those that are being written. Raises OSError."""
+    for task in tasks:
+        for path in list((home / FOLDER / task).glob("*")):
+            if not is_being_written(path):
+                path.unlink(missing_ok=True)
+        with suppress(OSError):
+            (home / FOLDER / task).rmdir()
 
 
 def prune(home: Path, now_s: float) -> None:

@@ -21,6 +21,7 @@ _FILES: Final = (
     "mesh.db.part",
     "mesh.db.pruning*",
     "index.db.check*",
+    "pruned-files",
 )
 
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing
 from pathlib import Path
 
-from mesh.storage.schema import open_reader, storage_error
+from mesh.storage.schema import storage_error
+from mesh.storage.side_readers import side_reader
 
 
 def sizes(path: Path) -> dict[str, int] | None:
@@ -19,7 +19,7 @@ def sizes(path: Path) -> dict[str, int] | None:
         StorageError: The database cannot be read.
     """
     try:
-        with closing(open_reader(path)) as reader:
+        with side_reader(path) as reader:
             rows = reader.execute(
                 "SELECT tbl_name, sum(pgsize) FROM dbstat "
                 "JOIN sqlite_master USING (name) GROUP BY tbl_name"

@@ -38,6 +38,7 @@ from mesh.storage.log import Log
 from mesh.storage.packing import rows_since, unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged
 from mesh.storage.schema import damaged, is_unusable, open_reader, open_writer, storage_error
+from mesh.storage.side_readers import DatabaseInUse, side_reader
 from mesh.storage.transaction import LAST_CURSOR, LAST_N, Transaction
 from mesh.storage.wal import wal_of
 
@@ -52,7 +53,7 @@ class SqliteStore:
     It implements `mesh.core.ports.LogReader`.
     """
 
-    __slots__ = ("_keys", "_lock", "_log", "_path", "_reader", "_writer", "commits")
+    __slots__ = ("_keys", "_lock", "_log", "_must_reopen", "_path", "_reader", "_writer", "commits")
 
     def __init__(self, path: Path) -> None:
         """
@@ -62,6 +63,7 @@ class SqliteStore:
             StorageError: It cannot be opened, or is damaged, foreign or from a newer version.
         """
         self._path = path
+        self._must_reopen = False
         # Serializes commits, and makes `close` wait for the last one.
         self._lock = Lock()
         self.commits = Timing()
@@ -215,13 +217,12 @@ class SqliteStore:
         self._writer.execute("PRAGMA synchronous = NORMAL")
 
     def sync(self) -> None:
-        """Move all commits from the write-ahead log into the file, durably. Raises StorageError."""
+        """Move the commits from the write-ahead log into the file, durably. Raises StorageError."""
         try:
-            is_busy, *_ = self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+            # It does not wait for other programs' readers, which keep the log from being deleted.
+            self._writer.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         except sqlite3.Error as error:
             raise storage_error(self._path, "commit", error) from error
-        if is_busy:
-            raise _in_use(self._path)
 
     def copy_local_data(self, source: SqliteStore, since_hlc: int) -> None:
         """Copy what the log does not give: metadata, peers, buffered writes, recent events."""
@@ -241,19 +242,15 @@ class SqliteStore:
         Close *other*, and make its file this store's with one rename. *reach* gets crash points.
 
         Raises:
-            StorageError: The store is open again, on the old file or the new one.
+            StorageError: The store has the old file or the new one, and may need `reopen`.
         """
         other.sync()
         other.close()
-        with self._lock:
-            self.sync()
-            reach("pruning_synced")
-            self._reader.close()
-            self._writer.close()
+        if wal_of(other.path).exists():
+            raise DatabaseInUse.at(other.path)
+        reach("pruning_synced")
+        with self._closed():
             try:
-                # The last connection deletes the write-ahead log. Any other would keep using it.
-                if wal_of(self._path).exists():
-                    raise _in_use(self._path)
                 sync_folder(self._path.parent)
                 reach("pruning_closed")
                 other.path.replace(self._path)
@@ -261,19 +258,46 @@ class SqliteStore:
                 sync_folder(self._path.parent)
             except OSError as error:
                 raise storage_error(self._path, "replace the database", error) from error
-            finally:
-                self._writer = open_writer(self._path)
-                self._reader = open_reader(self._path)
-                self._keys.clear()
-                self._log = Log(self._path, self._rows)
         reach("pruning_reopened")
+
+    def require_sole_use(self) -> None:
+        """Raise DatabaseInUse if another program has the file open."""
+        with self._closed():
+            pass
+
+    @contextmanager
+    def _closed(self) -> Iterator[None]:
+        with self._lock:
+            self.sync()
+            self._reader.close()
+            self._writer.close()
+            self._must_reopen = True
+            try:
+                # The last connection deletes the write-ahead log. Any other would keep using it.
+                if wal_of(self._path).exists():
+                    raise DatabaseInUse.at(self._path)
+                yield
+            finally:
+                self.reopen()
+
+    def reopen(self) -> None:
+        """Open the file if a swap has left it closed. Raises StorageError, and can be repeated."""
+        if self._must_reopen:
+            self._writer.close()
+            self._writer = open_writer(self._path)
+            self._reader = open_reader(self._path)
+            self._keys.clear()
+            self._log = Log(self._path, self._rows)
+            self._must_reopen = False
 
     # ---- reading
 
     def _rows(self, statement: str, *values: object) -> list[tuple[object, ...]]:
         try:
             return self._reader.execute(statement, values).fetchall()
-        except sqlite3.ProgrammingError:
+        except sqlite3.ProgrammingError as error:
+            if self._must_reopen:
+                raise storage_error(self._path, "read", error) from error
             raise
         except sqlite3.Error as error:
             raise storage_error(self._path, "read", error) from error
@@ -437,13 +461,6 @@ class SqliteStore:
         return problems
 
 
-def _in_use(path: Path) -> StorageError:
-    return StorageError(
-        f"{path}: cannot replace the database while a backup or another program reads it",
-        hint="try again when that has ended",
-    )
-
-
 def copy_database(source_path: Path, path: Path) -> None:
     """
     Write a consistent, owner-only copy of the database *source_path* to the new file *path*.
@@ -461,7 +478,7 @@ def copy_database(source_path: Path, path: Path) -> None:
         raise storage_error(path, "create the copy", error) from error
     try:
         # Use a separate connection, so that any thread can call this.
-        with closing(open_reader(source_path)) as source, closing(sqlite3.connect(path)) as copy:
+        with side_reader(source_path) as source, closing(sqlite3.connect(path)) as copy:
             source.backup(copy)
     except StorageError:
         path.unlink(missing_ok=True)

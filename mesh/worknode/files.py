@@ -36,6 +36,8 @@ ADDED: Final = "_added_files"
 #: can keep copies without the permission to edit.
 COPIES: Final = "_copies"
 
+#: The body of a file that a pruning has deleted.
+ERASED_BODY: Final = "A pruning deleted this file, because it contained redacted text."
 ROLE_DEFAULT: Final = "file"
 ROLE_LOG: Final = "log"
 #: Files that the mesh attaches for its own use. Lists of work and of artifacts leave them out.

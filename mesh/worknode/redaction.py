@@ -8,7 +8,7 @@ It therefore adds no second copy and no hash that guesses could be tested agains
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from capability.ops import NS_CONFIG
@@ -28,7 +28,7 @@ SECRET_CHARS_MIN: Final = 8
 REDACTIONS_MAX: Final = 100
 #: The shortest text that may have been cut off without an ellipsis. Derived titles are cut at 80
 #: characters or more.
-_CUT_CHARS_MIN: Final = 80
+CUT_CHARS_MIN: Final = 80
 POINTER: Final = struct.Struct(">32sII")
 #: Keys whose values programs depend on, and which cannot hold a pasted secret.
 _STRUCTURAL: Final = frozenset({"id", "short", "parent", "entry", "kind", "status", "stage", "at"})
@@ -60,18 +60,33 @@ def redactions(replica: Redactable) -> dict[bytes, str]:
     """
     Return the secrets to hide from output, keyed by their encoded location in the log.
 
-    A secret is left out if the entry that contains it has not arrived yet.
+    A secret is left out if the entry that contains it has not arrived yet, or if it is erased.
     """
     store = replica.store
     if not (pointers := _pointers(store)):
         return {}
     for pointer in pointers:
         if pointer not in store.secrets:
-            entry_id, offset, length = POINTER.unpack(pointer)
-            if body := replica.body_of(entry_id):
-                store.secrets[pointer] = body[offset : offset + length].decode(errors="replace")
+            body = replica.body_of(POINTER.unpack(pointer)[0])
+            if body:
+                store.secrets[pointer] = _text_at(pointer, body)
     secrets = ((pointer, store.secrets.get(pointer, "")) for pointer in pointers)
     return {pointer: secret for pointer, secret in secrets if len(secret) >= SECRET_CHARS_MIN}
+
+
+def redacted_texts(store: Store, body_of: Callable[[bytes], bytes]) -> set[str]:
+    """Return the texts at which the redactions of *store* point in any log, without caching."""
+    texts = (_text_at(it, body_of(POINTER.unpack(it)[0])) for it in _pointers(store))
+    return {text for text in texts if len(text) >= SECRET_CHARS_MIN}
+
+
+def _text_at(pointer: bytes, body: bytes) -> str:
+    """Return the text at *pointer*; empty if a pruning has left mostly asterisks or padding."""
+    _, offset, length = POINTER.unpack(pointer)
+    data = body[offset : offset + length]
+    legible = len(data.translate(None, b"*\0"))
+    is_erased = legible < SECRET_CHARS_MIN and 2 * legible < len(data)
+    return "" if is_erased else data.decode(errors="replace")
 
 
 def secrets_of(replica: Redactable) -> list[str]:
@@ -80,8 +95,12 @@ def secrets_of(replica: Redactable) -> list[str]:
 
     They include each secret as it appears in a title or path that was derived from it and stored.
     """
+    return with_derived_forms(redactions(replica).values())
+
+
+def with_derived_forms(secrets: Iterable[str]) -> list[str]:
     forms = []
-    for secret in redactions(replica).values():
+    for secret in secrets:
         line = " ".join(secret.split())
         forms += [secret, line, line.replace("/", "-")]
     unique = (form for form in dict.fromkeys(forms) if len(form) >= SECRET_CHARS_MIN)
@@ -99,7 +118,7 @@ def replace_secrets(value: Any, secrets: Sequence[str]) -> Any:
     """Return *value* with each of *secrets* replaced by a placeholder in all nested strings."""
     match value:
         case str():
-            is_long = len(value) >= _CUT_CHARS_MIN
+            is_long = len(value) >= CUT_CHARS_MIN
             for secret in secrets:
                 if secret[:SECRET_CHARS_MIN] in value:
                     value = _hide_cut(value.replace(secret, REDACTED), secret, is_long=is_long)

@@ -7,6 +7,7 @@ from typing import Final
 
 import trio
 
+from capability.ops import NS_PLAIN
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown
 from mesh.core.inputs import FetchFile
@@ -15,7 +16,8 @@ from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import holders
 from mesh.node.file_subjects import file_subject
 from mesh.operations.context import Context
-from mesh.worknode.files import FileRecord, file_record
+from mesh.worknode.files import ERASED_BODY, FileRecord, file_record
+from mesh.worknode.reading import register
 from mesh.worknode.result_logs import log_from_result
 
 #: The interval of progress reports, and the pause between two searches for a holder.
@@ -99,6 +101,8 @@ def _still_live(context: Context, record: FileRecord) -> FileRecord:
     current = file_record(context.node.replica.store, record.id)
     if current is None or not is_live(context.node, current):
         state = "has expired" if current and not current.is_deleted else "was deleted"
+        if register(context.node.replica, record.id, NS_PLAIN, "body") == ERASED_BODY:
+            state = "contained redacted text and was deleted by a pruning"
         raise NotFound(
             f"the file {record.name!r:.200} {state}, so its content is no longer available",
             hint="attach it again",

@@ -13,6 +13,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
 from mesh.engine.hello import is_member
+from mesh.node import pruned_files
 from mesh.node.node import Node
 from mesh.replica.transient import is_ephemeral
 from mesh.worknode.files import FileRecord
@@ -99,14 +100,7 @@ def may_discard(node: Node) -> bool:
     During a first download, a repair or a key change, a record or its pin may be yet to come. A
     revoked node has lost records that a new key can write again.
     """
-    replica = node.replica
-    return not (
-        replica.entry_store.is_behind
-        or replica.recovery.is_active
-        or replica.reissue.is_active
-        or replica.writer.blocked
-        or replica.writer.session_grants.revocation_reason()
-    )
+    return pruned_files.may_discard(node.replica)
 
 
 def is_present(node: Node, key: NodeKey) -> bool:

@@ -52,7 +52,7 @@ class FileStorage:
     node: Node
     blobs: BlobStore
     quota: Callable[[], int | None] = lambda: None
-    lock: trio.Lock = field(factory=trio.Lock)
+    lock: trio.Lock = field(init=False)
     _index: FileIndex | None = None
     _reserved: int = 0
     #: The sum of all ended reservations, and what the last scan found beyond that sum. Together
@@ -61,6 +61,7 @@ class FileStorage:
     _offset: int | None = None
 
     def __attrs_post_init__(self) -> None:
+        self.lock = self.node.pruner.files.lock
         self.node.pruner.after_swap.append(self._drop_index)
 
     def _drop_index(self) -> None:

@@ -56,10 +56,11 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
             )
         writes += [RemoveFromSet(root, *REDACTIONS[:2], pointer) for pointer in existing]
     elif not existing:
-        if len(redacted) >= REDACTIONS_MAX:
+        if len(set(redacted.values())) >= REDACTIONS_MAX:
             raise Precondition(
                 f"the mesh already has {REDACTIONS_MAX} redactions, which is the limit",
-                hint="remove one whose secret has been replaced: mesh redact ITEM --undo --file -",
+                hint="erase them with `mesh prune`, or remove one whose secret has been replaced: "
+                "mesh redact ITEM --undo --file -",
             )
         writes.append(AddToSet(root, *REDACTIONS[:2], _pointer(replica, item, secret)))
     if writes:

@@ -7,6 +7,7 @@ point into bodies, keep their offsets.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from attrs import evolve
@@ -20,8 +21,9 @@ from crdt.classes import define, field
 from crdt.codec import Value, encode
 from crdt.hlc import milliseconds
 from mesh.replica.pruning.choice import Choice
+from mesh.replica.pruning.erasing import Erasing
 from mesh.replica.state.entry_store import EntryStore
-from mesh.worknode.erasure import erased_operation
+from mesh.worknode.erasure import Eraser
 
 #: The body of an entry that stays only because it is a lane's floor.
 EMPTY_BODY: Final = encode_data(Data(b"", (), 0, b"", (), (), ()))
@@ -35,6 +37,13 @@ class Blanking:
     choice: Choice
     #: The items from which text was erased.
     erased: set[WorknodeId] = field(factory=set)
+    _erasing: Erasing | None = None
+
+    def prepare(self) -> Iterator[None]:
+        """Find the secrets, before the first `body`. Cost: reads the log, if there are any."""
+        if self.choice.secrets:
+            self._erasing = Erasing(self.entry_store, Eraser(self.choice.secrets))
+            yield from self._erasing.prepare(self.choice.floors.last)
 
     def body(self, n: int, data: Data) -> bytes:
         """Return the new body of entry *n*; `EMPTY_BODY` if none of its operations stays."""
@@ -56,9 +65,9 @@ class Blanking:
             return fields
         if op.node in self.choice.items or self._is_overwritten(n, index, op):
             return padding(len(encode(fields)))
-        if not self.choice.secrets:
+        if self._erasing is None:
             return fields
-        clean = erased_operation(fields, self.choice.secrets)
+        clean = self._erasing.operation(dot(n, index), op, fields)
         if clean != fields:
             self.erased.add(op.node)
         return clean

@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 
 from attrs import evolve
 
+from capability.data_body import build_data, encode_data
 from capability.entry import Entry, decode_entry
 from capability.errors import CapabilityError
 from capability.ids import WorknodeId
@@ -28,6 +29,7 @@ from mesh.core.ports import LogReader
 from mesh.core.records import PutEntry, PutMeta, PutProof, PutPruning, Record
 from mesh.replica.pruning import safeguards
 from mesh.replica.pruning.compose import Composed
+from mesh.replica.pruning.erasing import Survivors
 from mesh.replica.pruning.exchange import IDS_MAX
 from mesh.replica.pruning.set_aside import set_aside_stubs
 from mesh.replica.replica import RULES_VERSION, Replica
@@ -36,8 +38,7 @@ from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIE
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.load import empty_entry_store, read_proof
 from mesh.replica.write.stubs import LateWrites, held_claims, stubs_record
-from mesh.worknode.redaction import secrets_of
-from mesh.worknode.store import Store
+from mesh.worknode.redaction import redacted_texts, with_derived_forms
 
 _T = TypeVar("_T")
 #: Work in short steps. A step may yield what it wants from a peer, and is then sent the answer.
@@ -113,6 +114,9 @@ class Rewrite:
     new: EntryStore = field(init=False)
     #: The items that changed by entries which this replica did not have.
     changed: set[WorknodeId] = field(factory=set)
+    #: Whether `finish` has found erased text that the new log still has elsewhere.
+    has_survivors: bool = False
+    _survivors: Survivors = field(init=False)
     _late: LateWrites = field(factory=LateWrites)
     _records: list[Record] = field(factory=list)
     #: The old local number up to which the entries beyond the floors are copied.
@@ -125,6 +129,7 @@ class Rewrite:
         verifier = replica.admission.verifier
         self.new = empty_entry_store(self.target, replica.mesh_id, replica.author, verifier)
         self.new.fold.is_quiet = True
+        self._survivors = Survivors(self.new, replica.body_of)
 
     def steps(self) -> Steps[None]:
         """
@@ -151,6 +156,8 @@ class Rewrite:
             if (data := self.new.data_at(n)) is not None:
                 self._late.add(data, self.new.store)
             yield None
+        for _ in self._survivors.seek():
+            yield None
         yield from self._evict()
         yield from self.catch_up()
 
@@ -169,12 +176,15 @@ class Rewrite:
         self._late.named.update(held)
         stubs = self._late.stubs(self.old.store, self.new.store, secrets) + for_repair
         stubs += held_claims(self.old.store, self.new.store, self.replica.author, held)
+        redactions = self._survivors.redactions()
+        self.has_survivors = bool(redactions)
+        stubs += [encode_data(build_data([op])) for op in redactions]
         loan = (META_UNVERIFIED, META_BACKFILL, META_BOOTSTRAP_FAILED)
         return [stubs_record(self.replica.stubs + stubs), *(PutMeta(key, b"") for key in loan)]
 
     def secrets(self) -> list[str]:
         """Return the redacted texts as the old log has them, even if the redactions are news."""
-        return secrets_of(_OldBodies(self.new.store, self.replica.body_of))
+        return with_derived_forms(sorted(redacted_texts(self.new.store, self.replica.body_of)))
 
     # -- the manifest's entries -----------------------------------------------------------------
 
@@ -305,11 +315,3 @@ def _malformed() -> safeguards.PruningRefused:
         "the entries that the pruning keeps do not lead to its floors",
         hint="run `mesh doctor` on the keeper, and report it",
     )
-
-
-@define
-class _OldBodies:
-    """The new state with the old log, in which the redacted texts are still legible."""
-
-    store: Store
-    body_of: Callable[[bytes], bytes]

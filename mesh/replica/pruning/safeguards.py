@@ -124,13 +124,20 @@ def _is_settled(old: EntryStore, pruning: Pruning, node: WorknodeId) -> bool:
 
 def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: WorknodeId) -> None:
     """On the keeper, refuse a pruning that changes an item which it is meant to keep."""
-    if node in composed.choice.items or node in composed.erased:
+    if node in composed.choice.items:
         return
-    if leaf(old.store, node) == leaf(new.store, node):
+    if node in composed.erased:
+        # A redacted word may be a status, such as "cancelled".
+        is_same = _is_open(old, node) == _is_open(new, node)
+        hint = "a redacted text is part of its state; stop hiding it with `mesh redact --undo`"
+    else:
+        is_same = leaf(old.store, node) == leaf(new.store, node)
+        hint = "try again, and report it if it happens again"
+    if is_same:
         return
     # A late write may have to wait for a stub.
     if max(old.touching(node), default=0) <= composed.choice.floors.last:
         raise PruningRefused(
             f"the pruning would change the item {node.hex()[:8]}, which is meant to stay",
-            hint="nothing was removed; try again, and report it if it happens again",
+            hint=f"nothing was removed; {hint}",
         )
