@@ -285,9 +285,12 @@ class Engine:
         state = self.links.get(link)
         self._forget(link)
         self.membership.refused(link)
-        return peer_exchange.goodbye(
+        effects = peer_exchange.goodbye(
             link, state, self.replica, encode_message, code=code, text=text
         )
+        # A revoked peer is sent its revocation before the goodbye, even if no link is ready.
+        has_entries = sum(isinstance(effect, Send) for effect in effects) > 1
+        return self._mark_sent(is_sending=True) + effects if has_entries else effects
 
     # -- messages -------------------------------------------------------------------------------
 
@@ -429,10 +432,10 @@ class Engine:
             return []
         return self._mark_sent() + self.broadcast.new_entries(fresh, None, now)
 
-    def _mark_sent(self) -> list[Effect]:
+    def _mark_sent(self, *, is_sending: bool = False) -> list[Effect]:
         """Persist how far this node's lanes may have been sent, before any entry leaves."""
         heads = self.replica.port.own_heads(self.replica.author)
-        if heads == self.sent or not any(state.hello for state in self.links.values()):
+        if heads == self.sent or not (is_sending or any(it.hello for it in self.links.values())):
             return []
         self.sent = heads
         return [Persist((PutMeta("sent", encode(heads)),))]

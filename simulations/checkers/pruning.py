@@ -14,7 +14,7 @@ from attrs import define, field
 
 from capability import ops
 from capability.entry import LANE_DATA, Entry
-from capability.ids import WorknodeId
+from capability.ids import TRASH, WorknodeId
 from crdt.cells import (
     COUNTER,
     LOG,
@@ -24,6 +24,7 @@ from crdt.cells import (
     DotCell,
     RegisterCell,
     dot,
+    dot_entry,
 )
 from crdt.codec import Value
 from mesh.core.records import PutEntry, PutSnapshot, Record
@@ -143,6 +144,19 @@ class LateWrites(_PruningChecker):
                     self.require(keeper, what, that=_shows(replica, entry, index, op))
                     if isinstance(op.payload, ops.Create) and op.payload.kind == STUB:
                         self.history.reached["stubs"] += 1
+                    if _is_last_restore(other, entry, op):
+                        what = f"item {op.node.hex()[:8]} was restored, but is archived again"
+                        self.require(keeper, what, that=replica.store.parent(op.node) != TRASH)
+
+
+def _is_last_restore(whole: Replica, entry: Entry, op: ops.Op) -> bool:
+    """Whether an operation moves its item to the root, and only stubs have moved it since."""
+    if not isinstance(op.payload, ops.Move) or op.payload.parent != whole.store.root:
+        return False
+    record = whole.store.worknodes[op.node]
+    creating = {whole.table.ids[dot_entry(at)] for at in record.creates}
+    asked = [move.key for move in record.moves.values() if move.key[3] not in creating]
+    return bool(asked) and max(asked)[3] == entry.id and record.moves[max(asked)].parent != TRASH
 
 
 def _shows(replica: Replica, entry: Entry, index: int, op: ops.Op) -> bool:

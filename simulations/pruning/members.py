@@ -15,6 +15,7 @@ from attrs import define, field
 
 from capability.ids import NodeKey
 from mesh.core.inputs import Adopt, Revoke, TakeIn
+from mesh.core.writes import Create
 from mesh.replica.authority.adopt import adoptable_entries
 from mesh.replica.authority.revoke import membership_of
 from simulations.checkers.pruning import CLASSES
@@ -130,12 +131,16 @@ class PruningLoad:
     def _fork(self, host: Host) -> Host:
         """Run a copy of a host, whose entries reach the laptop and perhaps another host."""
         twin = self.world.clone(host)
+        root = twin.running.replica.store.root
         self.world.watch.fault_injected("double")
+        for copy in (host, twin):
+            task = Create(root, "task", nonce=self._random.randbytes(16))
+            self.world.after(1, self.world.submit, copy, task)
         self._keep_writing(twin)
         self._within(0.1, 0.6, self._leak, twin, self.world.hosts[_LAPTOP])
         self._within(0.6, 1.5, self._remove, twin)
         if self._random.random() < 0.6:
-            self._within(0.1, 1, self._leak, twin, self._random.choice(self.world.hosts[:_LAPTOP]))
+            self._within(0, 0.5, self._leak, twin, self._random.choice(self.world.hosts[:_LAPTOP]))
         return twin
 
     def _leak(self, twin: Host, to: Host) -> None:

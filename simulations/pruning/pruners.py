@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from capability.ids import CLASS_SHARED, TRASH
 from capability.pruning import Pruning
@@ -20,6 +20,7 @@ from mesh.core.inputs import FetchKept, Swapped, Wanted
 from mesh.replica.pruning.choice import Choice, Floors, is_task, prunable
 from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.exchange import Attempt
+from mesh.replica.pruning.policy import select
 from mesh.replica.pruning.rewrite import Rewrite, fetch_manifest, require_keeper, sign
 from mesh.storage.memory import MemoryStore
 from mesh.worknode.lifecycle.status import status_of
@@ -55,7 +56,6 @@ def hasty(keeper: Host, horizon_ms: int) -> Generator[None, None, Choice]:
     """Choose most of what has ended or is archived. The protocol must hold under any policy."""
     replica = keeper.running.replica
     store, floors, candidates = replica.store, Floors.of(replica.entry_store), []
-    secrets = tuple(secrets_of(replica))
     for node in sorted(store.origins):
         if (creation := store.creation(node)) is None:
             continue
@@ -68,7 +68,17 @@ def hasty(keeper: Host, horizon_ms: int) -> Generator[None, None, Choice]:
     keyed = {it for it in candidates if store.origins[it].key_class == CLASS_SHARED}
     tasks = {it for it in keyed if is_task(store, it)}
     gone = yield from prunable(replica.entry_store, floors, candidates)
-    return Choice(floors, horizon_ms, gone, gone & tasks, {store.root}, secrets)
+    return Choice(floors, horizon_ms, gone, gone & tasks, {store.root})
+
+
+def either(keeper: Host, horizon_ms: int) -> Generator[None, None, Choice]:
+    """Choose by the real policy or by `hasty`, and erase what has been redacted."""
+    replica = keeper.running.replica
+    if keeper.world.random.random() < 0.5:
+        choice = yield from hasty(keeper, horizon_ms)
+    else:
+        choice = (yield from select(replica, horizon_ms)).choice
+    return evolve(choice, secrets=tuple(secrets_of(replica)))
 
 
 @define(eq=False)
@@ -87,7 +97,7 @@ class Pruners(Watcher):
     """Makes every host follow the orders that it is offered, and the keeper issue them."""
 
     world: World
-    policy: Policy = hasty
+    policy: Policy = either
     may_crash: bool = False
     _random: Random = field(init=False)
     _jobs: dict[Host, _Job] = field(factory=dict)

@@ -109,9 +109,13 @@ class Work:
         states = {it: store.task_state(it) for it in items_of(host) if is_task(store, it)}
         if free := [it for it, state in states.items() if not (state.holder or state.is_ended)]:
             task = self.random.choice(free)
+            attempt = states[task].highest_attempt + 1
             self.world.submit(host, ClaimTask(task, 0))
             result = FinishTask(task, ok=self.random.random() < 0.9)
-            self.world.after(self.random.randrange(2_000_000), self.world.submit, host, result)
+            report = {"attempt": attempt, "tokens": 1_000 + self._count}
+            usage = Append(task, NS_WORK, "_usage", from_json(report))
+            took_us = self.random.randrange(2_000_000)
+            self.world.after(took_us, self.world.submit, host, usage, result)
 
     def _comment(self, host: Host, item: WorknodeId) -> None:
         self.world.submit(host, Append(item, NS_COMMENT, "comments", f"comment {self._count}"))

@@ -22,6 +22,7 @@ from capability.entry import (
     KIND_GENESIS,
     KIND_GRANT,
     KIND_PIN,
+    Entry,
     decode_entry,
     decode_header,
     decode_signed_header,
@@ -40,6 +41,7 @@ from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.messages import Hello, Peers
 from mesh.gossip.targets import decode_target
+from mesh.replica.pruning.exchange import Kept
 from mesh.replica.write.pending import decode_row
 from tests.fuzz.resigning import Resigner, resigned
 from tests.fuzz.target import KIB, ROOT, InvariantError, Target
@@ -64,6 +66,10 @@ def _hex(vector: Any, key: str) -> bytes:
 
 def _vectors() -> list[Any]:
     return _load("authority") + _load("data")
+
+
+def data_entries() -> list[Entry]:
+    return [decode_entry(_hex(vector, "entry")) for vector in _load("data")]
 
 
 # -- codec
@@ -238,8 +244,8 @@ def _wire(data: bytes) -> None:
     if isinstance(message, Unknown):
         return
     again = encode_message(message)
-    if isinstance(message, Hello | Peers) and len(again) < len(data):
-        # Addresses beyond the limit are dropped.
+    if isinstance(message, Kept) or (isinstance(message, Hello | Peers) and len(again) < len(data)):
+        # Compression has many forms, and addresses beyond the limit are dropped.
         equal(decode_message(again, size_max=MESSAGE_BYTES_MAX), message, "a message read again")
     else:
         equal(again, data, "a message encoded again")

@@ -305,8 +305,8 @@ BREAKS: Final = (
         "P5",
         "an answer waits until a peer has answered",
         "mesh/engine/engine.py",
-        "        effects = again + self.replica.seal() + self._push(now)\n",
-        "        effects = again + self.replica.seal() + self._push(now)\n"
+        "        effects += self.replica.wake(now)\n",
+        "        effects += self.replica.wake(now)\n"
         "        if self.links:\n"
         "            effects = [item for item in effects if not isinstance(item, Reply)]\n",
         ("tests/crash/test_no_waiting.py",),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import zlib
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from hypothesis import strategies as st
 from capability.entry import KIND_DATA, KIND_GRANT, SignedHeader, make_entry
 from capability.frontier import FrontierRow
 from capability.keys import SeedSigner
+from capability.pruning import Order
 from crdt.codec import encode
 from mesh.consensus import Append, Entry
 from mesh.consensus.messages import (
@@ -25,11 +27,13 @@ from mesh.consensus.messages import (
     VoterMessage,
 )
 from mesh.core.errors import ProtocolViolation
+from mesh.core.inputs import Wanted
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS_MAX, BEAT_MS_MIN, PEERS_MAX
 from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_message, is_broadcast
 from mesh.gossip import limits
 from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, RangeRequest
+from mesh.replica.pruning.exchange import GetKept, Kept, Offer
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.meters import Totals
@@ -184,6 +188,9 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "read": (Read((A, B), 300, b"\x00f", 70_000, 9), [26, [A, B], 300, b"\x00f", 70_000, 9]),
     "chunk": (Chunk((A, B), 300, 70_000, b"data"), [27, [A, B], 300, 70_000, b"data"]),
     "chunk_missing": (Chunk((A, B), 300, None, b""), [27, [A, B], 300, None, b""]),
+    "offer": (Offer(Order(A, 3, 70_000, 300, B, b"s" * 64)), [36, A, 3, 70_000, 300, B, b"s" * 64]),
+    "get_kept": (GetKept(7, Wanted(A, 300, (B,))), [37, 7, A, 300, [B]]),
+    "kept": (Kept(7, (b"part",)), [38, 7, zlib.compress(pack([b"part"]), 1)]),
     "totals": (
         Totals(A, 300, ((LOT, 2, 70_000, 40),), b"s" * 64),
         [35, A, 300, [[LOT, 2, 70_000, 40]], b"s" * 64],
@@ -243,7 +250,7 @@ def test_only_routine_gossip_is_recognized_as_broadcast(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 28), 32, 33, 34, 35]
+    assert sorted(TAGS.values()) == [*range(1, 28), *range(32, 39)]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])
@@ -259,6 +266,11 @@ def wrong_forms() -> list[object]:
         ("1",),
         (True, b""),
         (-1,),
+        (36, A, 0, 1, 1, B, b"s" * 64),
+        (36, A, 1, 1, 2**40, B, b"s" * 64),
+        (37, 1, A, 0, (B,) * 257),
+        (38, 1, b"not compressed"),
+        (38, 1, zlib.compress(encode((7,)))),
         (3, A, B),
         (3, A, B, 1, 1),
         (3, A[:31], B, 1),

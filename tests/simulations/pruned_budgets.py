@@ -1,0 +1,54 @@
+"""The budgets' part of the scenario `pruning`. It needs features, which the simulator lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import ClassVar
+
+from attrs import define, evolve
+
+from capability.ids import WorknodeId
+from mesh.features.policy.pruned_spending import Amounts, PrunedSpending, charges_of, spending_notes
+from mesh.replica.pruning.choice import Choice, is_task
+from mesh.replica.replica import Replica
+from mesh.worknode.gates import lineage
+from simulations.checkers.checker import Checker
+from simulations.host import Host
+from simulations.pruning.history import History
+from simulations.pruning.pruners import Pruners, either
+
+
+def with_spending(keeper: Host, horizon_ms: int) -> Generator[None, None, Choice]:
+    choice, replica = (yield from either(keeper, horizon_ms)), keeper.running.replica
+    notes = yield from spending_notes(replica, choice.floors, choice.items, keeper.now.wall_ms)
+    return evolve(choice, notes=notes)
+
+
+def used(replica: Replica, subtree: WorknodeId) -> Amounts:
+    total, store = PrunedSpending(replica).used(subtree, -1), replica.store
+    for item in store.origins:
+        if is_task(store, item) and subtree in lineage(store, item):
+            for charge in charges_of(replica, item):
+                total = total.plus(charge.amounts)
+    return total
+
+
+@define(eq=False)
+class Budgets(Checker):
+    """Checks that a budget on the whole mesh has used as much as without pruning."""
+
+    NAME: ClassVar[str] = "budgets"
+
+    def __attrs_post_init__(self) -> None:
+        self.world.one(Pruners).policy = with_spending
+
+    def quiesced(self) -> None:
+        keeper, whole = self.world.hosts[0], self.world.one(History).unpruned()
+        root = keeper.running.replica.store.root
+        found, expected = used(keeper.running.replica, root), used(whole.running.replica, root)
+        what = f"has used {found}, but {expected} without pruning"
+        if self.world.watch.faults["revocation"]:
+            # A revocation does not refund pruned runs.
+            self.require(keeper, what, that=found.tokens >= expected.tokens)
+        else:
+            self.require(keeper, what, that=found == expected)
