@@ -293,3 +293,30 @@ def expires_live_leases() -> Iterator[None]:
         patched("mesh.swarm.heartbeats:Beats", "is_lease_expired", always_return(value=True)),
     ):
         yield
+
+
+def finishes_without_catching_up(original: Callable[..., Any]) -> object:
+    def finish(rewrite: Any) -> Any:
+        rewrite._copied = rewrite.old.table.last  # noqa: SLF001 - what is patched is private
+        return original(rewrite)
+
+    return finish
+
+
+def keeps_stale_hash(original: Callable[..., None]) -> object:
+    def reload(replica: Any, *args: Any) -> None:
+        stale = replica.entry_store.hash
+        original(replica, *args)
+        replica.entry_store.hash = stale
+
+    return reload
+
+
+def drops_sightings(original: Callable[..., Any]) -> object:
+    """Seeded bug: record that only its author had seen a gate."""
+
+    def follow(sightings: Any) -> Any:
+        sightings._entries.clear()  # noqa: SLF001 - what is patched is private
+        return original(sightings)
+
+    return follow

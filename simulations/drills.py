@@ -67,6 +67,8 @@ _SLOW_RACE: Final = evolve(
 )
 #: The same, but the helpers need a grant first.
 _DELEGATION: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
+#: Three hosts that prune about four times, while one of them is away.
+_PRUNING: Final = evolve(_CALM, nodes=3, minutes=0.6, load=Load(0, 0, intruders=0, prune_every_s=8))
 _SEEDS_MAX = 10_000
 
 
@@ -472,6 +474,56 @@ DRILLS: Final[dict[str, Drill]] = {
             load=evolve(_HELPING.load, work_s=60.0),
         ),
         ("no idle agents",),
+    ),
+    "hash of the old state": Drill(
+        "the state hash outlives a swap (`mesh.replica.replica`)",
+        plant("mesh.replica.replica:Replica", "reload", bugs.keeps_stale_hash),
+        _PRUNING,
+        ("agreement",),
+    ),
+    "sightings dropped": Drill(
+        "the manifest omits who had seen a gate (`mesh.replica.pruning.sightings`)",
+        plant("mesh.replica.pruning.sightings:Sightings", "follow", bugs.drops_sightings),
+        _PRUNING,
+        ("kept items",),
+    ),
+    "keys dropped": Drill(
+        "the keys of pruned tasks are not recorded (`capability.pruning`)",
+        plant("capability.pruning:PrunedKeys", "adding", lambda _: lambda keys, _nodes: keys),
+        _PRUNING,
+        ("no rerun",),
+    ),
+    "no stubs": Drill(
+        "late writes get no stubs (`mesh.replica.write.stubs`)",
+        plant("mesh.replica.write.stubs:LateWrites", "stubs", always_return([])),
+        _PRUNING,
+        ("late writes",),
+    ),
+    "secret kept": Drill(
+        "redacted text stays in kept entries (`mesh.replica.pruning.blanking`)",
+        plant(
+            "mesh.replica.pruning.blanking", "erased_operation", lambda _: lambda fields, *_: fields
+        ),
+        _PRUNING,
+        ("erased",),
+    ),
+    "tail lost": Drill(
+        "the last entries before a swap are not copied (`mesh.replica.pruning.rewrite`)",
+        plant("mesh.replica.pruning.rewrite:Rewrite", "finish", bugs.finishes_without_catching_up),
+        _PRUNING,
+        ("whole database",),
+    ),
+    "empty entries kept": Drill(
+        "an entry stays although all its operations go (`mesh.replica.pruning.compose`)",
+        plant("mesh.replica.pruning.compose", "EMPTY_BODY", lambda _: b""),
+        _PRUNING,
+        ("no residue",),
+    ),
+    "refused while behind": Drill(
+        "a member that lacks results judges an order (`mesh.replica.pruning.safeguards`)",
+        plant("mesh.replica.pruning.safeguards", "_reaches_floors", always_return(value=True)),
+        _PRUNING,
+        ("order followed",),
     ),
 }
 

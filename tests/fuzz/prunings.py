@@ -91,9 +91,9 @@ def _bundle(data: bytes) -> None:
 
 
 def _bundle_seeds() -> Iterator[bytes]:
-    first, second, *_ = data_entries()
-    blanked = evolve(first, body=EMPTY_BODY, is_blanked=True)
-    yield zlib.decompress(pack_entries([blanked, second])[128:])
+    entry = data_entries()[0]
+    blanked = evolve(entry, body=EMPTY_BODY, is_blanked=True)
+    yield zlib.decompress(pack_entries([blanked, entry])[128:])
 
 
 #: The compressor's own tables take 300 kB.

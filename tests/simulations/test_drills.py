@@ -7,7 +7,7 @@ from functools import lru_cache
 import pytest
 from attrs import evolve
 
-from simulations.checkers import CHECKERS
+from simulations.checkers import CHECKERS, pruning
 from simulations.drills import DRILLS, Finding, hunt
 from simulations.run import simulate
 from tests.tiers import tiered
@@ -32,7 +32,8 @@ def test_a_seeded_bug_is_found(name: str) -> None:
 
 @pytest.mark.full
 def test_every_checker_is_the_first_to_find_some_bug() -> None:
-    assert {finding_of(name).checker for name in DRILLS} >= set(CHECKERS)
+    of_pruning = [checker.NAME for checker in pruning.CLASSES]
+    assert {finding_of(name).checker for name in DRILLS} >= {*CHECKERS, *of_pruning}
 
 
 @pytest.mark.full

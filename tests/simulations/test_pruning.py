@@ -1,0 +1,56 @@
+"""The scenario `pruning`, with budgets, and on odd seeds with small pages of the log's index."""
+
+import os
+from collections import Counter
+
+import pytest
+
+from simulations.bugs import always_return, patched
+from simulations.pruning.history import History
+from simulations.run import simulate
+from simulations.scenarios import plan_of
+from tests.simulations.pruned_budgets import Budgets
+
+#: The cases that many seeds together must reach.
+CASES = {
+    *("orders followed", "orders skipped", "items erased", "late writes", "stubs"),
+    *("forks settled", "forks carried", "revocation", "adoption", "runners dropped"),
+    *("crash_in_rewrite", "crash_after_rename", "disk_full"),
+}
+
+
+def run(seed):
+    """Return the violations of one run, and how often it reached each case."""
+    worlds = []
+
+    def watch(world):
+        worlds.append(world)
+        return Budgets(world)
+
+    with patched("mesh.replica.state.paged_index", "PAGE_ENTRIES", lambda n: 5 if seed % 2 else n):
+        result = simulate(plan_of("pruning", seed=seed), watchers=[watch], raises=False)
+    return result.violations, worlds[0].one(History).reached + Counter(result.faults)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("number", range(2))
+def test_a_fresh_seed_violates_no_invariant(number):
+    assert run(int(os.environ["MESH_SIM_SEED"]) + number)[0] == ()
+
+
+@pytest.mark.slow
+def test_many_fresh_seeds_hold_and_reach_every_case(record_property):
+    first, reached = int(os.environ["MESH_SIM_SEED"]), Counter()
+    for seed in range(first, first + int(os.environ.get("MESH_SIM_SEEDS", "100"))):
+        violations, cases = run(seed)
+        assert not violations, f"MESH_SIM_SEED={seed}"
+        reached += cases
+    record_property("summary", dict(reached))
+    assert reached.keys() >= CASES
+
+
+@pytest.mark.full
+def test_budgets_notice_a_manifest_without_sums():
+    with patched("mesh.features.policy.pruned_spending:_Sums", "add", always_return(None)):
+        violations, _ = run(2)
+    assert violations[0].startswith("budgets: ")
