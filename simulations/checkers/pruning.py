@@ -32,6 +32,8 @@ from mesh.replica.enforcement import Enforcement
 from mesh.replica.pruning.choice import is_task
 from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.replica.replica import Replica
+from mesh.replica.state.causality import has_seen
+from mesh.worknode.approval import unmet_gates
 from mesh.worknode.erasure import erased
 from mesh.worknode.record import STUB
 from mesh.worknode.store import Store
@@ -70,10 +72,18 @@ class KeptItems(_PruningChecker):
                 # A stub has neither the earlier moves nor the gates of its item.
                 for name in ("parent", "lacks approval"):
                     shown[name] = expected[name]
+            if shown["lacks approval"] and self._is_in_doubt(whole.running.replica, node):
+                expected["lacks approval"] = True
             for name in {**shown, **expected}:
                 found, wanted = shown.get(name), expected.get(name)
                 what = f"item {node.hex()[:8]} has the {name} {found}, but {wanted} without pruning"
                 self.require(keeper, what, that=found == wanted)
+
+    def _is_in_doubt(self, whole: Replica, task: WorknodeId) -> bool:
+        """Whether a pruned head hides which gates the task's author had seen."""
+        unmet, entries = unmet_gates(whole.store, task), whole.entry_store
+        late = (whole.table.number[it] for it in self.history.lacking_heads)
+        return unmet is not None and any(has_seen(entries, dot_entry(unmet.dot), n) for n in late)
 
     def _facts(self, host: Host, node: WorknodeId) -> dict[object, object]:
         """Return an item's fields and all that its stage follows from."""
@@ -267,6 +277,7 @@ class WholeDatabase(_PruningChecker):
         store, verifier = host.disk.copy().store, self.world.decoder.verifier
         for source in ("snapshot", "log"):
             loaded = Replica.load(store, signer=host.signer, now=host.now, verifier=verifier)
+            loaded.wake(host.now)
             is_same = loaded.state_hash() == host.running.replica.state_hash()
             self.require(host, f"loads another state from its {source}", that=is_same)
             store.commit([PutSnapshot(0, b"")])

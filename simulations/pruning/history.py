@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -43,6 +44,8 @@ class History(Watcher):
     tasks: dict[WorknodeId, int] = field(factory=dict)
     #: Every entry up to the floors, as it was signed.
     settled: dict[bytes, Entry] = field(factory=dict)
+    #: The entries that list a head which was gone or unsettled when the keeper needed it.
+    lacking_heads: list[bytes] = field(factory=list)
     #: How often the run reached each case of interest.
     reached: Counter[str] = field(factory=Counter)
     _unpruned: Host | None = None
@@ -57,11 +60,21 @@ class History(Watcher):
             self.items.setdefault(node, len(self.choices))
             if is_task(rewrite.old.store, node):
                 self.tasks.setdefault(node, len(self.choices))
+        below = {}
         for stored in host.disk.store.entries():
             header = stored.entry.header
             floor = choice.floors.seq((header.author, header.lane))
             if stored.n <= choice.floors.last and header.seq <= floor:
-                self.settled.setdefault(stored.entry.id, stored.entry)
+                below[stored.entry.id] = stored.entry
+        self._note_missing_heads(below)
+        for entry in below.values():
+            self.settled.setdefault(entry.id, entry)
+
+    def _note_missing_heads(self, log: Mapping[bytes, Entry]) -> None:
+        for entry in log.values():
+            data = None if entry.id in self.settled else self.world.decoder.data(entry)
+            if data is not None and not log.keys() >= set(data.refs[: data.nheads]):
+                self.lacking_heads.append(entry.id)
 
     def _count(self, host: Host, rewrite: Rewrite) -> None:
         manifest, reached = rewrite.pruning.manifest, self.reached
@@ -106,6 +119,7 @@ class History(Watcher):
         if self._unpruned is not None:
             return self._unpruned
         world, keeper, disk = self.world, self.world.hosts[0], Disk()
+        self._note_missing_heads({it.entry.id: it.entry for it in keeper.disk.store.entries()})
         records: list[Record] = [PutMeta(META_MESH, keeper.running.replica.mesh_id)]
         for n, entry in enumerate(self.log_of(keeper).values(), 1):
             records.append(PutEntry(n, entry, touched_by(world.decoder.data(entry)), own=False))

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Final
 from attrs import define, field
 
 from capability.ids import NodeKey
-from mesh.core.inputs import Adopt, Revoke, TakeIn
+from mesh.core.inputs import Adopt, Received, Revoke
 from mesh.core.writes import Create
+from mesh.engine.wire import encode_message
+from mesh.gossip.messages import Push
 from mesh.replica.authority.adopt import adoptable_entries
 from mesh.replica.authority.revoke import membership_of
 from simulations.checkers.pruning import CLASSES
@@ -137,16 +139,19 @@ class PruningLoad:
             task = Create(root, "task", nonce=self._random.randbytes(16))
             self.world.after(1, self.world.submit, copy, task)
         self._keep_writing(twin)
-        self._within(0.1, 0.6, self._leak, twin, self.world.hosts[_LAPTOP])
         self._within(0.6, 1.5, self._remove, twin)
-        if self._random.random() < 0.6:
-            self._within(0, 0.5, self._leak, twin, self._random.choice(self.world.hosts[:_LAPTOP]))
+        if self._random.random() < 0.5:
+            self._within(0, 1, self._leak, twin, self._random.choice(self.world.hosts[:_LAPTOP]))
         return twin
 
     def _leak(self, twin: Host, to: Host) -> None:
         entries = (it.entry for it in twin.disk.store.entries() if not it.entry.is_blanked)
         own = tuple(it.encode() for it in entries if it.header.author == twin.signer.public)
-        to.put(TakeIn(to.next_request(), own))
+        links = (
+            [link for link, state in to.running.links.items() if state.hello] if to.is_up else []
+        )
+        if own and links:
+            to.put(Received(links[0], encode_message(Push(own))))
 
     def _revoke(self, host: Host) -> None:
         keeper = self.world.hosts[0]

@@ -112,7 +112,7 @@ class Work:
             attempt = states[task].highest_attempt + 1
             self.world.submit(host, ClaimTask(task, 0))
             result = FinishTask(task, ok=self.random.random() < 0.9)
-            report = {"attempt": attempt, "tokens": 1_000 + self._count}
+            report = {"attempt": attempt, "input_tokens": 1_000 + self._count}
             usage = Append(task, NS_WORK, "_usage", from_json(report))
             took_us = self.random.randrange(2_000_000)
             self.world.after(took_us, self.world.submit, host, usage, result)

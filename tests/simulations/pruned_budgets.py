@@ -47,8 +47,9 @@ class Budgets(Checker):
         root = keeper.running.replica.store.root
         found, expected = used(keeper.running.replica, root), used(whole.running.replica, root)
         what = f"has used {found}, but {expected} without pruning"
-        if self.world.watch.faults["revocation"]:
-            # A revocation does not refund pruned runs.
-            self.require(keeper, what, that=found.tokens >= expected.tokens)
-        else:
-            self.require(keeper, what, that=found == expected)
+        # A late claim counts as a run, even if a pruned one would have beaten it.
+        is_covered = found.runs >= expected.runs and found.tokens >= expected.tokens
+        self.require(keeper, what, that=is_covered)
+        # A revocation does not refund pruned runs.
+        if not self.world.watch.faults["revocation"]:
+            self.require(keeper, what, that=found.tokens == expected.tokens)
