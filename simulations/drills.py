@@ -501,9 +501,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "secret kept": Drill(
         "redacted text stays in kept entries (`mesh.replica.pruning.blanking`)",
-        plant(
-            "mesh.replica.pruning.blanking", "erased_operation", lambda _: lambda fields, *_: fields
-        ),
+        plant("mesh.replica.pruning.blanking:Blanking", "prepare", always_return(())),
         _PRUNING,
         ("erased",),
     ),

@@ -34,7 +34,6 @@ from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import has_seen
 from mesh.worknode.approval import unmet_gates
-from mesh.worknode.erasure import erased
 from mesh.worknode.record import STUB
 from mesh.worknode.store import Store
 from simulations.checkers.checker import Checker
@@ -96,8 +95,15 @@ class KeptItems(_PruningChecker):
             "lacks approval": Enforcement(replica).is_unapproved(node),
         }
         secrets = sorted({secret for choice in self.history.choices for secret in choice.secrets})
-        facts.update((key, erased(value, secrets)) for key, value in _cells(store, node))
+        facts.update((key, _masked(value, secrets)) for key, value in _cells(store, node))
         return facts
+
+
+def _masked(value: Value, secrets: Sequence[str]) -> str:
+    text = repr(value)
+    for secret in secrets:
+        text = text.replace(secret, "*" * len(secret))
+    return text
 
 
 def _cells(store: Store, node: WorknodeId) -> Iterator[tuple[object, Value]]:

@@ -16,7 +16,7 @@ from capability.ids import CLASS_SHARED, TRASH
 from capability.pruning import Pruning
 from crdt.hlc import milliseconds
 from mesh.core.errors import MeshError, StorageError
-from mesh.core.inputs import FetchKept, Swapped, Wanted
+from mesh.core.inputs import FetchKept, Seal, Swapped, Wanted
 from mesh.replica.pruning.choice import Choice, Floors, is_task, prunable
 from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.exchange import Attempt
@@ -179,6 +179,8 @@ class Pruners(Watcher):
                 attempt.pruning = yield from fetch_manifest(attempt.order)
             yield from self._prune(host, attempt.pruning, None)
         except MeshError as error:
+            if host.running.machines.prunings.attempt() not in (attempt, None):
+                return  # It follows the later order instead.
             attempt.fail(error, host.now)
             self.world.watch.pruning_failed(host, error)
 
@@ -187,6 +189,8 @@ class Pruners(Watcher):
         assert isinstance(store, MemoryStore)
         rewrite = Rewrite(host.running.replica, pruning, target, lambda: host.now, composed)
         yield from rewrite.steps()
+        if rewrite.secrets():
+            host.put(Seal(host.next_request()))
         # A real node syncs the new file now, while more entries arrive.
         for _ in range(_SLICE_STEPS + 1):
             yield None

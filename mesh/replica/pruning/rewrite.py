@@ -174,7 +174,7 @@ class Rewrite:
         self.old.claims.refresh()
         held = self.old.claims.open - self.old.claims.lost
         self._late.named.update(held)
-        stubs = self._late.stubs(self.old.store, self.new.store, secrets) + for_repair
+        stubs = self._late.stubs(self.old, self.new, secrets) + for_repair
         stubs += held_claims(self.old.store, self.new.store, self.replica.author, held)
         redactions = self._survivors.redactions()
         self.has_survivors = bool(redactions)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 
+from capability.data_body import parse_op
 from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import TRASH, WorknodeId
+from capability.ops import OP_MOVE
 from capability.pruning import Pruning
 from mesh.core.errors import Precondition
 from mesh.replica.pruning.choice import is_task
@@ -84,6 +86,8 @@ def check_open_work(
             continue
         # Restoring an archived ancestor reopens it, too.
         path = [it for it in lineage(old.store, node) if not new.store.exists(it)]
+        if any(_has_unsettled_move(old, pruning, it) for it in lineage(old.store, node)[:-1]):
+            continue
         if late.isdisjoint(path) and all(_is_settled(old, pruning, it) for it in path):
             raise PruningRefused(
                 f"the pruning drops the task {node.hex()[:8]}, which is open on this node",
@@ -113,13 +117,23 @@ def _is_open(old: EntryStore, node: WorknodeId) -> bool:
 
 def _is_settled(old: EntryStore, pruning: Pruning, node: WorknodeId) -> bool:
     """Whether all entries that name an item are plainly valid, and none is beyond the floors."""
+    return not any(_unsettled_entries(old, pruning, node))
+
+
+def _has_unsettled_move(old: EntryStore, pruning: Pruning, node: WorknodeId) -> bool:
+    """Whether an item, which may itself stay, could have been in the archive at the floors."""
+    bodies = filter(None, map(old.data_at, _unsettled_entries(old, pruning, node)))
+    operations = (parse_op(data, index) for data in bodies for index in range(len(data.ops)))
+    return any(op is not None and op.code == OP_MOVE and op.node == node for op in operations)
+
+
+def _unsettled_entries(old: EntryStore, pruning: Pruning, node: WorknodeId) -> Iterator[int]:
     table, manifest = old.table, pruning.manifest
     for n in old.touching(node):
         key = table.authors[n], LANE_DATA
         last, _ = manifest.floors.get(key) or manifest.departed.get(key) or (0, b"")
         if not table.should_apply(n) or n in table.adopted or table.seqs[n] > last:
-            return False
-    return True
+            yield n
 
 
 def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: WorknodeId) -> None:

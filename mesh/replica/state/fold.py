@@ -14,7 +14,7 @@ from typing import Final
 from capability.authority import Authority
 from capability.data_body import Data, is_padding, parse_op
 from capability.entry import Entry
-from capability.ids import CLASS_OWN, NodeKey, WorknodeId
+from capability.ids import CLASS_OWN, TRASH, NodeKey, WorknodeId
 from capability.ledger import Ledger
 from capability.ops import (
     LOOSE,
@@ -54,6 +54,9 @@ _ALLOWED_MAX: Final = 4_096
 _ALLOWED_GRANTS_MAX: Final = 64
 #: Decoded bodies cached for waiting operations. An estimate: one per author who is ahead.
 _BODIES_MAX: Final = 8
+#: Restates that a pruned item was archived. It precedes all other moves, since its author may not
+#: know that another member has restored the item.
+STILL_ARCHIVED: Final = Move(TRASH, b"\0pruned")
 _LATE_WRITERS: Final = COMMENT | CLAIM | CREATE | APPROVE
 
 
@@ -284,7 +287,8 @@ class Fold:
             return
         at = dot(facts.n, index)
         if isinstance(op.payload, Move):
-            key = (hlc, facts.author, facts.seq, facts.id, index)
+            is_restated = self.ledger.pruning is not None and op.payload == STILL_ARCHIVED
+            key = (0 if is_restated else hlc, facts.author, facts.seq, facts.id, index)
             item = tree.Move(key, op.node, op.payload.parent, op.payload.pos)
             context.moves.append((item, hlc, at))
         else:

@@ -11,7 +11,7 @@ The operations are stored with the new database, and signed once the node may wr
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from attrs import evolve
@@ -32,11 +32,13 @@ from mesh.core.inputs import Now
 from mesh.core.records import PutMeta
 from mesh.replica.state.dots import is_status_echo
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.fold import STILL_ARCHIVED
+from mesh.replica.state.required import origins_in
 from mesh.replica.write.stub_runs import pruned_claim, run_records
 from mesh.replica.write.writer import Writer
 from mesh.worknode.erasure import erased
 from mesh.worknode.record import CLAIMABLE, STUB
-from mesh.worknode.store import STATUS, Store
+from mesh.worknode.store import STATUS, Origin, Store
 
 #: The unsigned operations, each as a body. The `age` of a register write is its timestamp.
 META_STUBS: Final = "stubs"
@@ -63,25 +65,28 @@ class LateWrites:
             if is_reopened and op.node not in store.origins:
                 self.reopened.add(op.node)
 
-    def stubs(self, old: Store, new: Store, secrets: Sequence[str]) -> list[bytes]:
-        """Return the operations that restate what *new* lacks of these items, as bodies."""
-        needed: dict[WorknodeId, None] = {}
-        todo, visited = sorted(self.named), set()
+    def stubs(self, before: EntryStore, after: EntryStore, secrets: Sequence[str]) -> list[bytes]:
+        """Return the operations that restate what *after* lacks of these items, as bodies."""
+        old, new, origins = before.store, after.store, dict[WorknodeId, Origin]()
+        todo = sorted(self.named)
         for node in todo:
-            if node in visited or new.exists(node) or not old.exists(node):
+            if node in origins or new.exists(node):
                 continue
-            visited.add(node)
-            # An item with an origin has a create that waits, and is itself late.
-            if node not in new.origins:
-                needed[node] = None
-            todo += filter(None, (old.origins[node].parent, old.parent(node)))
-        restated = [
-            op
-            for node in sorted(needed, key=lambda node: _depth(old, node))
-            for op in _restated(old, node, secrets, is_reopened=node in self.reopened)
-        ]
+            if (origin := _stated_origin(before, node)) is not None:
+                origins[node] = origin
+                todo += filter(None, (origin.parent, old.parent(node)))
+        # An item with an origin has a create that waits, and is itself late.
+        needed = [node for node in origins if _stated_origin(after, node) is None]
         assert new.manifest is not None
-        restated += [op for node in needed for op in run_records(old, node, new.manifest)]
+        restated: list[Op] = []
+        for node in sorted(needed, key=lambda node: _depth(origins, node)):
+            if old.exists(node):
+                restated += _restated(old, node, secrets, is_reopened=node in self.reopened)
+                restated += run_records(old, node, new.manifest)
+            else:
+                # Its create is parked, revoked or on a forked lane here, so it gets no content.
+                create = ops.Create(*origins[node], STUB, 1, ops.MODE_AP, b"")
+                restated.append(Op(ops.OP_CREATE, 0, node, (), create))
         restated.sort(key=lambda op: op.code != ops.OP_CREATE)
         return [encode_data(build_data([op])) for op in restated]
 
@@ -110,9 +115,20 @@ def _items_in(value: Value) -> Iterable[WorknodeId]:
     return ()
 
 
-def _depth(store: Store, node: WorknodeId) -> int:
+def _stated_origin(entry_store: EntryStore, node: WorknodeId) -> Origin | None:
+    """Return an item's origin from the state, or else from a stored branch of a forked lane."""
+    if node in entry_store.store.origins or entry_store.is_behind:
+        return entry_store.store.origins.get(node)
+    for n in entry_store.touching(node):
+        for created, create in origins_in(entry_store.data_at(n)):
+            if created == node:
+                return Origin(create.parent, create.key_class, create.key)
+    return None
+
+
+def _depth(origins: Mapping[WorknodeId, Origin], node: WorknodeId) -> int:
     depth = 0
-    while (origin := store.origins.get(node)) is not None:
+    while (origin := origins.get(node)) is not None:
         depth, node = depth + 1, origin.parent
     return depth
 
@@ -126,7 +142,9 @@ def _restated(
     kind = STUB if made.kind in CLAIMABLE else made.kind
     create = ops.Create(*origin, kind, made.schema, ops.MODE_AP, made.position)
     yield Op(ops.OP_CREATE, 0, node, (), create)
-    if parent is not None and parent != origin.parent:
+    if parent == TRASH:
+        yield Op(ops.OP_MOVE, 0, node, (), STILL_ARCHIVED)
+    elif parent is not None and parent != origin.parent:
         yield Op(ops.OP_MOVE, 0, node, (), ops.Move(parent, old.position(node)))
     for (ns, name, _), cell in sorted(old.worknodes[node].cells.items()):
         is_wanted = kind != STUB or (is_reopened and ns == ops.NS_PLAIN)
@@ -152,8 +170,9 @@ def read_stubs(data: bytes | None) -> list[bytes]:
     """Decode the value of `META_STUBS`. Raises CodecError or FormError if it is damaged."""
     if not data:
         return []
-    bodies = array(decode(data, size_max=len(data)), "stubs", most=len(data))
-    return [binary(body, "stub", most=len(data)) for body in bodies]
+    listed = array(decode(data, size_max=len(data)), "stubs", most=len(data))
+    bodies = [binary(body, "stub", most=len(data)) for body in listed]
+    return [body for body in bodies if decode_data(body).ops]
 
 
 def write_stubs(writer: Writer, bodies: Sequence[bytes], now: Now) -> list[Effect] | None:
