@@ -71,7 +71,7 @@ class StatusResult(NodeStatus):
     disk: DiskUsage
     expiring: list[ExpiringGrant]
     tickets: list[TicketView]
-    pruning: NotRequired[PruningStatus]
+    pruning: PruningStatus | None
 
 
 class SyncResult(TypedDict):
@@ -121,7 +121,7 @@ def status_of(context: Context) -> NodeStatus:
 
 async def status(context: Context, _: StatusArgs) -> StatusResult:
     home = context.node.home.path
-    result: StatusResult = {
+    return {
         **status_of(context),
         "version": VERSION,
         "region": context.node.beats.region,
@@ -133,10 +133,8 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "disk": await disk(context.node),
         "expiring": expiring_grants(context),
         "tickets": ticket_views(context),
+        "pruning": pruning_status(context),
     }
-    if pruning := pruning_status(context):
-        result["pruning"] = pruning
-    return result
 
 
 async def _duplicates(context: Context) -> int:

@@ -49,7 +49,7 @@ async def test_only_a_person_on_the_keeper_prunes(mesh):
         with pytest.raises(UsageError):
             await prune(anna, **args)
     assert (await prune(anna, older_than="0s", daily=True, dry_run=True))["items"] == 1
-    assert kept(anna, task) and "pruning" not in await anna.do("status")
+    assert kept(anna, task) and (await anna.do("status"))["pruning"] is None
 
 
 async def test_what_was_shown_is_what_goes(mesh):
