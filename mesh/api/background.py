@@ -36,16 +36,11 @@ def services(
     *housekeeping* keeps copies of attached files and deletes expired files and logs. Without
     *eager_index*, the index is maintained only once a query has created it.
     """
-    from mesh.features.access import reusable_tickets  # noqa: PLC0415 - after start-up
-    from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
-    from mesh.features.automation.runner import run_controllers  # noqa: PLC0415 - as above
-    from mesh.features.backup import schedule, snapshots  # noqa: PLC0415 - as above
+    from mesh.features.backup import schedule, snapshots  # noqa: PLC0415 - after start-up
     from mesh.features.files import log_publisher, replication  # noqa: PLC0415 - as above
     from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
-    from mesh.features.landing import presence  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
-    from mesh.features.pruning.service import keep_pruned  # noqa: PLC0415 - as above
     from mesh.features.tasks import claim_reaper, delegation, metering, reconciler  # noqa: PLC0415
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
@@ -56,17 +51,13 @@ def services(
         node.services.add(AccessLog(node.home.path))
     found: dict[str, Service] = {
         "sessions": partial(claim_reaper.run_reaper, node),
-        "landers": partial(presence.watch_landers, node),
         "reconciler": partial(reconciler.run_reconciler, node),
         "metering": partial(metering.keep_metering, node),
         "state": partial(snapshots.save_periodically, node),
         "index": partial(keep_indexed, node, only_if_used=not eager_index),
         "logs": partial(log_publisher.publish_logs, node),
-        "triggers": partial(run_controllers, node),
         "helpers": partial(delegation.serve, node),
-        "inviters": partial(reusable_tickets.watch_inviters, node),
-        "pruning": partial(keep_pruned, node),
-        "expiry": partial(watch_expiry, node),
+        **_watchers(node),
     }
     if housekeeping:
         quota_mb = partial(setting, "files_quota_mb", FILES_QUOTA_MB)
@@ -81,6 +72,23 @@ def services(
         secret = partial(setting, "backup_passphrase_file")
         found["back-ups"] = partial(schedule.back_up_hourly, node, Path(backup_folder), secret)
     return found
+
+
+def _watchers(node: Node) -> dict[str, Service]:
+    """Return the services that act when a time has come, or a member has changed."""
+    from mesh.features.access import reusable_tickets  # noqa: PLC0415 - after start-up
+    from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
+    from mesh.features.automation.runner import run_controllers  # noqa: PLC0415 - as above
+    from mesh.features.landing import presence  # noqa: PLC0415 - as above
+    from mesh.features.pruning.service import keep_pruned  # noqa: PLC0415 - as above
+
+    return {
+        "landers": partial(presence.watch_landers, node),
+        "triggers": partial(run_controllers, node),
+        "inviters": partial(reusable_tickets.watch_inviters, node),
+        "pruning": partial(keep_pruned, node),
+        "expiry": partial(watch_expiry, node),
+    }
 
 
 async def run_with_restart(node: Node, name: str, run: Service) -> None:
