@@ -155,5 +155,6 @@ async def test_no_late_decision_runs_a_pruned_task_or_breaks_a_view(tmp_path):
             for view in ("board", "questions", "review", "agents", "period_summary", "prime"):
                 await member.do(view)
             assert (await member.do("worker_claim", "bot", until_empty=True, seconds=30))["empty"]
-            shown = (await causes(member))["pruned_written"]
-            assert {tasks["done", late] for late in ("done", "ask", "update", "move")} <= shown
+            for (_, late), task in tasks.items():
+                if late in {"done", "ask", "update", "move"}:
+                    assert (await member.do("show", node=task))["wait"]["code"] == "pruned_written"
