@@ -28,6 +28,7 @@ from mesh.core.writes import AddToSet, Append, Increment, SetRegister
 from mesh.replica.write.pending import Row, decode_row
 from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
+from mesh.worknode.pruned import PRUNED_RUNS
 from simulations.checkers.acknowledgements import Acknowledgements, Cell, Item
 from simulations.checkers.checker import Checker
 from simulations.pruning.history import History
@@ -120,6 +121,8 @@ class Acknowledged(Checker):
                 what = f"its disk adds {sums[cell]} to counter {cell[2]} of {cell[0].hex()[:8]}"
                 self.fail(host, f"{what}, but it acknowledged {acknowledged.sums[cell]}")
         for item in {*acknowledged.appended, *appended}:
+            if item[0][1:] == PRUNED_RUNS[:2]:
+                continue  # The node writes these itself, with a stub.
             if not 0 <= appended[item] - acknowledged.appended[item] <= extra[item]:
                 what = f"its disk has {appended[item]} appends of the value {item[1]!r}"
                 self.fail(host, f"{what}, but it acknowledged {acknowledged.appended[item]}")

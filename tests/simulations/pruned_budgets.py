@@ -7,11 +7,11 @@ from typing import ClassVar
 
 from attrs import define, evolve
 
-from capability.ids import WorknodeId
-from mesh.features.policy.pruned_spending import Amounts, PrunedSpending, charges_of, spending_notes
-from mesh.replica.pruning.choice import Choice, is_task
+from mesh.features.agents.usage import counted_runs
+from mesh.features.policy.pruned_spending import Amounts, PrunedSpending, spending_notes
+from mesh.replica.pruning.choice import Choice
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import lineage
+from mesh.worknode.pruned import is_stub
 from simulations.checkers.checker import Checker
 from simulations.host import Host
 from simulations.pruning.history import History
@@ -24,12 +24,12 @@ def with_spending(keeper: Host, horizon_ms: int) -> Generator[None, None, Choice
     return evolve(choice, notes=notes)
 
 
-def used(replica: Replica, subtree: WorknodeId) -> Amounts:
-    total, store = PrunedSpending(replica).used(subtree, -1), replica.store
+def used(replica: Replica) -> Amounts:
+    total, store = PrunedSpending(replica).used(replica.store.root, -1), replica.store
     for item in store.origins:
-        if is_task(store, item) and subtree in lineage(store, item):
-            for charge in charges_of(replica, item):
-                total = total.plus(charge.amounts)
+        if store.exists(item) and not is_stub(store, item):
+            for run in counted_runs(replica, item):
+                total = total.plus(Amounts(1, run.reported.tokens or 0))
     return total
 
 
@@ -44,9 +44,8 @@ class Budgets(Checker):
 
     def quiesced(self) -> None:
         keeper, whole = self.world.hosts[0], self.world.one(History).unpruned()
-        root = keeper.running.replica.store.root
-        found, expected = used(keeper.running.replica, root), used(whole.running.replica, root)
-        what = f"has used {found}, but {expected} without pruning"
+        found, expected = used(keeper.running.replica), used(whole.running.replica)
+        what = f"has used {found[:2]} runs and tokens, but {expected[:2]} without pruning"
         # A late claim counts as a run, even if a pruned one would have beaten it.
         is_covered = found.runs >= expected.runs and found.tokens >= expected.tokens
         self.require(keeper, what, that=is_covered)

@@ -23,7 +23,7 @@ from capability.form import array, binary
 from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import Op
 from capability.values import TAG_NODE
-from crdt.cells import RegisterCell
+from crdt.cells import RegisterCell, dot_entry
 from crdt.classes import define, field
 from crdt.codec import Value, decode, encode
 from mesh.core.effects import Effect, Persist
@@ -37,6 +37,7 @@ from mesh.replica.state.required import origins_in
 from mesh.replica.write.stub_runs import pruned_claim, run_records
 from mesh.replica.write.writer import Writer
 from mesh.worknode.erasure import erased
+from mesh.worknode.pruned import is_stub
 from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.store import STATUS, Origin, Store
 
@@ -68,23 +69,25 @@ class LateWrites:
     def stubs(self, before: EntryStore, after: EntryStore, secrets: Sequence[str]) -> list[bytes]:
         """Return the operations that restate what *after* lacks of these items, as bodies."""
         old, new, origins = before.store, after.store, dict[WorknodeId, Origin]()
-        todo = sorted(self.named)
+        todo, needed = sorted(self.named), []
         for node in todo:
-            if node in origins or new.exists(node):
+            # This node's writes must not depend on another member's stub, which may be revoked.
+            is_there = new.exists(node) and not _has_written_on_stub(after, node)
+            if node in origins or is_there or not (creates := _creates(before, node)):
                 continue
-            if (origin := _stated_origin(before, node)) is not None:
-                origins[node] = origin
-                todo += filter(None, (origin.parent, old.parent(node)))
-        # An item with an origin has a create that waits, and is itself late.
-        needed = [node for node in origins if _stated_origin(after, node) is None]
+            origins[node] = next(iter(creates.values()))
+            todo += filter(None, (origins[node].parent, old.parent(node)))
+            # Otherwise the item is itself late, and waits only for an ancestor.
+            if creates.keys() - _creates(after, node).keys():
+                needed.append(node)
         assert new.manifest is not None
         restated: list[Op] = []
         for node in sorted(needed, key=lambda node: _depth(origins, node)):
-            if old.exists(node):
+            if old.exists(node) and not new.exists(node):
                 restated += _restated(old, node, secrets, is_reopened=node in self.reopened)
                 restated += run_records(old, node, new.manifest)
             else:
-                # Its create is parked, revoked or on a forked lane here, so it gets no content.
+                # A create that is repeated, parked, revoked or forked brings no content.
                 create = ops.Create(*origins[node], STUB, 1, ops.MODE_AP, b"")
                 restated.append(Op(ops.OP_CREATE, 0, node, (), create))
         restated.sort(key=lambda op: op.code != ops.OP_CREATE)
@@ -115,15 +118,26 @@ def _items_in(value: Value) -> Iterable[WorknodeId]:
     return ()
 
 
-def _stated_origin(entry_store: EntryStore, node: WorknodeId) -> Origin | None:
-    """Return an item's origin from the state, or else from a stored branch of a forked lane."""
-    if node in entry_store.store.origins or entry_store.is_behind:
-        return entry_store.store.origins.get(node)
-    for n in entry_store.touching(node):
-        for created, create in origins_in(entry_store.data_at(n)):
-            if created == node:
-                return Origin(create.parent, create.key_class, create.key)
-    return None
+def _creates(entry_store: EntryStore, node: WorknodeId) -> dict[bytes, Origin]:
+    """Return an item's origin by the id of each stored entry that states it, valid or not."""
+    store, ids = entry_store.store, entry_store.table.ids
+    if entry_store.is_behind:
+        dots = store.worknodes[node].creates if store.exists(node) else ()
+        return {ids[dot_entry(at)]: store.origins[node] for at in dots}
+    return {
+        ids[n]: Origin(create.parent, create.key_class, create.key)
+        for n in entry_store.touching(node)
+        for created, create in origins_in(entry_store.data_at(n))
+        if created == node
+    }
+
+
+def _has_written_on_stub(entry_store: EntryStore, node: WorknodeId) -> bool:
+    if not is_stub(entry_store.store, node):
+        return False
+    return entry_store.author in map(
+        entry_store.table.authors.__getitem__, entry_store.touching(node)
+    )
 
 
 def _depth(origins: Mapping[WorknodeId, Origin], node: WorknodeId) -> int:
