@@ -395,6 +395,7 @@ def order(data: dict[str, Any]) -> str:
         "after": "the author of the first write had received the second",
         "same": "they are the same write",
         "concurrent": "neither author had received the other's write",
+        "unknown": "the entries that could tell have been pruned",
     }
     lines = [f"{data['order']}: {meanings[data['order']]}"]
     lines += [f"  {write['at']}  {write['by']}" for write in (data["first"], data["second"])]

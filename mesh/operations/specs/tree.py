@@ -482,7 +482,8 @@ _ORDER: Final = Operation(
     text="An item means its latest write. Clocks play no part: `before` means that the author of "
     "the second write had received the first, and `concurrent` that neither had received the "
     "other.",
-    answer="`order` (before, after, same, concurrent), `first` and `second`: `entry, at, by`",
+    answer="`order` (before, after, same, concurrent, unknown), "
+    "`first` and `second`: `entry, at, by`",
     errors=(MISSING,),
     may="read",
 )

@@ -168,11 +168,14 @@ class Rewrite:
         self._copy_proofs()
         self._records.append(snapshot.dump(self.new, rules=RULES_VERSION))
         self._commit()
-        self._late.named.update(self.replica.pending.nodes())
+        self._late.named.update(self.replica.startup_rows.items_in(self.new))
         secrets = self.secrets()
         for_repair = set_aside_stubs(self.replica, self.new, self._late, secrets)
         self.old.claims.refresh()
         held = self.old.claims.open - self.old.claims.lost
+        if self.replica.recovery.is_active:
+            # The claims of a restored home are those of its backup, and nothing runs under them.
+            held = set()
         self._late.named.update(held)
         stubs = self._late.stubs(self.old, self.new, secrets) + for_repair
         stubs += held_claims(self.old.store, self.new.store, self.replica.author, held)

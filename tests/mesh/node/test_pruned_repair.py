@@ -9,7 +9,7 @@ import pytest
 
 from crdt.cells import LOG, REGISTER
 from mesh.core.inputs import LOCAL
-from mesh.core.writes import Append, SetRegister
+from mesh.core.writes import Append, ClaimTask, FinishTask, SetRegister
 from mesh.node.backup import back_up
 from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
@@ -24,6 +24,8 @@ from tests.mesh.node.test_bootstrap import in_log
 from tests.mesh.node.test_node import founded
 from tests.mesh.node.test_pruned_loans import one_of_two_done
 from tests.worst.homes import copy_home
+
+pytestmark = pytest.mark.full
 
 
 def kinds(node):
@@ -85,6 +87,24 @@ async def test_a_restore_brings_no_pruned_work_back(tmp_path, lost, backup):
             assert (await prune(node if lost == "keeper" else peer, [stays])).order.generation == 3
             await agree(node, peer)
     assert not describe_damage(Home(tmp_path / "restored"))
+
+
+async def test_a_claim_in_a_backup_does_not_bring_its_task_back(tmp_path):
+    async with running(founded(tmp_path / "a")) as a:
+        (task,) = await add_tasks(a, 1)
+        async with running(await member(a, tmp_path / "b")) as b:
+            await b.submit([ClaimTask(task, 0)])
+            await agree(a, b)
+            back_up(b.home, tmp_path / "backup", wall_ms())
+            await b.submit([FinishTask(task, True, "result")])
+            await agree(a, b)
+        await prune(a, [task])
+        home = restore_home(tmp_path / "backup", tmp_path / "restored", wall_ms()).home
+        async with offline(home) as b:
+            assert b.replica.store.exists(task)
+        async with running(home) as b:
+            await healed(b, a)
+        assert kinds(a) == {}
 
 
 @pytest.mark.parametrize("is_copy_pruned", [False, True])
