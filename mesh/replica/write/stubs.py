@@ -101,6 +101,8 @@ def held_claims(
     assert new.manifest is not None
     bodies = []
     for task in sorted(tasks):
+        if new.exists(task) and not is_stub(new, task):
+            continue
         claim = pruned_claim(old, task, author, new.manifest)
         if claim is not None and (author, claim.attempt) not in new.task_state(task).claims:
             assert isinstance(claim.value, int)
