@@ -229,8 +229,11 @@ def simulate(
         raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
-    if _has_agents(plan) or plan.load.prune_every_s:
+    if _has_agents(plan):
         world.beat_ms = BEAT_MS
+    elif plan.load.prune_every_s:
+        # Its claims have no lease, but the checkers of tasks run only with heartbeats.
+        world.beat_ms = 10 * BEAT_MS
     checkers = [make(world) for make in CHECKERS.values()]
     coverage = Coverage(checkers)
     for watcher in (*checkers, coverage, *(make(world) for make in watchers)):

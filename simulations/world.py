@@ -52,7 +52,7 @@ ALL_PAIRS_MAX: Final = 16
 DEGREE: Final = 5
 SECOND_US: Final = 1_000_000
 
-Action = Callable[..., None]
+Action = Callable[..., object]
 Groups = Collection[int]
 _W = TypeVar("_W", bound=Watcher)
 _PREFIX: Final = Struct("<QIH")

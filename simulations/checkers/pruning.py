@@ -84,18 +84,18 @@ class KeptItems(_PruningChecker):
         late = (whole.table.number[it] for it in self.history.lacking_heads)
         return unmet is not None and any(has_seen(entries, dot_entry(unmet.dot), n) for n in late)
 
-    def _facts(self, host: Host, node: WorknodeId) -> dict[object, object]:
+    def _facts(self, host: Host, node: WorknodeId) -> dict[str, object]:
         """Return an item's fields and all that its stage follows from."""
         replica, store = host.running.replica, host.running.replica.store
         creation, task = store.creation(node), view_task(host, node)
-        facts: dict[object, object] = {
+        facts: dict[str, object] = {
             "creation": creation and creation[1],
             "parent": store.parent(node),
             "course": task and (task.status, task.holder, task.result, task.outcomes),
             "lacks approval": Enforcement(replica).is_unapproved(node),
         }
         secrets = sorted({secret for choice in self.history.choices for secret in choice.secrets})
-        facts.update((key, _masked(value, secrets)) for key, value in _cells(store, node))
+        facts.update((str(key), _masked(value, secrets)) for key, value in _cells(store, node))
         return facts
 
 

@@ -276,6 +276,8 @@ class ExactlyOnce(Checker):
         if exists(node):
             return False
         by_host, restored = self._acks.by_host.items(), self._acks.restored
+        if self._has_only_dishonest_creates(host, node):
+            return True
         origin_parents = _origin_parents(host)
         while not exists(node):
             if not any(
@@ -288,6 +290,16 @@ class ExactlyOnce(Checker):
                 return False
             node = origin_parents[node]
         return False
+
+    def _has_only_dishonest_creates(self, host: Host, node: WorknodeId) -> bool:
+        """A host acknowledges the create of a keyed item that exists, but writes no second one."""
+        authors = {
+            stored.entry.header.author
+            for stored in host.disk.store.entries()
+            for op in self.world.decoder.operations(stored.entry)
+            if op is not None and op.node == node and isinstance(op.payload, Create)
+        }
+        return bool(authors) and authors.isdisjoint(it.signer.public for it in self.world.honest)
 
     def _logs(self, host: Host) -> None:
         wanted: Counter[Item] = Counter()

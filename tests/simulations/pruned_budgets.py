@@ -24,13 +24,15 @@ def with_spending(keeper: Host, horizon_ms: int) -> Generator[None, None, Choice
     return evolve(choice, notes=notes)
 
 
-def used(replica: Replica) -> Amounts:
+def used(replica: Replica) -> tuple[int, int]:
+    """Return the runs that reported usage, which has no price here, and their tokens."""
     total, store = PrunedSpending(replica).used(replica.store.root, -1), replica.store
     for item in store.origins:
         if store.exists(item) and not is_stub(store, item):
             for run in counted_runs(replica, item):
-                total = total.plus(Amounts(1, run.reported.tokens or 0))
-    return total
+                if tokens := run.reported.tokens:
+                    total = total.plus(Amounts(tokens=tokens, unpriced_runs=1))
+    return total.unpriced_runs, total.tokens
 
 
 @define(eq=False)
@@ -45,10 +47,9 @@ class Budgets(Checker):
     def quiesced(self) -> None:
         keeper, whole = self.world.hosts[0], self.world.one(History).unpruned()
         found, expected = used(keeper.running.replica), used(whole.running.replica)
-        what = f"has used {found[:2]} runs and tokens, but {expected[:2]} without pruning"
-        # A late claim counts as a run, even if a pruned one would have beaten it.
-        is_covered = found.runs >= expected.runs and found.tokens >= expected.tokens
-        self.require(keeper, what, that=is_covered)
-        # A revocation does not refund pruned runs.
-        if not self.world.watch.faults["revocation"]:
-            self.require(keeper, what, that=found.tokens == expected.tokens)
+        what = f"has used {found} runs and tokens, but {expected} without pruning"
+        if self.world.watch.faults["revocation"]:
+            # A revocation does not refund pruned runs.
+            self.require(keeper, what, that=found[1] >= expected[1])
+        else:
+            self.require(keeper, what, that=found == expected)
