@@ -498,12 +498,14 @@ DRILLS: Final[dict[str, Drill]] = {
         plant("mesh.replica.write.stubs:LateWrites", "stubs", always_return([])),
         _PRUNING,
         ("late writes",),
+        seed=2,
     ),
     "secret kept": Drill(
         "redacted text stays in kept entries (`mesh.replica.pruning.blanking`)",
         plant("mesh.replica.pruning.blanking:Blanking", "prepare", always_return(())),
         _PRUNING,
         ("erased",),
+        seed=1,
     ),
     "tail lost": Drill(
         "the last entries before a swap are not copied (`mesh.replica.pruning.rewrite`)",
@@ -522,6 +524,7 @@ DRILLS: Final[dict[str, Drill]] = {
         plant("mesh.replica.pruning.safeguards", "_reaches_floors", always_return(value=True)),
         _PRUNING,
         ("order followed",),
+        seed=2,
     ),
 }
 
