@@ -114,6 +114,7 @@ class Parts:
                 await nursery.start(self.driver.run)
                 nursery.start_soon(self.file_jobs.run)
                 nursery.start_soon(self.pruner.run)
+                nursery.start_soon(self.pruner.erased.run)
                 nursery.start_soon(Tunnels(self.links, self.driver).run)
                 if self.discovery is not None:
                     nursery.start_soon(self.discovery.run)

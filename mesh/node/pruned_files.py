@@ -25,6 +25,7 @@ from mesh.core.writes import SetRegister
 from mesh.engine.engine import Engine
 from mesh.node.driver import Driver
 from mesh.node.sliced_work import in_slices
+from mesh.node.swap import remove
 from mesh.replica.pruning.rewrite import Rewrite
 from mesh.replica.replica import Replica
 from mesh.replica.state.fold import touched_by
@@ -82,9 +83,11 @@ class PrunedFiles:
                 await self._mark_deleted(item)
             await trio.to_thread.run_sync(self._remove, digests)
             overwrite = redacted_files.erase_from_output
-            for path in await trio.to_thread.run_sync(overwrite, self.home, eraser):
-                self.log(Log("warning", "pruning.not_erased", (("where", str(path)),)))
-        await trio.to_thread.run_sync(redacted_files.delete_set_aside, self.home)
+            left = await trio.to_thread.run_sync(overwrite, self.home, eraser)
+        if may_discard(self._replica):
+            await trio.to_thread.run_sync(remove, *redacted_files.set_aside(self.home))
+        for path in (*left, *redacted_files.set_aside(self.home)):
+            self.log(Log("warning", "pruning.not_erased", (("where", str(path)),)))
 
     async def _search(self, eraser: Eraser, searched: dict[bytes, bool]) -> None:
         for digest in (await trio.to_thread.run_sync(self._blobs.scan)).keys() - searched.keys():

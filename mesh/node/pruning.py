@@ -27,6 +27,7 @@ from mesh.engine.engine import Engine
 from mesh.node.clock import system_now
 from mesh.node.crashpoints import reach
 from mesh.node.driver import Driver
+from mesh.node.erased_texts import ErasedTexts
 from mesh.node.pruned_files import PrunedFiles
 from mesh.node.sliced_work import in_slices, reloaded
 from mesh.node.step import internal_error, storage_error
@@ -37,6 +38,7 @@ from mesh.replica.pruning.rewrite import Rewrite, Steps, fetch_manifest, sign
 from mesh.storage import SqliteStore
 from mesh.storage.index_file import delete_index
 from mesh.storage.side_readers import DatabaseInUse, without_side_readers
+from mesh.worknode.redaction import redacted_texts
 
 _T = TypeVar("_T")
 #: The new database leaves this much of the disk to the one in use: twice its write-ahead log.
@@ -59,6 +61,7 @@ class Pruner:
     lock: trio.Lock = field(factory=trio.Lock)
     #: The rewrite in progress.
     rewrite: Rewrite | None = None
+    erased: ErasedTexts = field(init=False)
     files: PrunedFiles = field(init=False)
     #: Called when the new database has been swapped in. They must not read the replica.
     after_swap: list[Callable[[], None]] = field(factory=list)
@@ -67,6 +70,7 @@ class Pruner:
     _files_due_s: float = 0.0
 
     def __attrs_post_init__(self) -> None:
+        self.erased = ErasedTexts(self.driver)
         self.files = PrunedFiles(self.store.path.parent, self.driver, self.log)
 
     @property
@@ -189,6 +193,7 @@ class Pruner:
         # The keeper's caller may hang up before it has deleted the files.
         self._files_due_s = 0.0
         self._wake.set()
+        self.erased.swapped(sorted(redacted_texts(rewrite.new.store, rewrite.replica.body_of)))
         self.store.replace_with(target, reach)
         for notify in self.after_swap:
             notify()

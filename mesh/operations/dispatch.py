@@ -96,9 +96,7 @@ async def _read(context: Context, operation: Operation, arguments: dict[str, Any
         pass
     except Exception:
         # Items and local numbers that it had collected may be gone, which can raise anything.
-        is_repeatable = not (
-            operation.is_long_poll or operation.is_stream or arguments.get("claim")
-        )
+        is_repeatable = not (operation.is_long_poll or operation.is_stream)
         if context.node.prunings.own == pruning or not is_repeatable:
             raise
         await context.node.settled()

@@ -32,9 +32,8 @@ def contains(path: Path, eraser: Eraser) -> bool:
     return False
 
 
-def delete_set_aside(home: Path) -> None:
-    for path in [path for pattern in _SET_ASIDE for path in home.glob(pattern)]:
-        path.unlink(missing_ok=True)
+def set_aside(home: Path) -> list[Path]:
+    return [path for pattern in _SET_ASIDE for path in home.glob(pattern)]
 
 
 def erase_from_output(home: Path, eraser: Eraser) -> list[Path]:

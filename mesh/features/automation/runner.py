@@ -69,6 +69,8 @@ class Runner:
             self._store, self._controllers = replica.store, controllers_of(replica.store)
         view, is_behind = View(replica, self._live_members), False
         for controller in self._controllers:
+            if self._store is not node.replica.store:
+                return True
             for action in controller.decide(view, now):
                 await self._perform(action)
             deadline_ms = controller.deadline_ms

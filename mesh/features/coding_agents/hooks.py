@@ -209,8 +209,10 @@ def _lost_claims(context: Context, state: _SessionState) -> list[str]:
     replica, caller = context.node.replica, Caller.of(context)
     claims = _claims_of(context, caller)
     notices = []
-    for task, claim in state.claims.items():
+    for task, earlier in state.claims.items():
         task_state = replica.store.task_state(task)
+        # A pruning may have changed the claim's dot.
+        claim = task_state.claims.get((caller.author, earlier.attempt), earlier)
         outcome = claim_outcome(task_state, claim)
         if task in claims or outcome is None or outcome in _OWN_OUTCOMES:
             continue

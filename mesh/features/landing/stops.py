@@ -163,6 +163,7 @@ async def record_landing(
     if is_stopped and state.holder is None:
         # An ended task cannot be claimed.
         await context.submit([*writer.restored(document), *lift(writer, Asked)])
+        writer = writer_for(context, task_id)
     named = (it for it in writer.history.deliveries.values() if it.document == document)
     delivery = next(named, current)
     lifted = marker_writes(writer.store, task_id, OF_REVERT, is_wanted=False)

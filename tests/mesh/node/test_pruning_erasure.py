@@ -23,7 +23,7 @@ from mesh.storage.blobs import BlobStore
 from mesh.worknode.redaction import secrets_of
 from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.node.pruned import add_tasks, agree, offline, prune
+from tests.mesh.node.pruned import add_tasks, agree, offline, prune, until
 
 pytestmark = pytest.mark.full
 CORE = "hunter2x9q"
@@ -77,7 +77,8 @@ def write_log(member, task, text):
     return path
 
 
-async def test_a_redacted_password_is_in_no_members_storage(tmp_path):
+@pytest.mark.parametrize("writes", [0, pytest.param(1_400, marks=pytest.mark.slow)])
+async def test_a_redacted_password_is_in_no_members_storage(tmp_path, writes):
     async with mesh_of(tmp_path) as mesh:
         anna, bert, away = mesh.anna, await mesh.join("bert"), await mesh.join("away")
         task = await bert.new(f"use {SECRET}", description=f"it is {SECRET}")
@@ -87,7 +88,7 @@ async def test_a_redacted_password_is_in_no_members_storage(tmp_path):
         # The title is cut within the secret, and the body is divided within it.
         result = ("x" * 66 + SECRET + "\n").ljust(14_998, "y") + SECRET
         await bert.do("done", node=task, result=result)
-        for number in range(1_200):  # The old entries are then bundled.
+        for number in range(writes):  # A long log is compressed.
             await bert.node.submit([SetRegister(id_bytes(task), 0, "count", number)])
         await mesh.agree(anna, bert, away)
         files = [await attach(it, task, SECRET + it.node.name) for it in (bert, away)]
@@ -168,6 +169,21 @@ async def test_text_that_a_pruning_misses_stays_hidden_until_the_next(tmp_path, 
         await erase(anna)
         await followed(anna, bert)
         assert leaks(tmp_path / "anna") == leaks(tmp_path / "bert") == set()
+
+
+async def test_the_keeper_redacts_an_erased_text_that_returns(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, task = mesh.anna, await mesh.anna.new(SECRET)
+        worker = await mesh.join("worker", role="worker")
+        await worker.do("claim", node=task)
+        await anna.do("redact", node=task, secret=SECRET)
+        await erase(anna)
+        await followed(anna, worker)
+        await worker.do("done", node=task, result=SECRET)
+        await until(lambda: SECRET in secrets_of(worker.node.replica))
+        await erase(anna)
+        await followed(anna, worker)
+        assert leaks(tmp_path / "anna") == leaks(tmp_path / "worker") == set()
 
 
 async def test_erased_redactions_do_not_count_and_a_status_is_not_erased(tmp_path, monkeypatch):
