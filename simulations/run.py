@@ -229,11 +229,7 @@ def simulate(
         raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
-    if _has_agents(plan):
-        world.beat_ms = BEAT_MS
-    elif plan.load.prune_every_s:
-        # Its claims have no lease, but the checkers of tasks run only with heartbeats.
-        world.beat_ms = 10 * BEAT_MS
+    world.beat_ms = _beat_ms(plan)
     checkers = [make(world) for make in CHECKERS.values()]
     coverage = Coverage(checkers)
     for watcher in (*checkers, coverage, *(make(world) for make in watchers)):
@@ -280,6 +276,13 @@ def simulate(
         marks=next(dict(checker.high_water) for checker in checkers if isinstance(checker, Bounds)),
         **_work_metrics(world),
     )
+
+
+def _beat_ms(plan: Plan) -> int:
+    if _has_agents(plan):
+        return BEAT_MS
+    # The claims of `pruning` have no lease, but the checkers of tasks run only with heartbeats.
+    return 10 * BEAT_MS if plan.load.prune_every_s else 0
 
 
 def _has_agents(plan: Plan) -> bool:

@@ -126,7 +126,8 @@ def _scopes(store: Store, item: WorknodeId) -> list[WorknodeId]:
     while current is not None and current not in found:
         found[current], parent = None, store.parent(current)
         current = parent_before_trash(store, current) if parent == TRASH else parent
-    return list(found)
+    # Former parents can form a cycle before the root is reached.
+    return list({**found, store.root: None})
 
 
 # -- the keeper's note --------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import TRASH, WorknodeId
 from capability.ops import OP_MOVE
 from capability.pruning import Pruning
-from mesh.core.errors import Precondition
+from mesh.core.errors import Precondition, Unavailable
 from mesh.replica.pruning.choice import is_task
 from mesh.replica.pruning.compose import Composed
 from mesh.replica.repair.settled import has_diverged
@@ -136,6 +136,17 @@ def _unsettled_entries(old: EntryStore, pruning: Pruning, node: WorknodeId) -> I
             yield n
 
 
+def check_no_new_fork(old: EntryStore, composed: Composed) -> None:
+    """On the keeper, give up if a fork below the floors has changed the state that it chose by."""
+    for key, (floor, _) in composed.choice.floors.tips.items():
+        lane = old.ledger.lane(*key)
+        if lane is not None and lane.fork_seq is not None and lane.fork_seq <= floor:
+            raise Unavailable(
+                f"the log of {key[0].hex()[:8]} forked during the pruning, so nothing was removed",
+                hint="try again",
+            )
+
+
 def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: WorknodeId) -> None:
     """On the keeper, refuse a pruning that changes an item which it is meant to keep."""
     if node in composed.choice.items:
@@ -149,6 +160,7 @@ def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: 
         hint = "try again, and report it if it happens again"
     if is_same:
         return
+    check_no_new_fork(old, composed)
     # A late write may have to wait for a stub.
     if max(old.touching(node), default=0) <= composed.choice.floors.last:
         raise PruningRefused(
