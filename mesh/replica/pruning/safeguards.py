@@ -147,6 +147,10 @@ def check_no_new_fork(old: EntryStore, composed: Composed) -> None:
             )
 
 
+def _parked(entry_store: EntryStore) -> set[bytes]:
+    return {entry_store.table.ids[n] for n in entry_store.table.parked}
+
+
 def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: WorknodeId) -> None:
     """On the keeper, refuse a pruning that changes an item which it is meant to keep."""
     if node in composed.choice.items:
@@ -163,6 +167,11 @@ def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: 
     check_no_new_fork(old, composed)
     # A late write may have to wait for a stub.
     if max(old.touching(node), default=0) <= composed.choice.floors.last:
+        if _parked(old) != _parked(new):
+            raise Unavailable(
+                "some entries are ahead of this node's clock, so nothing was removed",
+                hint="check the clocks, and try again",
+            )
         raise PruningRefused(
             f"the pruning would change the item {node.hex()[:8]}, which is meant to stay",
             hint=f"nothing was removed; {hint}",

@@ -258,6 +258,15 @@ def test_unknown_tags_are_named_and_not_refused(tag: int) -> None:
     assert decode_message(encode((tag, "whatever", ())), size_max=SIZE_MAX) == Unknown(tag)
 
 
+WRONG_PRUNINGS = [
+    (36, A, 0, 1, 1, B, b"s" * 64),
+    (36, A, 1, 1, 2**40, B, b"s" * 64),
+    (37, 1, A, 0, (B,) * 257),
+    (38, 1, b"not compressed"),
+    (38, 1, zlib.compress(encode((7,)))),
+]
+
+
 def wrong_forms() -> list[object]:
     long_text = "x" * 65
     return [
@@ -266,11 +275,7 @@ def wrong_forms() -> list[object]:
         ("1",),
         (True, b""),
         (-1,),
-        (36, A, 0, 1, 1, B, b"s" * 64),
-        (36, A, 1, 1, 2**40, B, b"s" * 64),
-        (37, 1, A, 0, (B,) * 257),
-        (38, 1, b"not compressed"),
-        (38, 1, zlib.compress(encode((7,)))),
+        *WRONG_PRUNINGS,
         (3, A, B),
         (3, A, B, 1, 1),
         (3, A[:31], B, 1),
