@@ -23,7 +23,7 @@ def preview(data: dict[str, Any]) -> str:
     what = "the archived subtree" if data["subtree"] else f"what ended before {data['before']}"
     lines = [f"This removes {what}, on every member:", *_figures(data)]
     lines.append("Pruned work cannot be shown, searched, audited, reopened or reverted.")
-    if data["erased"]:
+    if data["has_redactions"]:
         lines.append("Attached files that contain redacted text are deleted, at any age.")
     if not data["generation"]:
         lines.append("Nodes of version 0.5.0 or older can no longer connect.")

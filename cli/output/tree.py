@@ -423,5 +423,5 @@ def redact(data: dict[str, Any]) -> str:
         "Rotate this secret now: its bytes stay in the log and backups of every member.\n"
         f"{done('redacted in', data)}\n"
         "  It is hidden in all items. Nodes of 0.1.0 still show it in comments and history.\n"
-        "  To erase it from the members' logs, run `mesh prune` on the founder's machine."
+        "  A pruning erases it from the members' logs; see `mesh prune --help`."
     )

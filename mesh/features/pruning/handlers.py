@@ -53,6 +53,7 @@ class PruneResult(Schedule):
     log_bytes: int
     file_bytes: int
     erased: int
+    has_redactions: bool
     generation: int
     too_old: list[MemberRef]
     absent: list[MemberRef]
@@ -173,6 +174,7 @@ async def _run(
         "log_bytes": composed.bytes_gone,
         "file_bytes": selection.file_bytes,
         "erased": len(composed.erased),
+        "has_redactions": bool(composed.choice.secrets),
         "generation": own.generation if own else 0,
         "daily_s": keeper_file.load(node).daily_s,
         "too_old": member_refs(context, members.too_old(node)),

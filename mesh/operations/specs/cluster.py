@@ -38,8 +38,8 @@ _PRUNE: Final = Operation(
     "what they need, decisions, memories and triggers stay. Afterwards, nodes of version 0.5.0 "
     "or older cannot connect.",
     answer="`done, is_needed, before, before_ms, subtree, items, kinds, unfinished, staying, "
-    "machines, entries, log_bytes, file_bytes, erased, generation, daily_s, too_old, absent, "
-    "holders`; with --off, only `daily_s`",
+    "machines, entries, log_bytes, file_bytes, erased, has_redactions, generation, daily_s, "
+    "too_old, absent, holders`; with --off, only `daily_s`",
     needs="a person on the keeper: the node that founded or recovered the mesh",
     errors=(
         (5, "a member's version is too old, or ITEM is not archived"),
