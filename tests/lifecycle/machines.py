@@ -8,12 +8,16 @@ from types import SimpleNamespace
 from capability import permissions
 from capability.bodies import CAVEAT_FIELDS
 from capability.keys import SeedSigner
+from capability.pruning import Order, Pruning
+from mesh.features.pruning.plan import plan
 from mesh.features.tasks.reconciler import reconcile
 from mesh.gossip.catch_up import CatchUps
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.pruning.exchange import Prunings
+from mesh.replica.pruning.rewrite import Rewrite
+from mesh.storage.memory import MemoryStore
 from mesh.swarm.heartbeats import Beats
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.task import RETRY_MS_MAX
@@ -37,9 +41,22 @@ _GRANTS.append(
 )
 
 
+def _result(steps, peer):
+    """Run the steps of a pruning, with the entries that they want from *peer*."""
+    answer = None
+    while True:
+        try:
+            wanted = steps.send(answer)
+        except StopIteration as end:
+            return end.value
+        stored = peer.memory.store.entries_by_id(wanted.ids) if wanted else ()
+        answer = [it.entry.encode() for it in stored] or None
+
+
 class Machine(Node):
     busy_s = 0.0
     is_overloaded = False
+    pruner = property(lambda _: SimpleNamespace(after_swap=[], files=SimpleNamespace(lock=None)))
     meters = SimpleNamespace(heard={})
 
     def __init__(self, name):
@@ -99,8 +116,32 @@ class Machine(Node):
         reply = self.memory.write(*writes, session=session)
         if isinstance(reply, Exception):
             raise reply
-        self.entries |= {entry.id: entry for entry in self.replica.writer.fresh}
-        self.replica.writer.fresh.clear()
+        self._note_own_entries()
+
+    def _note_own_entries(self):
+        self.entries |= {entry.id: entry for entry in self.replica.take_new_entries()}
+
+    def prune(self):
+        """Prune all that may go, with the founder's signature."""
+        self.memory.tick(1)
+        now_ms = self.now().wall_ms
+        composed = _result(plan(self, now_ms, None), self).composed
+        manifest = composed.manifest.encode()
+        order = Order.sign(_MESH.root, _MESH.id, manifest, generation=1, at_ms=now_ms)
+        self._rewrite(Pruning.of(order, manifest), self, composed)
+
+    async def follow(self, keeper):
+        self._rewrite(keeper.replica.entry_store.ledger.pruning, keeper)
+        await reconcile(self)
+
+    def _rewrite(self, pruning, peer, composed=None):
+        rewrite = Rewrite(self.replica, pruning, MemoryStore(), self.now, composed)
+        _result(rewrite.steps(), peer)
+        self.memory.store.commit(rewrite.finish())
+        self.memory.store.replace_log_with(rewrite.target)
+        self.replica.reload(rewrite.changed, self.now())
+        self.memory.run(self.replica.write_stubs(self.now()) + self.replica.seal())
+        self._note_own_entries()
 
     async def call(self, operation, session=PERSON, /, **arguments):
         spec = OPERATIONS[operation]

@@ -2,11 +2,16 @@
 
 from random import Random
 
+from capability.ids import TRASH
 from mesh.core.errors import MeshError
+from mesh.worknode.pruned import is_spent, needs_review
+from mesh.worknode.text import id_bytes
 from tests.lifecycle import controls
 from tests.lifecycle.rules import broken_rules
 from tests.lifecycle.stop_rules import STOP_RULES
 from tests.lifecycle.world import EXTRAS, STARTS, World
+
+_SHOWN_IF_LATE = {"deliver", "land", "merge", "reopen", "revert", "requeue", "comment"}
 
 
 async def _verdict(world):
@@ -17,6 +22,30 @@ async def _verdict(world):
     if not broken and world.machines["a"].stage(world.task) not in {"done", "cancelled"}:
         broken = await _take(world, "a", world.options("a")[0])
     return broken
+
+
+async def verdict_after_pruning(world):
+    """Let `a` prune before the others meet it. A task that stays must keep all the rules."""
+    keeper, *others = machines = list(world.machines.values())
+    task, stage = id_bytes(world.task), keeper.stage(world.task)
+    is_archived = keeper.replica.store.tree.is_ancestor(TRASH, task)
+    late = {step.what for step in world.steps if step not in keeper.knows}
+    keeper.prune()
+    for machine in others:
+        await machine.follow(keeper)
+    if not is_spent(keeper.replica.store, task):
+        return await _verdict(world)
+    if stage not in {"done", "cancelled"} and not is_archived:
+        return [f"pruning: a task went in the stage {stage}"]
+    if not await world.meet() or len({it.replica.state_hash() for it in machines}) > 1:
+        return ["agreement: the machines differ after a pruning"]
+    if any(machine.stage(world.task) for machine in machines):
+        return ["pruning: a pruned task is a task again"]
+    store = keeper.replica.store
+    is_shown = needs_review(store, task) or store.tree.is_ancestor(TRASH, task)
+    if late & _SHOWN_IF_LATE and not is_shown:
+        return ["pruning: late work is shown to no person"]
+    return []
 
 
 async def _lift_stops(world):
@@ -41,7 +70,7 @@ async def _take(world, name, what):
     return []
 
 
-async def play(start, schedule, names="ab", slow=""):
+async def play(start, schedule, names="ab", slow="", *, verdict=_verdict):
     """Play steps such as `a:land b:cancel`. Return the world, next steps, and what is broken."""
     world = World(STARTS[start], names, slow=slow)
     await world.set_up()
@@ -49,14 +78,14 @@ async def play(start, schedule, names="ab", slow=""):
         if refused := await _take(world, *step.split(":")):
             return world, [], refused
     following = [f"{name}:{what}" for name in names for what in world.options(name)]
-    return world, following, await _verdict(world)
+    return world, following, await verdict(world)
 
 
-async def every_schedule(start, depth):
+async def every_schedule(start, depth, *, verdict=_verdict):
     """Return what each schedule of up to *depth* steps breaks. Broken ones are not extended."""
     found, todo = {}, [()]
     for steps in todo:
-        _, following, found[" ".join(steps)] = await play(start, " ".join(steps))
+        _, following, found[" ".join(steps)] = await play(start, " ".join(steps), verdict=verdict)
         if len(steps) < depth and not found[" ".join(steps)]:
             if not steps and not STARTS[start].before.endswith(("begin", "push")):
                 # The machines are alike, unless one has begun something.

@@ -98,7 +98,11 @@ class Expiry:
         store = self.replica.store
         if self._is_recent(top):
             return Stays.RECENT
-        if self.subtree is not None or item == top:
+        if self.subtree is not None:
+            return None
+        if any(isinstance(it, stops.Paused | stops.Braked) for it in stops.standing(store, item)):
+            return Stays.NEEDS_PERSON
+        if item == top:
             return None
         file = files.file_record(store, item)
         if kind in _LASTING or (file is not None and file.is_pinned and not file.is_deleted):

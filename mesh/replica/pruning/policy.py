@@ -72,7 +72,8 @@ def select(
     store, choice = replica.store, empty_choice(replica)
     if subtree is None:
         choice = evolve(choice, horizon_ms=before_ms)
-    expiry, found = Expiry(replica, choice, before_ms, subtree), _Candidates(replica, Ties(replica))
+    expiry = Expiry(replica, choice, before_ms, subtree)
+    found = _Candidates(replica, Ties(replica, subtree))
     staying = Counter[Stays]()
     for item in store.in_page_order(store.origins):
         yield

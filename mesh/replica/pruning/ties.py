@@ -35,6 +35,8 @@ class Ties:
     """Finds what a staying item needs. `add` each candidate first, since some ties are theirs."""
 
     replica: Replica
+    #: An archived item that a person has named, and that its former parent therefore does not keep.
+    subtree: WorknodeId | None = None
     #: The candidates that stay with an item, or with any task of a batch.
     _tied: defaultdict[Hashable, list[WorknodeId]] = field(factory=lambda: defaultdict(list))
 
@@ -43,6 +45,10 @@ class Ties:
         owners: list[Hashable] = [*_linked(fields, "blocks", "also_child_of")]
         if kind in CLAIMABLE:
             owners.append(self._batch(candidate, fields))
+            # The subtasks of a rejected breakdown are archived, but its goal's history names them.
+            creator = store.origins[candidate].parent
+            if candidate != self.subtree and kind_of(store, creator) in CLAIMABLE:
+                owners.append(creator)
         elif kind == "alert":
             owners += [it for it in _linked(fields, "related") if kind_of(store, it) in CLAIMABLE]
         elif kind == "message":
