@@ -159,6 +159,8 @@ class Replica:
         new.store.reported, new.store.finder = old.store.reported, old.store.finder
         old.retire()
         new.moved.update(old.ledger.lanes(), new.ledger.lanes())
+        # This is no start-up, so lost claims are released without waiting for the log to grow.
+        new.startup_n = 0
         new.has_revocation = True
         new.fold.drafts += [
             correction(it, new.clock.last) for it in changed if new.store.exists(it)
