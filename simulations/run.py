@@ -367,6 +367,9 @@ def recover(world: World) -> Recovery:
     equal_s = _run_noting_parked(world, min(ahead_s, AWAKE_S_MAX), equal_s)
     is_parked, skipped_s = _has_parked(world), max(0.0, ahead_s - AWAKE_S_MAX)
     world.sleep(skipped_s)
+    if is_parked and world.beat_ms > BEAT_MS:
+        # A claim that a woken entry beats is released one batch later, and here batches are rare.
+        world.run(until_s=world.now_s + 2 * world.beat_ms / 1000)
     if not world.run_until(
         lambda: is_settled(world) and not _has_parked(world), within_s=CONVERGE_S
     ):
