@@ -15,7 +15,7 @@ from attrs import define, field
 
 from capability.ids import NodeKey
 from simulations.checkers.checker import Checker
-from simulations.pruning.history import generation_of
+from simulations.pruned_history import generation_of
 
 if TYPE_CHECKING:
     from mesh.core.effects import Effect

@@ -38,7 +38,7 @@ from mesh.worknode.record import STUB
 from mesh.worknode.store import Store
 from simulations.checkers.checker import Checker
 from simulations.checkers.task_state import view_task
-from simulations.pruning.history import History, generation_of
+from simulations.pruned_history import History, generation_of
 
 if TYPE_CHECKING:
     from mesh.core.errors import MeshError

@@ -21,7 +21,7 @@ from mesh.gossip.exchange import all_rows
 from mesh.gossip.messages import Entries, Get, Hello, Rows
 from simulations.checkers.checker import Checker
 from simulations.identity import tag_of
-from simulations.pruning.history import generation_of
+from simulations.pruned_history import generation_of
 
 if TYPE_CHECKING:
     from mesh.core.effects import Effect

@@ -31,7 +31,7 @@ from mesh.worknode import reading
 from mesh.worknode.pruned import PRUNED_RUNS
 from simulations.checkers.acknowledgements import Acknowledgements, Cell, Item
 from simulations.checkers.checker import Checker
-from simulations.pruning.history import History
+from simulations.pruned_history import History
 
 if TYPE_CHECKING:
     from mesh.core.effects import Reply

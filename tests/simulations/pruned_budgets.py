@@ -14,7 +14,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.pruned import is_stub
 from simulations.checkers.checker import Checker
 from simulations.host import Host
-from simulations.pruning.history import History
+from simulations.pruned_history import History
 from simulations.pruning.pruners import Pruners, either
 
 

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from simulations.bugs import always_return, patched
-from simulations.pruning.history import History
+from simulations.pruned_history import History
 from simulations.run import simulate
 from simulations.scenarios import plan_of
 from tests.simulations.pruned_budgets import Budgets
