@@ -164,7 +164,7 @@ class Pruner:
         give_up_s = trio.current_time() + IN_USE_S_MAX
         finish, swap = partial(self._finish, rewrite, target), partial(self._swap, rewrite, target)
         while True:
-            await self._build(rewrite, rewrite.catch_up())
+            await self._build(rewrite, rewrite.prepare_to_finish())
             reach("pruning_built")
             try:
                 with without_side_readers(self.store.path):

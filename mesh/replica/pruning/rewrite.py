@@ -46,6 +46,9 @@ Steps: TypeAlias = Generator[Wanted | None, Sequence[bytes] | None, _T]
 _COMMIT_ENTRIES: Final = 64
 #: Changed items after which the finished ones are packed, to bound the memory.
 _EVICT_ITEMS: Final = 8_192
+#: Changed items that `finish` may have to pack. A busy node may never get down to that.
+_UNPACKED_ITEMS_MAX: Final = 128
+_PACKING_ROUNDS_MAX: Final = 6
 
 
 class Target(LogReader, Protocol):
@@ -158,8 +161,15 @@ class Rewrite:
             yield None
         for _ in self._survivors.seek():
             yield None
-        yield from self._evict()
-        yield from self.catch_up()
+        yield from self.prepare_to_finish()
+
+    def prepare_to_finish(self) -> Steps[None]:
+        """Catch up, and pack what has changed, so that the node need not stand still for that."""
+        for _ in range(_PACKING_ROUNDS_MAX):
+            yield from self._evict()
+            yield from self.catch_up()
+            if len(self.new.store.dirty) <= _UNPACKED_ITEMS_MAX:
+                return
 
     def finish(self) -> list[PutMeta]:
         """Complete the new log. Return the metadata that must replace the old database's."""
