@@ -22,7 +22,7 @@ AUTHOR = b"a" * 32
 
 def test_hash_domains_are_distinct_and_prefix_free() -> None:
     domains = [value for name, value in vars(ids).items() if name.startswith("DOMAIN_")]
-    assert len(domains) == 18
+    assert len(domains) == 20
     for one in domains:
         assert one.startswith(b"worknode-mesh/v1/")
         # One zero byte, at the end: no domain ‖ data can be another domain ‖ data.
