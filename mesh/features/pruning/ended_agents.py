@@ -28,7 +28,7 @@ async def mark_ended_agents(node: Node) -> None:
         await node.settled()
         if ended := [it for it in own[start : start + _BATCH] if _has_just_ended(node, it)]:
             with suppress(Denied, Precondition):
-                await node.submit([SetRegister(it, *STATUS, DISCONNECTED) for it in ended])
+                await node.submit([SetRegister(agent, *STATUS, DISCONNECTED) for agent in ended])
 
 
 def _has_just_ended(node: Node, agent: WorknodeId) -> bool:
