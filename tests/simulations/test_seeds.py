@@ -24,6 +24,8 @@ def plans() -> list[Plan]:
     return drawn + [plan_of(name, seed=first, nodes=4, minutes=4) for name in AGENT_SCENARIOS]
 
 
+# A seed with floods takes a minute of CPU time, on cores that other tests share.
+@pytest.mark.timeout(600)
 @pytest.mark.full
 @pytest.mark.parametrize("number", range(SEEDS + len(AGENT_SCENARIOS)))
 def test_random_seed_violates_no_invariant(

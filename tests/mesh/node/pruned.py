@@ -66,4 +66,8 @@ async def agree(*nodes):
     def mark(node):
         return node.prunings.own, node.replica.frontier_hash(), node.replica.state_hash()
 
-    await until(lambda: len(set(map(mark, nodes))) == 1)
+    def is_swapping():
+        # A blocking backup in the nodes' event loop would wait for the swap's lock forever.
+        return any(node.pruner.rewrite for node in nodes)
+
+    await until(lambda: len(set(map(mark, nodes))) == 1 and not is_swapping())
