@@ -166,7 +166,12 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
                 column = "later" if rates.obstacle(task_id) else "ready"
             else:
                 column = "waiting"
+        elif is_held:
+            column = "claimed"
+        elif (obstacle := backlog.obstacle(task_id, now_ms)) or task_id in backlog.promised:
+            column = column_of(obstacle)
         else:
-            column = "claimed" if is_held else column_of(backlog.obstacle(task_id, now_ms))
+            # Claims that are being written have taken the last slots of its swarm.
+            column = "waiting"
         counts[column] += 1
     return counts

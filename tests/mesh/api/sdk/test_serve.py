@@ -20,7 +20,7 @@ import mesh
 from mesh.api import calls
 from mesh.api.sdk.connection import Request, SocketSession
 from mesh.features.policy.budget_shares import workers_of
-from mesh.features.tasks import claims, loops, worker_queue
+from mesh.features.tasks import claims, loops, ready, worker_queue
 from mesh.features.tasks.takers import Takers
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text
@@ -92,6 +92,22 @@ def test_jobs_keep_within_a_swarms_capacity_and_a_budgets_runs(m, jobs):
     )
     assert len(seen) == 5
     assert max(seen) <= 2
+
+
+async def test_a_claim_in_flight_does_not_count_its_whole_swarm_as_claimed(tmp_path, monkeypatch):
+    submit, seen = claims.submit_claim, []
+
+    async def counting(context, *args, **more):
+        seen.append(ready.count(context))
+        await submit(context, *args, **more)
+
+    monkeypatch.setattr(claims, "submit_claim", counting)
+    async with running(tmp_path) as node:
+        swarm = await node.create("narrow", kind="swarm", set={"capacity": 1})
+        for _ in range(4):
+            await node.create("x", under=swarm)
+        await anext(node.work())
+    assert [(counts["claimed"], counts["waiting"]) for counts in seen] == [(1, 3)]
 
 
 def test_only_work_is_offered_a_goal(m, jobs):
