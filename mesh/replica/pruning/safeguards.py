@@ -151,6 +151,15 @@ def _parked(entry_store: EntryStore) -> set[bytes]:
     return {entry_store.table.ids[n] for n in entry_store.table.parked}
 
 
+def _may_be_judged_again(old: EntryStore, composed: Composed, node: WorknodeId) -> bool:
+    """Whether a write to an item may have been revoked or adopted since the keeper chose."""
+    table = old.table
+    since = range(composed.choice.floors.last + 1, table.last + 1)
+    if all(table.lanes[n] != LANE_AUTHORITY for n in since):
+        return False
+    return any(n in table.adopted or not table.should_apply(n) for n in old.touching(node))
+
+
 def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: WorknodeId) -> None:
     """On the keeper, refuse a pruning that changes an item which it is meant to keep."""
     if node in composed.choice.items:
@@ -171,6 +180,11 @@ def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: 
             raise Unavailable(
                 "some entries are ahead of this node's clock, so nothing was removed",
                 hint="check the clocks, and try again",
+            )
+        if _may_be_judged_again(old, composed, node):
+            raise Unavailable(
+                "writes were revoked or adopted during the pruning, so nothing was removed",
+                hint="try again",
             )
         raise PruningRefused(
             f"the pruning would change the item {node.hex()[:8]}, which is meant to stay",
