@@ -202,9 +202,17 @@ class ExactlyOnce(Checker):
     NAME: ClassVar[str] = "exactly once"
 
     _acks: Acknowledgements = field(init=False)
+    #: What dishonest hosts have signed. A branch of a fork may reach only some of the others.
+    _dishonest_entries: list[Entry] = field(factory=list)
 
     def __attrs_post_init__(self) -> None:
         self._acks = Acknowledgements.of(self.world)
+
+    def recorded(self, host: Host, records: Sequence[Record]) -> None:
+        if not host.is_honest:
+            self._dishonest_entries += [
+                it.entry for it in records if type(it) is PutEntry and it.own
+            ]
 
     def quiesced(self) -> None:
         history = self.world.one(History)
@@ -231,7 +239,7 @@ class ExactlyOnce(Checker):
                 self.fail(host, "an acknowledged log entry is invalid or not applied")
             for node in () if writer in self._acks.restored else acknowledged.created:
                 if not (replica.store.exists(node) or self._is_lost(host, node)):
-                    self.fail(host, "an item whose creation was acknowledged does not exist")
+                    self.fail(host, f"the acknowledged item {node.hex()[:8]} does not exist")
 
     def _counters(self, host: Host) -> None:
         sums: Counter[Cell] = Counter()
@@ -293,10 +301,11 @@ class ExactlyOnce(Checker):
 
     def _has_only_dishonest_creates(self, host: Host, node: WorknodeId) -> bool:
         """A host acknowledges the create of a keyed item that exists, but writes no second one."""
+        entries = [stored.entry for stored in host.disk.store.entries()] + self._dishonest_entries
         authors = {
-            stored.entry.header.author
-            for stored in host.disk.store.entries()
-            for op in self.world.decoder.operations(stored.entry)
+            entry.header.author
+            for entry in entries
+            for op in self.world.decoder.operations(entry)
             if op is not None and op.node == node and isinstance(op.payload, Create)
         }
         return bool(authors) and authors.isdisjoint(it.signer.public for it in self.world.honest)

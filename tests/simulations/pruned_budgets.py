@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Generator
+from itertools import chain
 from typing import ClassVar
 
 from attrs import define, evolve
 
-from mesh.features.agents.usage import counted_runs
+from capability.ops import Append
+from mesh.features.agents.usage import USAGE, counted_runs
 from mesh.features.policy.pruned_spending import Amounts, PrunedSpending, spending_notes
 from mesh.replica.pruning.choice import Choice
 from mesh.replica.replica import Replica
 from mesh.worknode.pruned import is_stub
+from mesh.worknode.text import to_json
 from simulations.checkers.checker import Checker
 from simulations.host import Host
 from simulations.pruned_history import History
@@ -35,6 +38,26 @@ def used(replica: Replica) -> tuple[int, int]:
     return total.unpriced_runs, total.tokens
 
 
+def awaiting_departed_authors(keeper: Host, whole: Replica) -> list[int]:
+    """
+    Return the tokens of each late run whose author left the mesh before its stub arrived.
+
+    The report is in the keeper's log, but only its author knew where the task was.
+    """
+    entries, world, runs = keeper.running.replica.entry_store, keeper.world, set()
+    staying = {host.signer.public for host in world.honest}
+    for n, index in chain.from_iterable(entries.fold.waiting.values()):
+        author, op = entries.table.authors[n], world.decoder.operations(entries.read(n))[index]
+        if author not in staying and isinstance(op.payload, Append) and op.payload.name == USAGE:
+            runs.add((op.node, author, to_json(op.payload.value)["attempt"]))
+    return [
+        run.reported.tokens
+        for task in {it[0] for it in runs if whole.store.exists(it[0])}
+        for run in counted_runs(whole, task)
+        if run.reported.tokens and (task, whole.author_of(run.claim.at), run.claim.attempt) in runs
+    ]
+
+
 @define(eq=False)
 class Budgets(Checker):
     """Checks that a budget on the whole mesh has used as much as without pruning."""
@@ -47,6 +70,9 @@ class Budgets(Checker):
     def quiesced(self) -> None:
         keeper, whole = self.world.hosts[0], self.world.one(History).unpruned()
         found, expected = used(keeper.running.replica), used(whole.running.replica)
+        stranded = awaiting_departed_authors(keeper, whole.running.replica)
+        self.world.one(History).reached["runs without a stub"] += len(stranded)
+        expected = expected[0] - len(stranded), expected[1] - sum(stranded)
         what = f"has used {found} runs and tokens, but {expected} without pruning"
         if self.world.watch.faults["revocation"]:
             # A revocation does not refund pruned runs.

@@ -38,6 +38,20 @@ def test_a_fresh_seed_violates_no_invariant(number):
     assert run(int(os.environ["MESH_SIM_SEED"]) + number)[0] == ()
 
 
+#: Seeds that once failed, and what happens in them.
+FOUND = {
+    82184: "a move below a chosen item is adopted during the pruning",
+    82242: "a key is repeated whose only create is on a lost branch",
+    82299: "a revoked host leaves before it has made its stub",
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("seed", FOUND)
+def test_a_seed_that_once_failed_holds(seed):
+    assert run(seed)[0] == (), FOUND[seed]
+
+
 @pytest.mark.slow
 def test_many_fresh_seeds_hold_and_reach_every_case(record_property):
     first, reached = int(os.environ["MESH_SIM_SEED"]), Counter()
