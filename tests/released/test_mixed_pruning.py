@@ -8,7 +8,7 @@ from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX, Machine
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import ReleasedMachine
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
+pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
 BEFORE_PRUNING = "0.5.0"
 
 

@@ -15,7 +15,7 @@ from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import LATEST, ReleasedMachine
 from tests.released.test_mixed_fleets import agreed_hash
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
+pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
 #: No task ends before all six jobs have one.
 BARRIER = """
 import os, sys, tempfile, time

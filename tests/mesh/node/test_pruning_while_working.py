@@ -58,6 +58,8 @@ async def test_agents_keep_their_claims_and_the_old_state_is_freed(tmp_path):
         for task in done[1:]:
             await prune(a, [task])
         await until(lambda: results)
+        # A node that stops while it fetches a pruning logs that as a failure.
+        await agree(a, b)
         nursery.cancel_scope.cancel()
     assert sorted(results) == sorted(runs.elements()) == list(range(40))
     for node in (a, b):
@@ -83,7 +85,10 @@ async def test_the_index_is_deleted_and_rebuilt(tmp_path):
     async with serving(founded(tmp_path / "a")) as node:
         gone, _ = await add_tasks(node, 2, done=True)
         assert len(await node.ask("search", text="title")) == 2
+        # The index service may begin a new file before the pruning returns.
+        files = []
+        node.pruner.after_swap.append(lambda: files.append([*node.home.path.glob("index.db*")]))
         await prune(node, [gone])
-        assert not list(node.home.path.glob("index.db*"))
+        assert files == [[]]
         assert node.replica.store.finder is index_of(node)
         assert len(await node.ask("search", text="title")) == 1

@@ -122,7 +122,9 @@ def test_a_file_maps_too(tmp_path):
             list(m.map([2], key="k"))
 
 
-def test_mistakes_are_refused_before_any_task_is_created(m, jobs):
+def test_mistakes_are_refused_before_any_task_is_created(m, jobs, monkeypatch):
+    # A pause between two inputs would send the first as a batch of its own.
+    monkeypatch.setattr(mapping, "_BATCH_S", 600)
     for inputs, key in (("text", None), (5, None), ([1], ""), ([1, {2}], None)):
         with pytest.raises(mesh.UsageError):
             list(m.map(inputs, under=jobs, key=key))

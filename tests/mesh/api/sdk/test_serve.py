@@ -169,8 +169,9 @@ async def test_idle_agents_share_one_search_and_an_assignee_is_woken(tmp_path, m
 
 
 def test_a_held_claim_is_told_of_its_loss_without_asking_again(m, jobs, performed):
-    with m.claim(m.create("x", under=jobs)) as task:
-        performed.clear()
+    task = m.claim(m.create("x", under=jobs))
+    performed.clear()
+    with task:
         eventually(lambda: performed)
         m.update(task, set={"description": "no news"})
         m.set_status(task, "pending")
