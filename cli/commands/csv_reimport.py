@@ -18,7 +18,7 @@ from attrs import asdict, define, field
 
 from cli.app import App
 from cli.commands.export import EXPORT_S_MAX
-from mesh.core.errors import Conflict, MeshError, NotFound, UsageError
+from mesh.core.errors import Conflict, MeshError, NotFound, Pruned, UsageError
 from mesh.features.imports.items import Item, TitleKeys
 from mesh.features.imports.lists import ParsedList
 from mesh.features.imports.lists.exported import read_views
@@ -173,15 +173,20 @@ def refuse_own(app: App, items: list[Item]) -> None:
 
     Importing them would create duplicates.
     """
-    with suppress(NotFound):
-        if items and app.call("show", {"node": items[0].id}):
-            raise Conflict(
-                f"{items[0].title!r:.80} and the other exported items are already in this mesh",
-                hint=(
-                    "to change many items at once, edit the output of `mesh export --format csv` "
-                    "and import that"
-                ),
-            )
+    if not items:
+        return
+    try:
+        app.call("show", {"node": items[0].id})
+    except MeshError as error:
+        # An error from a running node has only its code, and not its class.
+        if error.code in {NotFound.code, Pruned.code}:
+            return
+        raise
+    raise Conflict(
+        f"{items[0].title!r:.80} and the other exported items are already in this mesh",
+        hint="to change many items at once, edit the output of `mesh export --format csv` and "
+        "import that",
+    )
 
 
 def _update(app: App, report: _Report, line: int, row: Row, current: Row) -> None:

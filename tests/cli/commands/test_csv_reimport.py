@@ -115,3 +115,13 @@ def test_edits_that_cannot_be_applied_are_reported(tmp_path: Path) -> None:
     foreign = read_foreign(rows)
     assert foreign.items[0].fields["source_extra"] == {"Room": "4"}
     assert [remark.line for remark in foreign.skipped] == [4]
+
+
+@pytest.mark.full
+def test_a_running_node_imports_the_export_of_another_mesh(running, tmp_path: Path) -> None:
+    other, export = App(), tmp_path / "all.jsonl"
+    other.set_home(founded(tmp_path / "other"))
+    other.call("create", {"title": "Elsewhere"})
+    export.write_text(other.call("export", {"format": "jsonl"})["text"])
+    running.ok("import", str(export))
+    assert [task["title"] for task in running.ok("ready")] == ["Elsewhere"]
