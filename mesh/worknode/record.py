@@ -47,6 +47,8 @@ PERMITS: Final[CellKey] = (NS_WORK, "_permits", SET)
 SUCCESSIONS: Final[CellKey] = (NS_WORK, "_successions", SET)
 #: Kinds that agents can claim.
 CLAIMABLE: Final = frozenset({"task", "subtask"})
+#: Kinds that only group other items.
+CONTAINERS: Final = frozenset({"folder", "container", "project", "swarm", "company", "department"})
 #: The kind of a pruned task that a late write has brought back.
 STUB: Final = "pruned_task"
 #: Kinds that hold what a task has produced: files, such as logs and patches, and long results.

@@ -8,6 +8,7 @@ from typing import Final, TypedDict
 
 import trio
 
+from capability.entry import LANE_DATA
 from crdt.classes import define
 from mesh.core.errors import MeshError
 from mesh.core.inputs import Confirm
@@ -19,6 +20,7 @@ from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.args import HandoverArgs
 from mesh.operations.context import Context
+from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.replica.transient import is_ephemeral
 from mesh.storage.worker_registry import registrations
 
@@ -85,9 +87,20 @@ async def _ask_peers(node: Node) -> None:
 
 def _has_sole_writes(node: Node) -> bool:
     known, heads = node.services.get(_Acknowledged), node.replica.port.own_heads(node.node_key)
-    if any(is_permanent(node, key) for key in node.peers_with_own_log()):
+    is_stored = any(is_permanent(node, key) for key in node.peers_with_own_log())
+    if is_stored and not _may_owe_stubs(node):
         known.heads = heads
     return known.heads != heads or len(node.replica.pending) > 0
+
+
+def _may_owe_stubs(node: Node) -> bool:
+    """Whether this node's writes may have no effect on its peers until it has pruned, too."""
+    attempt = node.prunings.attempt()
+    if attempt is None or isinstance(attempt.error, PruningRefused):
+        return False
+    lane = node.replica.entry_store.ledger.lane(node.node_key, LANE_DATA)
+    floor = attempt.pruning.manifest.floor(node.node_key, LANE_DATA) if attempt.pruning else 0
+    return lane is not None and len(lane) > floor
 
 
 async def handover(context: Context, args: HandoverArgs) -> Handover:

@@ -26,15 +26,14 @@ from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.markers import MARKER_KINDS
 from mesh.worknode.names import is_archived
 from mesh.worknode.node_profile import folder_of
-from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.record import CLAIMABLE, CONTAINERS
 from mesh.worknode.task import row_of
 from mesh.worknode.text import to_json
 from mesh.worknode.view import kind_of
 
 #: Kinds that a key may create again, since that repeats no work.
 _RENEWABLE: Final = frozenset(
-    {"folder", "container", "project", "swarm", "company", "department"}
-    | {"agent", "plan", "view", "trigger", "result", files.KIND, *MARKER_KINDS}
+    {*CONTAINERS, "agent", "plan", "view", "trigger", "result", files.KIND, *MARKER_KINDS}
 )
 
 

@@ -20,7 +20,7 @@ from capability import ops
 from capability.data_body import Data, build_data, decode_data, encode_data, parse_op
 from capability.entry import LANE_DATA
 from capability.form import array, binary
-from capability.ids import TRASH, NodeKey, WorknodeId
+from capability.ids import CLASS_SHARED, TRASH, NodeKey, WorknodeId
 from capability.ops import Op
 from capability.values import TAG_NODE
 from crdt.cells import RegisterCell, dot_entry
@@ -37,8 +37,9 @@ from mesh.replica.state.required import origins_in
 from mesh.replica.write.stub_runs import pruned_claim, run_records
 from mesh.replica.write.writer import Writer
 from mesh.worknode.erasure import erased
+from mesh.worknode.names import is_archived
 from mesh.worknode.pruned import is_stub
-from mesh.worknode.record import CLAIMABLE, STUB
+from mesh.worknode.record import CLAIMABLE, CONTAINERS, STUB
 from mesh.worknode.store import STATUS, Origin, Store
 
 #: The unsigned operations, each as a body. The `age` of a register write is its timestamp.
@@ -158,6 +159,9 @@ def _restated(
     kind = STUB if made.kind in CLAIMABLE else made.kind
     create = ops.Create(*origin, kind, made.schema, ops.MODE_AP, made.position)
     yield Op(ops.OP_CREATE, 0, node, (), create)
+    if kind in CONTAINERS and origin.key_class == CLASS_SHARED and is_archived(old, node):
+        # Its key may have created it again since the pruning, and a move would archive new work.
+        parent = origin.parent
     if parent == TRASH:
         yield Op(ops.OP_MOVE, 0, node, (), STILL_ARCHIVED)
     elif parent is not None and parent != origin.parent:

@@ -13,7 +13,8 @@ pytestmark = pytest.mark.full
 
 
 async def archived_project(node):
-    (project,) = (await node.submit([Create(node.replica.store.root, "project", b"p")])).created
+    create = Create(node.replica.store.root, "project", nonce=bytes(16))
+    (project,) = (await node.submit([create])).created
     (task,) = await add_tasks(node, 1, parent=project)
     await node.submit([Move(project, TRASH)])
     return project, task

@@ -8,11 +8,13 @@ import pytest
 
 from cli.output.tree import show
 from mesh.core.errors import Pruned, UsageError
-from mesh.core.writes import AddToSet, ClaimTask, Create
+from mesh.core.inputs import Confirm
+from mesh.core.writes import AddToSet, Append, ClaimTask, Create
+from mesh.features.cluster.handover import hand_over
 from mesh.features.tasks.reconciler import reconcile
 from mesh.worknode.record import STUB
 from mesh.worknode.text import id_bytes, node_value
-from tests.mesh.features.members import mesh_of
+from tests.mesh.features.members import mesh_of, until
 from tests.mesh.features.pruning.apart import away, back, finished, prune
 
 pytestmark = pytest.mark.full
@@ -120,6 +122,44 @@ async def test_the_keeper_creates_the_stub_for_a_member_that_may_not(tmp_path):
         ben = await back(mesh)
         assert "This is wrong" in show(await ben.do("show", node=task))
         assert await causes(mesh.anna) == {"pruned_written": {task}}
+
+
+@pytest.mark.parametrize("archived", ["itself", "its parent"])
+async def test_a_stub_does_not_archive_a_project_that_was_created_again(tmp_path, archived):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        top = project = await anna.new("Reviews", kind="project", key="reviews")
+        old = await finished(anna, under=project)
+        if archived == "its parent":
+            top = await anna.new("Attic", kind="folder")
+            await anna.do("move", node=project, under=top)
+        await anna.do("archive", node=top)
+        async with away(mesh, await mesh.join("ben")) as ben:
+            await ben.node.submit([Append(id_bytes(old), 2, "comments", "late")])
+        # The gap in anna's lane keeps ben from seeing the new project before he has pruned.
+        await finished(anna)
+        await prune(anna)
+        assert await anna.new("Reviews", kind="project", key="reviews") == project
+        new = await anna.new("New", under=project)
+        await back(mesh)
+        assert await ready(anna) == {new}
+
+
+async def test_a_hand_over_and_a_sync_wait_for_the_stubs(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, task = mesh.anna, await finished(mesh.anna)
+        async with away(mesh, await mesh.join("ben")) as ben:
+            await ben.do("comment", node=task, text="One more thing")
+        await prune(anna)
+        ben = await mesh.open("ben")
+        async with ben.node.pruner.lock:
+            await until(ben.node.prunings.attempt)
+            await ben.node.request(Confirm)
+            await until(ben.node.peers_with_own_log)
+            assert not (await hand_over(ben.node, 0))["done"]
+            assert not (await ben.do("sync"))["in_sync"]
+        assert (await hand_over(ben.node, 60))["done"]
+        assert await causes(anna) == {"pruned_written": {task}}
 
 
 LATE_DECISIONS = {
