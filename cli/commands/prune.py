@@ -65,5 +65,7 @@ def _ask(app: App, data: dict[str, Any], *, is_daily: bool) -> None:
         app.progress("backing up")
         app.call("backup", {"file": str(backup)}, timeout_s=BACKUP_S_MAX)
         app.note(f"✓ {backup}: it has the node's key and any redacted text, so keep it private")
+    elif data["is_needed"]:
+        app.note("no backup was made")
     if not confirm("prune now, and every day without asking?" if is_daily else "prune?"):
         raise LocalError("nothing was pruned: it was not confirmed", hint="answer y, or pass --yes")

@@ -102,7 +102,9 @@ async def require_caught_up(node: Node, *, may_wait: bool = True) -> None:
     """Raise CatchingUp unless the node may hand out tasks, now or within `CALL_WAIT_S_MAX`."""
     if not await catch_up(node, CALL_WAIT_S_MAX if may_wait else 0):
         missing, why = missing_entries(node), why_claims_wait(node)
+        attempt = node.prunings.attempt() if node.prunings.holds_claims() else None
+        remedy = attempt.error.hint if attempt and attempt.error else None
         raise CatchingUp(
             f"{why} (entries to come: {missing:,})" if missing else why,
-            hint="wait for that, and try again: mesh sync --wait",
+            hint=remedy or "wait for that, and try again: mesh sync --wait",
         )

@@ -108,6 +108,11 @@ def _check_options(args: PruneArgs) -> None:
         )
     if args["daily"] and args["older_than"] is None:
         raise UsageError("--daily needs a period", hint="mesh prune --older-than 30d --daily")
+    if (args["older_than"] or "").rstrip().endswith("M"):
+        raise UsageError(
+            f"{args['older_than']!r:.80} could mean minutes or months",
+            hint="write months as days, such as 180d, and minutes as 30m",
+        )
     if args["off"] and args["dry_run"]:
         raise UsageError("--off has no dry run", hint="`mesh status` shows the daily pruning")
 

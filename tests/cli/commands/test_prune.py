@@ -22,7 +22,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_a_person_is_offered_a_backup_and_asked(founded, tmp_path, monkeypatch):
+def test_a_person_is_offered_a_backup_and_asked(founded, tmp_path, monkeypatch, capsys):
     task = founded.ok("create", "old")["id"]
     founded.ok("close", task)
     founded.fails(2, *EVERYTHING)
@@ -36,6 +36,7 @@ def test_a_person_is_offered_a_backup_and_asked(founded, tmp_path, monkeypatch):
 
     with pytest.raises(LocalError):
         answer("n\n\n")
+    assert "no backup was made" in capsys.readouterr().err
     assert founded.ok("show", task) and not list(tmp_path.glob("*.backup"))
     assert answer("\ny\n") == 0
     assert len(list(tmp_path.glob("*.backup"))) == 1

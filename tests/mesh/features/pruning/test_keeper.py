@@ -10,7 +10,7 @@ from mesh.features.monitoring.checks import CHECKS
 from mesh.features.pruning import keeper_file, service
 from mesh.gossip.messages import Hello
 from mesh.node.clock import wall_ms
-from mesh.node.first_sync import why_claims_wait
+from mesh.node.first_sync import CatchingUp, require_caught_up, why_claims_wait
 from mesh.node.setup import init_mesh
 from mesh.replica.pruning import safeguards
 from tests.mesh.features.members import Member, until
@@ -44,7 +44,7 @@ async def test_only_a_person_on_the_keeper_prunes(mesh):
                 await prune(caller, **args)
     with pytest.raises(Denied):
         await prune(anna, older_than="0s", session="@claude-code=1")
-    periods = [{"older_than": text} for text in ("0", "30", "-1d", "")]
+    periods = [{"older_than": text} for text in ("0", "30", "-1d", "", "6M")]
     for args in (*periods, {"daily": True}, {"node": task, "older_than": "1d"}):
         with pytest.raises(UsageError):
             await prune(anna, **args)
@@ -135,6 +135,9 @@ async def test_a_refusal_is_an_alert_and_explains_waiting_claims(mesh, monkeypat
     await until(lambda: (attempt := ben.node.prunings.attempt()) and attempt.error)
     assert await alerts(ben) == ["follow"]
     assert refusal.message in why_claims_wait(ben.node)
+    with pytest.raises(CatchingUp) as held:
+        await require_caught_up(ben.node, may_wait=False)
+    assert held.value.hint == refusal.hint
     assert "ben" in await holders(anna)
 
 
