@@ -42,7 +42,7 @@ from mesh.replica.state.load import load_entry_store
 from mesh.replica.write.grants import label_of
 from mesh.replica.write.pending import PendingRows
 from mesh.replica.write.session_grants import SessionGrants
-from mesh.replica.write.stubs import META_STUBS, asked_stubs, read_stubs, write_stubs
+from mesh.replica.write.stubs import META_STUBS, asked_stubs, lost_stubs, read_stubs, write_stubs
 from mesh.replica.write.task_ops import TaskOpPlanner
 from mesh.replica.write.writer import Writer
 from mesh.worknode.node_profile import profile_name
@@ -178,6 +178,8 @@ class Replica:
         """Write the stubs that wait, if this node may write. The caller seals them."""
         if self.entry_store.fold.refused_stubs:
             self.stubs += asked_stubs(self.entry_store)
+        if self.entry_store.fold.lost_stubs:
+            self.stubs += lost_stubs(self.entry_store)
         effects = write_stubs(self.writer, self.stubs, now) if self.stubs else None
         if effects is None:
             return []

@@ -43,6 +43,9 @@ FOUND = {
     82184: "a move below a chosen item is adopted during the pruning",
     82242: "a key is repeated whose only create is on a lost branch",
     82299: "a revoked host leaves before it has made its stub",
+    83254: "the keeper prunes again between a late run and its stub",
+    83296: "a stub's only author is revoked after another host has written on it",
+    83468: "a forked host restates a claim that has ended",
 }
 
 

@@ -190,7 +190,7 @@ class Rewrite:
             held = set()
         self._late.named.update(held)
         stubs = self._late.stubs(self.old, self.new, secrets) + for_repair
-        stubs += held_claims(self.old.store, self.new.store, self.replica.author, held)
+        stubs += held_claims(self.old, self.new, held)
         redactions = self._survivors.redactions()
         self.has_survivors = bool(redactions)
         stubs += [encode_data(build_data([op])) for op in redactions]

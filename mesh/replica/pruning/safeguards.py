@@ -36,7 +36,8 @@ def own_log_differs() -> PruningRefused:
 def twin_pruning() -> PruningRefused:
     return PruningRefused(
         "the pruning does not build on the one that this node has, so two keepers have pruned",
-        hint="let the keeper sync with this node, and run `mesh prune` there again",
+        hint="after `mesh recover`, run that again here; otherwise stop one keeper, and prune on "
+        "the other; if this node still refuses, run `mesh export`, and join again in a new home",
     )
 
 

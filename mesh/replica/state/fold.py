@@ -44,6 +44,7 @@ from mesh.replica.state.event_drafts import Draft, EntryInfo, EventDrafts, corre
 from mesh.replica.state.fast_path import PlainFold
 from mesh.replica.state.required import origins_in
 from mesh.worknode.origins import Stops
+from mesh.worknode.pruned import is_stub
 from mesh.worknode.record import STUB
 from mesh.worknode.store import STATUS, Creation, Origin, Origins, Store
 from mesh.worknode.task_state import Step
@@ -114,6 +115,8 @@ class Fold:
     refused: dict[str, int] = field(factory=dict)
     #: Creates of stubs by members that may write to a task, but may not create it.
     refused_stubs: list[Op] = field(factory=list)
+    #: Stubs whose creates a revocation or a fork has invalidated.
+    lost_stubs: list[WorknodeId] = field(factory=list)
     drafts: list[Draft] = field(factory=list)
     #: Suppresses events while old entries are reapplied.
     is_quiet: bool = False
@@ -397,7 +400,9 @@ class Fold:
         """Rebuild the items scheduled by `fold_later`. *hlc* stamps the correction events."""
         if self._due:
             due, self._due = self._due, set()
+            stubs = sorted(node for node in due if is_stub(self.store, node))
             self.fold_again(due)
+            self.lost_stubs += [node for node in stubs if not self.store.exists(node)]
             self.unreported.clear()
             self.drafts += [correction(node, hlc) for node in sorted(self.corrected)]
             self.corrected.clear()

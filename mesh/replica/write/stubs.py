@@ -20,7 +20,7 @@ from capability import ops
 from capability.data_body import Data, build_data, decode_data, encode_data, parse_op
 from capability.entry import LANE_DATA
 from capability.form import array, binary
-from capability.ids import CLASS_SHARED, TRASH, NodeKey, WorknodeId
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId
 from capability.ops import Op
 from capability.values import TAG_NODE
 from crdt.cells import RegisterCell, dot_entry
@@ -81,30 +81,25 @@ class LateWrites:
             # Otherwise the item is itself late, and waits only for an ancestor.
             if creates.keys() - _creates(after, node).keys():
                 needed.append(node)
-        assert new.manifest is not None
         restated: list[Op] = []
         for node in sorted(needed, key=lambda node: _depth(origins, node)):
             if old.exists(node) and not new.exists(node):
                 restated += _restated(old, node, secrets, is_reopened=node in self.reopened)
-                restated += run_records(old, node, new.manifest)
+                restated += run_records(before, after, node)
             else:
                 # A create that is repeated, parked, revoked or forked brings no content.
-                create = ops.Create(*origins[node], STUB, 1, ops.MODE_AP, b"")
-                restated.append(Op(ops.OP_CREATE, 0, node, (), create))
+                restated.append(_empty_stub(node, origins[node]))
         restated.sort(key=lambda op: op.code != ops.OP_CREATE)
         return [encode_data(build_data([op])) for op in restated]
 
 
-def held_claims(
-    old: Store, new: Store, author: NodeKey, tasks: Iterable[WorknodeId]
-) -> list[bytes]:
+def held_claims(before: EntryStore, after: EntryStore, tasks: Iterable[WorknodeId]) -> list[bytes]:
     """Return the bodies that restate this node's pruned claims on *tasks*, so its runs go on."""
-    assert new.manifest is not None
-    bodies = []
+    new, author, bodies = after.store, after.author, []
     for task in sorted(tasks):
         if new.exists(task) and not is_stub(new, task):
             continue
-        claim = pruned_claim(old, task, author, new.manifest)
+        claim = pruned_claim(before, after, task)
         if claim is not None and (author, claim.attempt) not in new.task_state(task).claims:
             assert isinstance(claim.value, int)
             op = Op(ops.OP_CLAIM, 0, task, (), ops.Claim(claim.attempt, claim.value))
@@ -136,11 +131,16 @@ def _creates(entry_store: EntryStore, node: WorknodeId) -> dict[bytes, Origin]:
 
 
 def _has_written_on_stub(entry_store: EntryStore, node: WorknodeId) -> bool:
-    if not is_stub(entry_store.store, node):
-        return False
-    return entry_store.author in map(
-        entry_store.table.authors.__getitem__, entry_store.touching(node)
-    )
+    return is_stub(entry_store.store, node) and _has_written_on(entry_store, node)
+
+
+def _has_written_on(entry_store: EntryStore, node: WorknodeId) -> bool:
+    authors = entry_store.table.authors
+    return any(authors[n] == entry_store.author for n in entry_store.touching(node))
+
+
+def _empty_stub(node: WorknodeId, origin: Origin) -> Op:
+    return Op(ops.OP_CREATE, 0, node, (), ops.Create(*origin, STUB, 1, ops.MODE_AP, b""))
 
 
 def _depth(origins: Mapping[WorknodeId, Origin], node: WorknodeId) -> int:
@@ -180,6 +180,17 @@ def asked_stubs(entry_store: EntryStore) -> list[bytes]:
         return []
     missing = (op for op in asked if not entry_store.store.exists(op.node))
     return [encode_data(build_data([evolve(op, age=0, cites=())])) for op in missing]
+
+
+def lost_stubs(entry_store: EntryStore) -> list[bytes]:
+    """Return once the creates of stubs that this node has written on, and that no longer exist."""
+    lost, entry_store.fold.lost_stubs = entry_store.fold.lost_stubs, []
+    bodies = []
+    for node in lost:
+        origin = next(iter(_creates(entry_store, node).values()), None)
+        if origin is not None and _has_written_on(entry_store, node):
+            bodies.append(encode_data(build_data([_empty_stub(node, origin)])))
+    return bodies
 
 
 def stubs_record(bodies: Sequence[bytes]) -> PutMeta:
