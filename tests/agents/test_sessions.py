@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import threading
 
 import pytest
 
@@ -188,3 +189,25 @@ def test_a_refusal_is_the_tasks_only_if_a_probe_is_answered(sandbox, agent):
     run = sandbox.work(agent)
     outcomes = [attempt["outcome"] for attempt in sandbox.show()["attempts"]]
     assert outcomes == [*["released"] * 5, "failed"], run
+
+
+@pytest.mark.parametrize("options", [("--sandbox",), ()])
+def test_gemini_resumes_after_a_stop_during_a_request(sandbox, options):
+    model, take_step, stopped = sandbox.model, sandbox.model.next_step, threading.Event()
+    confine(sandbox)
+
+    def pause_in_the_second_request(body, path):
+        if "4321" not in body:
+            return take_step(body, path)
+        sandbox.machine.ok("pause", sandbox.task, "--now")
+        stopped.wait(120)
+        return Text("Too late.")
+
+    model.next_step = pause_in_the_second_request
+    model.script = [programs.shell("gemini", "echo 1234 | rev")]
+    sandbox.work("gemini", *options, *LAND)
+    stopped.set()
+    sandbox.machine.ok("resume", sandbox.task)
+    model.next_step, model.script = take_step, [Text("QUESTION: Who?")]
+    run = sandbox.work("gemini", *options, *LAND)
+    assert "4321" in model.requests[-1], run

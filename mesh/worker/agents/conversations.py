@@ -63,6 +63,7 @@ class Conversation:
         pattern: Matches the paths in *folder* that hold a conversation, and nothing else.
         own: Returns the glob for one session's files in *folder*; empty if it has none of its own.
         clean: Removes from a copy of *folder* what must not persist. Raises OSError.
+        mend: Repairs one of its *own* files after a turn, keeping its offsets. Raises OSError.
         model: Finds the model of a session in *folder*, for an agent that does not print it.
         read_request: Finds a request's usage in one line of those files.
         subagents: Finds the files of a session's subagents, given one of its *own*.
@@ -73,6 +74,7 @@ class Conversation:
     pattern: str
     own: Callable[[str], str] = lambda _: ""
     clean: Callable[[Path], None] = whole_lines
+    mend: Callable[[Path], None] | None = None
     model: Callable[[Path, str], str | None] = lambda *_: None
     read_request: ReadRequest = lambda _: None
     subagents: Callable[[Path, str], Iterable[Path]] = lambda *_: ()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from mesh.worker.agents.conversations import Conversation
@@ -21,6 +22,9 @@ from mesh.worker.sandbox.logins import Credentials, Login, below
 
 #: A tool that a policy denies is not even registered.
 _REFUSALS: Final = ("policy_violation", "tool_not_registered", "path_not_in_workspace")
+_LAST_REWIND: Final = re.compile(
+    rb'(?P<line>\{"\$rewindTo":(?P<id>"[\w-]+")\})\n(?:\{"\$set":.*\n)*'
+)
 
 
 def _argv(launch: Launch) -> list[str]:
@@ -109,6 +113,24 @@ def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
     return None
 
 
+def undo_rewind(chat: Path) -> None:
+    """
+    Blank out a rewind at the end of a conversation, if it discards answers of the model.
+
+    A Gemini CLI that is stopped during a request rewinds to before its prompt, although the work
+    since then has been done and paid for.
+    """
+    with chat.open("r+b") as file:
+        data = file.read()
+        start = data.rfind(b'\n{"$rewindTo":') + 1
+        if (rewind := _LAST_REWIND.fullmatch(data, start)) is None:
+            return
+        prompt_at = data.find(b'\n{"id":' + rewind["id"])
+        if prompt_at >= 0 and data.find(b'"type":"gemini"', prompt_at, start) >= 0:
+            file.seek(start)
+            file.write(b'{"$set":{}}'.ljust(len(rewind["line"])))
+
+
 _LOGIN: Final = Login(
     tuple(f"{name}.googleapis.com" for name in ("generativelanguage", "cloudcode-pa", "oauth2")),
     ("GEMINI_*", "GOOGLE_API_KEY", "GOOGLE_GEMINI_*", "GOOGLE_GENAI_*", "GOOGLE_CLOUD_PROJECT"),
@@ -131,6 +153,7 @@ PROFILE: Final = Profile(
         ".gemini/tmp",
         r"[^/]+/chats/.+",
         lambda session: f"*/chats/session-*-{session[:8]}.json*",
+        mend=undo_rewind,
         subagents=lambda chat, session: chat.parent.glob(f"{session}/**/*.jsonl"),
         read_request=_read_request,
     ),

@@ -254,6 +254,8 @@ class AgentRun:
         transcript = self.transcript
         self._bill = self._with_turn(self._meter)
         self._remember()
+        if self.session and transcript.session and transcript.has_begun:
+            self.session.mend(transcript.session)
         return transcript
 
     def _with_turn(self, meter: Meter) -> Bill:
@@ -271,6 +273,9 @@ class AgentRun:
         return bill
 
     def _read_meter(self) -> None:
+        if self.profile.conversation.stored_requests and not self.transcript.requests:
+            # OpenCode exits if a reader locks its database at the moment that it opens it.
+            return
         meter, self._metered_s = evolve(self._meter), self.clock()
         if (usage := self._usage(self._with_turn(meter))) != self.usage:
             self.usage = usage

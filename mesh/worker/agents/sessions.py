@@ -99,6 +99,14 @@ class Session:
                 transcripts=sorted({*self.record.transcripts, *map(str, found)}),
             )
 
+    def mend(self, session: str) -> None:
+        """Repair what a stop has done to the files of *session*, once its turn has ended."""
+        conversation = self.profile.conversation
+        if conversation.mend is not None and _ID.fullmatch(session):
+            with suppress(OSError):
+                for path in self._conversations.glob(conversation.own(session)):
+                    conversation.mend(path)
+
     def note_prompt(self, prompt: str) -> None:
         """Note that the remembered session has *prompt*, once its run has ended."""
         if self._is_saved:

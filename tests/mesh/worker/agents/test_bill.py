@@ -20,6 +20,7 @@ import trio
 
 from mesh.features.agents.prices import estimate_micros
 from mesh.features.agents.usage import Reported
+from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.metering import Counts, Meter
 from mesh.worker.agents.transcript import Transcript
@@ -264,3 +265,15 @@ def test_opencode_may_finish_after_an_overflow(begin, events, outcome):
     say(run := begin("opencode"), *step("a"), {"type": "error", "error": error})
     say(run, *step("b", "DONE: At last.")[:events])
     assert run.finish(1).outcome is outcome
+
+
+def test_the_database_is_not_read_while_a_resumed_opencode_starts(begin, monkeypatch):
+    events, reads = [it[2] for it in recorded("opencode") if it[:2] == [1, "stdout"]], []
+    say(first := begin("opencode"), *events)
+    final(first)
+    run = begin("opencode")
+    monkeypatch.setattr(Conversation, "read", lambda *args, **_: reads.append(args))
+    run.feed("stdout", "")
+    assert run.transcript.session and not reads
+    say(run, events[0])
+    assert reads
