@@ -46,6 +46,7 @@ FOUND = {
     83254: "the keeper prunes again between a late run and its stub",
     83296: "a stub's only author is revoked after another host has written on it",
     83468: "a forked host restates a claim that has ended",
+    84016: "a revoked run is adopted while its task is being pruned",
 }
 
 

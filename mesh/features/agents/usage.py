@@ -234,9 +234,7 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
         claim = state.claims.get(key)
         if step.code == OP_CLAIM and claim is step and step.at not in reviews:
             # A claim that a pruning has restated repeats its attempt, whose usage counts once.
-            runs[step] = Run(
-                step, reports.pop(key, None) or Reported(), is_delivered=step in delivered
-            )
+            runs[step] = Run(step, reports.pop(key, Reported()), is_delivered=step in delivered)
         elif step.code == OP_RESULT and claim is not None:
             if claim in runs and is_ok(step):
                 runs[claim].end = runs[claim].result = step

@@ -23,6 +23,8 @@ class Floors:
     tips: Mapping[LaneKey, Tip]
     #: No entry with a greater local number is at or below a floor.
     last: int
+    #: `EntryStore.reversals` at that moment.
+    reversals: int
 
     @classmethod
     def of(cls, entry_store: EntryStore) -> Floors:
@@ -37,7 +39,7 @@ class Floors:
             unsettled = (seq - 1 for seq in (lane.fork_seq, parked.get(key)) if seq is not None)
             if seq := max(lane.floor, min([covered[0] if covered else 0, *unsettled])):
                 tips[key] = seq, lane.at(seq)
-        return cls(tips, table.last)
+        return cls(tips, table.last, entry_store.reversals)
 
     def seq(self, key: LaneKey) -> int:
         return self.tips[key][0] if key in self.tips else 0
@@ -75,9 +77,9 @@ def prunable(
     """
     Return the *candidates* that can go without changing any other item.
 
-    An item stays if an entry beyond the floors names it. An item that stays keeps every parent that
-    it has had, since its writes were authorized through them. A task that stays keeps its subtree.
-    *ties* gives what else an item keeps.
+    An item stays if an entry beyond the floors names it, or an invalid one, which may be adopted.
+    An item that stays keeps every parent that it has had, since its writes were authorized through
+    them. A task that stays keeps its subtree. *ties* gives what else an item keeps.
     """
     store, gone = entry_store.store, set(candidates)
     gone.discard(store.root)
@@ -87,6 +89,10 @@ def prunable(
             n = entry_store.table.number[entry_id]
             gone.difference_update(touched_by(entry_store.data_at(n)))
             yield
+    for n in range(1, floors.last + 1):
+        if not entry_store.table.should_apply(n):
+            gone.difference_update(touched_by(entry_store.data_at(n)))
+        yield
     staying = store.in_page_order(node for node in store.origins if node not in gone)
     for node in staying:
         needed = [it for it in dict.fromkeys((*_needed_by(store, node), *ties(node))) if it in gone]

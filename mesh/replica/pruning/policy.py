@@ -18,7 +18,6 @@ from mesh.replica.pruning.choice import Choice, Floors, prunable
 from mesh.replica.pruning.expiry import Expiry, Stays, is_firing, machine_of
 from mesh.replica.pruning.ties import Ties
 from mesh.replica.replica import Replica
-from mesh.replica.state.fold import touched_by
 from mesh.worknode import files
 from mesh.worknode.delivery import LAND
 from mesh.worknode.gates import checked_task
@@ -154,10 +153,8 @@ class _Candidates:
 
 
 def _needed_by_authority(replica: Replica, before_ms: int) -> Iterator[tuple[WorknodeId, ...]]:
-    """Yield the scopes of live grants, and the items of invalid entries that may be adopted."""
-    entry_store, ledger = replica.entry_store, replica.entry_store.ledger
+    """Yield the scopes of live grants."""
+    ledger = replica.entry_store.ledger
     for act in list(ledger.links.acts.values()):
         if act.grant is not None and act.grant.exp_ms >= before_ms and not ledger.cuts_of(act.id):
             yield tuple(scope.id for scope in act.grant.scopes)
-    for n in range(1, entry_store.table.last + 1):
-        yield () if entry_store.table.should_apply(n) else touched_by(entry_store.data_at(n))

@@ -174,7 +174,7 @@ class Rewrite:
     def finish(self) -> list[PutMeta]:
         """Complete the new log. Return the metadata that must replace the old database's."""
         if self.composed is not None:
-            safeguards.check_no_new_fork(self.old, self.composed)
+            safeguards.check_choice_stands(self.old, self.composed)
         for wanted in self.catch_up():
             assert wanted is None, "entries that arrive after a loan are stored whole"
         self._copy_proofs()

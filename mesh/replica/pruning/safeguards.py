@@ -137,8 +137,8 @@ def _unsettled_entries(old: EntryStore, pruning: Pruning, node: WorknodeId) -> I
             yield n
 
 
-def check_no_new_fork(old: EntryStore, composed: Composed) -> None:
-    """On the keeper, give up if a fork below the floors has changed the state that it chose by."""
+def check_choice_stands(old: EntryStore, composed: Composed) -> None:
+    """On the keeper, give up if a fork, revocation or adoption has changed what it chose by."""
     for key, (floor, _) in composed.choice.floors.tips.items():
         lane = old.ledger.lane(*key)
         if lane is not None and lane.fork_seq is not None and lane.fork_seq <= floor:
@@ -146,19 +146,15 @@ def check_no_new_fork(old: EntryStore, composed: Composed) -> None:
                 f"the log of {key[0].hex()[:8]} forked during the pruning, so nothing was removed",
                 hint="try again",
             )
+    if old.reversals != composed.choice.floors.reversals:
+        raise Unavailable(
+            "some writes became invalid or were adopted during the pruning, so nothing was removed",
+            hint="try again",
+        )
 
 
 def _parked(entry_store: EntryStore) -> set[bytes]:
     return {entry_store.table.ids[n] for n in entry_store.table.parked}
-
-
-def _may_be_judged_again(old: EntryStore, composed: Composed, node: WorknodeId) -> bool:
-    """Whether a write to an item may have been revoked or adopted since the keeper chose."""
-    table = old.table
-    since = range(composed.choice.floors.last + 1, table.last + 1)
-    if all(table.lanes[n] != LANE_AUTHORITY for n in since):
-        return False
-    return any(n in table.adopted or not table.should_apply(n) for n in old.touching(node))
 
 
 def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: WorknodeId) -> None:
@@ -174,18 +170,13 @@ def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: 
         hint = "try again, and report it if it happens again"
     if is_same:
         return
-    check_no_new_fork(old, composed)
+    check_choice_stands(old, composed)
     # A late write may have to wait for a stub.
     if max(old.touching(node), default=0) <= composed.choice.floors.last:
         if _parked(old) != _parked(new):
             raise Unavailable(
                 "some entries are ahead of this node's clock, so nothing was removed",
                 hint="check the clocks, and try again",
-            )
-        if _may_be_judged_again(old, composed, node):
-            raise Unavailable(
-                "writes were revoked or adopted during the pruning, so nothing was removed",
-                hint="try again",
             )
         raise PruningRefused(
             f"the pruning would change the item {node.hex()[:8]}, which is meant to stay",

@@ -92,6 +92,8 @@ class EntryStore:
     moved: set[LaneKey] = field(factory=set)
     #: Whether a revocation has arrived that links have not been checked against.
     has_revocation: bool = False
+    #: How often a revocation, an adoption or a fork has changed an entry's validity since loading.
+    reversals: int = 0
     #: Authors introduced since admission last checked.
     new_authors: list[NodeKey] = field(factory=list)
     #: Requested entries of a pinned branch, to be accepted even if their lane is full.
@@ -376,6 +378,7 @@ class EntryStore:
                     self.fold.unreported.add(n)
                 else:
                     self.fold.corrected.update(touched)
+                    self.reversals += 1
         return nodes
 
     def _update_required(self, change: Change) -> tuple[list[int], list[int]]:

@@ -7,10 +7,11 @@ from itertools import product
 import pytest
 
 from cli.output.tree import show
-from mesh.core.errors import Pruned, UsageError
+from mesh.core.errors import Pruned, Unavailable, UsageError
 from mesh.core.inputs import Confirm
 from mesh.core.writes import AddToSet, Append, ClaimTask, Create
 from mesh.features.cluster.handover import hand_over
+from mesh.features.pruning.plan import plan
 from mesh.features.tasks.reconciler import reconcile
 from mesh.worknode.record import STUB
 from mesh.worknode.text import id_bytes, node_value
@@ -198,3 +199,21 @@ async def test_no_late_decision_runs_a_pruned_task_or_breaks_a_view(tmp_path):
             for (_, late), task in tasks.items():
                 if late in {"done", "ask", "update", "move"}:
                     assert (await member.do("show", node=task))["wait"]["code"] == "pruned_written"
+
+
+async def test_a_task_that_a_revocation_reopens_during_the_pruning_stays(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, node = mesh.anna, mesh.anna.node
+        task = await anna.new("Old")
+        ben = await mesh.join("ben")
+        await mesh.agree(anna, ben)
+        await ben.do("done", node=task)
+        await mesh.agree(anna, ben)
+        async with node.pruner.lock:
+            planned = await node.pruner.work(plan(node, node.now().wall_ms + 1_000, None))
+            assert id_bytes(task) in planned.composed.choice.items
+            await anna.do("revoke", who="ben", since="1h", yes=True)
+            with pytest.raises(Unavailable, match="nothing was removed"):
+                await node.pruner.issue(planned.composed)
+        await prune(anna)
+        assert await ready(anna) == {task}
