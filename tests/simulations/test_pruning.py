@@ -47,6 +47,7 @@ FOUND = {
     83296: "a stub's only author is revoked after another host has written on it",
     83468: "a forked host restates a claim that has ended",
     84016: "a revoked run is adopted while its task is being pruned",
+    85213: "a fork takes the parent of a stub, which another host then restates",
 }
 
 

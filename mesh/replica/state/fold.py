@@ -35,7 +35,7 @@ from capability.ops import (
 from capability.permissions import APPROVE, CLAIM, COMMENT, CREATE
 from capability.verdict import Verdict
 from crdt import tree
-from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot
+from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot, dot_entry
 from crdt.classes import define, field, frozen
 from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.dots import Dots, is_status_echo
@@ -132,6 +132,8 @@ class Fold:
     unreported: set[int] = field(factory=set)
     #: Items that need a correction event because a write's validity changed.
     corrected: set[WorknodeId] = field(factory=set)
+    #: Creates that a rebuild has undone. If one returns with its parent, that is a correction.
+    _undone: set[Dot] = field(factory=set)
     #: A bounded cache of `Context.allowed` by (leaf, author).
     _allowed: dict[tuple[bytes, NodeKey], set[tuple[WorknodeId, int]]] = field(factory=dict)
 
@@ -296,7 +298,12 @@ class Fold:
             context.moves.append((item, hlc, at))
         else:
             self._join(op, hlc, at, context)
-        if not self.is_quiet:
+        if self.is_quiet:
+            return
+        if at in self._undone:
+            self._undone.remove(at)
+            self.drafts.append(correction(op.node, hlc))
+        else:
             context.events.note(op)
 
     def _is_authorized(self, context: Context, index: int, op: Op) -> bool:
@@ -401,11 +408,20 @@ class Fold:
         if self._due:
             due, self._due = self._due, set()
             stubs = sorted(node for node in due if is_stub(self.store, node))
+            creates = self._creates_of(due)
             self.fold_again(due)
+            self._undone |= {at for at in creates - self._creates_of(due) if self._is_valid(at)}
             self.lost_stubs += [node for node in stubs if not self.store.exists(node)]
             self.unreported.clear()
             self.drafts += [correction(node, hlc) for node in sorted(self.corrected)]
             self.corrected.clear()
+
+    def _creates_of(self, nodes: Iterable[WorknodeId]) -> set[Dot]:
+        records = map(self.store.worknodes.get, self.store.in_page_order(nodes))
+        return {at for record in records if record is not None for at in record.creates}
+
+    def _is_valid(self, at: Dot) -> bool:
+        return dot_entry(at) <= self.table.last and self.table.should_apply(dot_entry(at))
 
     def fold_again(self, nodes: Iterable[WorknodeId]) -> None:
         """
