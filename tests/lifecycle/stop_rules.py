@@ -13,7 +13,6 @@ from mesh.worknode.store import STATUS
 from mesh.worknode.task import BUDGET
 from mesh.worknode.text import id_bytes, to_json
 
-_RESPONSES = ("comment", "archive", "archive-project")
 _WITHDRAWALS = ("cancel", "cancel-project", "archive", "archive-project")
 _DECISIONS = {
     "despite_cancellation": _WITHDRAWALS,
@@ -123,7 +122,9 @@ def needs_person(it):
     if it.stage != "done" or not (codes := it.flags() & _DECISIONS.keys()):
         return
     needed = {flag["code"] for flag in unhandled(it.machine.replica, id_bytes(it.world.task))}
-    responses = [step for step in it.steps(*_RESPONSES) if step.was_done]
+    # Archiving a project is no response to a task that had already been taken out of it.
+    on_project = [step for step in it.steps("archive-project") if step.was_in_project]
+    responses = [step for step in it.steps("comment", "archive") + on_project if step.was_done]
     for code in codes - needed:
         if not any(one.saw(step) for one in responses for step in it.steps(*_DECISIONS[code])):
             yield f"{code} needs no person, although none has seen it"

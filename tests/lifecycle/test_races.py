@@ -41,6 +41,8 @@ async def test_new_long_schedules_hold(campaign):
         ("new", "a:cancel b:ask b:answer"),
         ("holds", "a:land a:reopen a:deliver b:land"),
         ("landed", "a:reopen a:deliver a:land a:revert"),
+        ("archives", "a:land b:archive ab:meet a:archive-project"),
+        ("archives", "a:land b:archive ab:meet a:archive-project a:comment"),
         # Mergify 3212 and 5113, Evergreen 6325 and 2028: a close or a return raced with the merge.
         ("pull-request", "a:merge b:feedback b:deliver b:propose"),
         ("pull-request", "a:cancel b:feedback b:deliver b:propose"),
