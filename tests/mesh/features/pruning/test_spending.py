@@ -6,7 +6,10 @@ import random
 
 import pytest
 
+from capability.data_body import build_data, encode_data
+from capability.ops import OP_CLAIM, Claim, Op
 from crdt.codec import encode
+from mesh.core.inputs import Confirm
 from mesh.features.policy import pruned_spending
 from mesh.features.policy.pruned_spending import NOTE, Amounts, Charge, read_note, spending_notes
 from mesh.replica.pruning.choice import Floors
@@ -14,6 +17,7 @@ from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.policy.test_budgets import run
 from tests.mesh.features.pruning.apart import away, back, prune
+from tests.mesh.node.pruned import agree, until
 
 DAY_MS = 86_400_000
 
@@ -87,6 +91,42 @@ async def test_late_usage_counts_once(tmp_path):
         await prune(anna)
         assert not any(anna.node.replica.store.exists(id_bytes(task)) for task in tasks)
         assert await used(anna) == (3, 34)
+
+
+@pytest.mark.full
+async def test_a_late_run_counts_if_a_second_pruning_precedes_its_stub(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("budget_set", node="/", cost=100)
+        task = await anna.new("Task")
+        async with away(mesh, await mesh.join("ben")) as ben:
+            await run(ben, task, cost=3)
+        await anna.do("cancel", node=task)
+        await prune(anna)
+        ben = await mesh.open("ben")
+        async with ben.node.pruner.lock:
+            await until(lambda: id_bytes(task) in anna.node.replica.entry_store.fold.waiting)
+            await ben.node.request(Confirm)
+            await until(ben.node.peers_with_own_log)
+            await prune(anna)
+            await until(lambda: anna.node.prunings.own in ben.node.prunings.offers.values())
+        await agree(anna.node, ben.node)
+        assert await used(anna) == await used(ben) == (1, 3)
+
+
+async def test_a_restated_claim_does_not_count_its_usage_again(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, replica = mesh.anna, mesh.anna.node.replica
+        await anna.do("budget_set", node="/", cost=100)
+        await anna.do("claim", "bot", node=(task := await anna.new("Task")))
+        await anna.do("usage_record", "bot", node=task, cost=3)
+        claim = replica.store.task_state(id_bytes(task)).holder
+        await anna.do("release", "bot", node=task)
+        op = Op(OP_CLAIM, 0, id_bytes(task), (), Claim(claim.attempt, claim.value))
+        replica.stubs.append(encode_data(build_data([op], session=claim.session)))
+        await anna.new("The next write takes the stubs with it")
+        await until(lambda: not replica.stubs)
+        assert (await used(anna))[1] == 3
 
 
 def test_sums_stay_small_and_never_free_a_budget_early(monkeypatch):

@@ -125,6 +125,36 @@ async def test_the_keeper_creates_the_stub_for_a_member_that_may_not(tmp_path):
         assert await causes(mesh.anna) == {"pruned_written": {task}}
 
 
+@pytest.mark.parametrize("write", ["comment", "subtask"])
+@pytest.mark.parametrize("has_pruned_parent", [False, True])
+async def test_a_write_on_a_stub_outlives_its_revoked_author(tmp_path, write, has_pruned_parent):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        project = await anna.new("Shop", kind="project")
+        parent = await anna.new("Goal", under=project) if has_pruned_parent else project
+        task = await finished(anna, under=parent)
+        if has_pruned_parent:
+            await anna.do("done", node=parent)
+        async with away(mesh, await mesh.join("ben")) as ben:
+            await ben.do("comment", node=task, text="This is wrong")
+        await prune(anna)
+        await back(mesh)
+        if write == "comment":
+            await anna.do("comment", node=task, text="I will look")
+        else:
+            part = await anna.new("Part", under=task)
+        await anna.do("revoke", who="ben", since="1h", yes=True)
+        await anna.node.seal()
+        if write == "comment":
+            shown = await anna.do("show", node=task)
+            assert "I will look" in show(shown)
+            assert "This is wrong" not in show(shown)
+            assert await causes(anna) == {"pruned_written": {task}}
+        else:
+            assert [it["id"] for it in await anna.do("ready", under=project)] == [part]
+        assert anna.node.replica.store.tree.is_ancestor(id_bytes(project), id_bytes(task))
+
+
 @pytest.mark.parametrize("archived", ["itself", "its parent"])
 async def test_a_stub_does_not_archive_a_project_that_was_created_again(tmp_path, archived):
     async with mesh_of(tmp_path) as mesh:
