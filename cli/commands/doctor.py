@@ -309,9 +309,9 @@ def _index(app: App) -> Iterator[Finding]:
     """Check the search index. It is derived data, so the node rebuilds a damaged one at once."""
     try:
         damage = app.call("index_check", timeout_s=_INDEX_S_MAX)["damage"]
-    except NotFound:
-        return  # The node runs an earlier version.
     except MeshError as error:
+        if error.code == NotFound.code:
+            return  # The node runs an earlier version.
         yield Finding("index", False, error.message, "mesh down, delete index.db*, then mesh up")
         return
     found = f"it was damaged ({damage}), and is being rebuilt" if damage else "no damage"
