@@ -3,6 +3,7 @@
 import os
 import time
 from functools import lru_cache
+from itertools import count
 
 import pytest
 from attrs import evolve
@@ -54,9 +55,10 @@ def test_seeded_bug_is_removed_after_the_run() -> None:
 def test_a_seeded_bug_is_found_by_fresh_seeds(name: str) -> None:
     drill, begin_s = DRILLS[name], time.process_time()
     first = int(os.environ["MESH_SIM_SEED"])
-    for seed in range(first, first + 1_000):
-        finding = hunt(drill, [seed])
-        if finding is not None:
-            assert finding.checker in drill.found_by, finding
-            return
+    for seed in count(first):
+        if (finding := hunt(drill, [seed])) is not None:
+            if finding.checker in drill.found_by:
+                return
+            # Another checker has ended the run first, which only the seeded bug may have caused.
+            assert simulate(evolve(drill.plan, seed=seed)).violations == (), finding
         assert time.process_time() - begin_s < FOUND_WITHIN_S, f"not found since seed {first}"
