@@ -106,8 +106,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reports = [report for reports in terminalreporter.stats.values() for report in reports]
-    properties = {pair for report in reports for pair in getattr(report, "user_properties", ())}
+    properties = [pair for report in reports for pair in getattr(report, "user_properties", ())]
     for wanted, title in ((SUMMARY, "fresh seeds"), ("expensive", "consider marking these `full`")):
-        if lines := sorted(str(line) for name, line in properties if name == wanted):
+        if lines := sorted({str(line) for name, line in properties if name == wanted}):
             terminalreporter.section(title)
             terminalreporter.write_line("\n".join(lines))
