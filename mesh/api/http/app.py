@@ -19,7 +19,7 @@ from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
-from starlette.types import ASGIApp
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from crdt.classes import frozen
 from mesh.api.calls import GRACE_S, Calls, operation_of, with_status
@@ -27,6 +27,7 @@ from mesh.api.http import openapi
 from mesh.api.http.events import Events, Streamed
 from mesh.api.http.files import FileRoutes
 from mesh.api.http.mcp_http import McpEndpoint
+from mesh.api.http.proxy import Relay
 from mesh.api.http.request import (
     HEADERS,
     authorized_arguments,
@@ -53,8 +54,23 @@ def _unguarded(app: ASGIApp) -> ASGIApp:
     return app
 
 
+def _with_limited_keep_alive(app: ASGIApp, relay: Relay) -> ASGIApp:
+    async def limited(scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_and_close(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                message["headers"] = [*message.get("headers", ()), (b"connection", b"close")]
+            await send(message)
+
+        await app(scope, receive, send if relay.allows_keep_alive else send_and_close)
+
+    return limited
+
+
 async def serve_http(
-    calls: Calls, listener: socket.socket, guard: Callable[[ASGIApp], ASGIApp] = _unguarded
+    calls: Calls,
+    listener: socket.socket,
+    relay: Relay,
+    guard: Callable[[ASGIApp], ASGIApp] = _unguarded,
 ) -> None:
     """Serve the HTTP API on *listener*, wrapped in the middleware *guard*, until the node stops."""
     config = Config()
@@ -76,8 +92,9 @@ async def serve_http(
         *McpEndpoint(calls).routes(),
     ]
     app = Starlette(routes=routes, exception_handlers={404: _no_such_path, 405: _no_such_path})
+    served = _with_limited_keep_alive(guard(app), relay)
     # Starlette's and the server's application types differ only in name.
-    await serve(guard(app), config, shutdown_trigger=calls.stop.wait)  # type: ignore[arg-type]
+    await serve(served, config, shutdown_trigger=calls.stop.wait)  # type: ignore[arg-type]
 
 
 @frozen(eq=False)

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from crdt.classes import define, field
 from mesh.api.calls import Calls
-from mesh.api.http.proxy import relay
+from mesh.api.http.proxy import Relay
 from mesh.core.effects import Log
 from mesh.core.inputs import Address
 from mesh.node.node import Node
@@ -50,7 +49,7 @@ async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.So
 @define(eq=False)
 class TcpForwarder:
     """
-    Forwards TCP connections to the token-checking HTTP server on the Unix socket *upstream*.
+    Forwards TCP connections to the token-checking HTTP server behind *upstream*.
 
     Attributes:
         accepting: The nursery of the listeners, which ends as soon as shutdown begins.
@@ -58,7 +57,7 @@ class TcpForwarder:
     """
 
     calls: Calls
-    upstream: Path
+    upstream: Relay
     accepting: trio.Nursery
     connections: trio.Nursery
     _addresses: list[Address] = field(factory=list)
@@ -122,6 +121,6 @@ class TcpForwarder:
             self._open += 1
             try:
                 with suppress(OSError, trio.BrokenResourceError):
-                    await relay(stream, b"", self.upstream)
+                    await self.upstream.serve(stream)
             finally:
                 self._open -= 1

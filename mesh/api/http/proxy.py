@@ -13,20 +13,46 @@ from typing import Final
 
 import trio
 
+from crdt.classes import define
+
 #: Bytes forwarded at a time; the sender waits until they have been passed on.
 READ_BYTES: Final = 64 * 1024
+#: Closed connections that the server may keep before it ends each connection after one response.
+LINGERING_MAX: Final = 32
 
 
-async def relay(client: trio.SocketStream, first: bytes, path: Path) -> None:
+@define(eq=False)
+class Relay:
     """
-    Relay between *client* and the Unix socket at *path* until the server closes it.
+    The connections to the HTTP server on the Unix socket at *path*.
 
-    *first* is the data already read from the client; it is sent first.
+    If a client closes a kept-alive connection, the server holds its end until the idle timeout.
+    A client that opens a connection for each request could thus use up all connections.
     """
-    async with await trio.open_unix_socket(path) as server, trio.open_nursery() as nursery:
-        nursery.start_soon(_copy, client, server, first)
-        await _copy(server, client)
-        nursery.cancel_scope.cancel()
+
+    path: Path
+    _lingering: int = 0
+
+    @property
+    def allows_keep_alive(self) -> bool:
+        return self._lingering < LINGERING_MAX
+
+    async def serve(self, client: trio.SocketStream, first: bytes = b"") -> None:
+        """Relay until the server closes the connection. *first* was already read from *client*."""
+        async with await trio.open_unix_socket(self.path) as server, trio.open_nursery() as nursery:
+            nursery.start_soon(self._copy_requests, client, server, first)
+            await _copy(server, client)
+            nursery.cancel_scope.cancel()
+
+    async def _copy_requests(
+        self, client: trio.SocketStream, server: trio.SocketStream, first: bytes
+    ) -> None:
+        await _copy(client, server, first)
+        self._lingering += 1
+        try:
+            await trio.sleep_forever()
+        finally:
+            self._lingering -= 1
 
 
 async def _copy(source: trio.SocketStream, target: trio.SocketStream, data: bytes = b"") -> None:

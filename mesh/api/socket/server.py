@@ -24,7 +24,7 @@ from crdt.classes import define, field
 from mesh.api.background import run_with_restart
 from mesh.api.calls import GRACE_S, Calls
 from mesh.api.http.listener import TcpForwarder
-from mesh.api.http.proxy import READ_BYTES, relay
+from mesh.api.http.proxy import READ_BYTES, Relay
 from mesh.api.socket.jsonl import JsonLinesConnection
 from mesh.core.effects import Log
 from mesh.node.node import Node
@@ -90,17 +90,18 @@ async def serve(
     web_path.unlink(missing_ok=True)
     with _bound(http_path) as http, _bound(web_path) as web_socket:
         calls = Calls(node, stop, on_down=on_down)
-        server = _SocketServer(calls, http_path)
+        server = _SocketServer(calls, Relay(http_path))
         own = trio.SocketListener(trio.socket.from_stdlib_socket(listener.dup()))
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
-                forwarder = TcpForwarder(calls, web_path, accepting, connections)
+                forwarder = TcpForwarder(calls, Relay(web_path), accepting, connections)
                 calls.web = forwarder.open_ui
+                serve_http = partial(_serve_http, connections, calls)
                 # An import that fails because an upgrade removed the module does not stop the node.
                 deferred: dict[str, Callable[[], Awaitable[None]]] = {
                     "operations": _load_operations,
-                    "http": partial(_serve_http, connections, calls, http),
-                    "web": partial(_serve_http, connections, calls, web_socket, forwarder.guard),
+                    "http": partial(serve_http, http, server.upstream),
+                    "web": partial(serve_http, web_socket, forwarder.upstream, forwarder.guard),
                 }
                 for name, run in deferred.items():
                     accepting.start_soon(run_with_restart, node, name, run)
@@ -133,7 +134,7 @@ async def _serve_http(
 @define(eq=False)
 class _SocketServer:
     calls: Calls
-    upstream: Path
+    upstream: Relay
     _open: dict[JsonLinesConnection, trio.CancelScope] = field(factory=dict)
 
     async def open(self, stream: trio.SocketStream) -> None:
@@ -144,7 +145,7 @@ class _SocketServer:
                     if first.lstrip()[:1] == b"{":
                         await self._serve_lines(stream, first)
                     else:
-                        await relay(stream, first, self.upstream)
+                        await self.upstream.serve(stream, first)
         except (OSError, trio.BrokenResourceError):
             # The caller has disconnected, or the node is shutting down.
             return

@@ -241,3 +241,12 @@ async def test_huge_body_is_refused_and_the_node_continues(tmp_path: Path) -> No
         response = await trio.to_thread.run_sync(flood)
         assert response.startswith(b"HTTP/1.1 400") or not response
         assert (await site.ask("POST", "/v1/op/status")).status == 200
+
+
+async def test_connections_that_their_clients_have_closed_lock_no_client_out(tmp_path, monkeypatch):
+    monkeypatch.setattr(entrance, "CONNECTIONS_MAX", 64)
+    monkeypatch.setattr("hypercorn.config.Config.keep_alive_timeout", 3_600)
+    async with open_site(tmp_path) as site:
+        responses = [await site.ask("POST", "/v1/op/list") for _ in range(200)]
+    assert {response.status for response in responses} == {200}
+    assert "connection" not in responses[0].headers
