@@ -62,7 +62,7 @@ class CrashPoint:
     keeps: bool | None = None
 
 
-@define(eq=False)
+@define(eq=False, repr=False)
 class Host:
     """A simulated machine that runs the real engine. `engine` is None while its process is down."""
 

@@ -97,7 +97,8 @@ class Livelock(Exception):
     """Actions keep running without time advancing."""
 
 
-@define(eq=False)
+# A generated repr would follow every path between the hosts, and exhaust the memory.
+@define(eq=False, repr=False)
 class World:
     """
     A discrete-event simulation of a mesh: its hosts, network and virtual clock.

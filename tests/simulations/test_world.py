@@ -63,3 +63,9 @@ def test_partition_isolates_writes() -> None:
     assert {len(world.network.links(host)) for host in world.hosts} == {1}
     world.run(until_s=60)
     assert {len(world.network.links(host)) for host in world.hosts} == {3}
+
+
+def test_a_failed_assertion_can_print_a_world() -> None:
+    world = World(1)
+    world.spawn(2)
+    assert len(repr((world, world.hosts))) < 500
