@@ -14,7 +14,7 @@ from capability.keys import SeedSigner, verify
 from capability.lane import Lane, Placement
 from capability.limits import BODY_BYTES_MAX
 from capability.pruning import Manifest, Order, PrunedKeys, Pruning, decode_pruning
-from crdt.codec import encode_valid
+from crdt.codec import encode
 from tests.fuzz import packed, prunings
 
 KEEPER, MESH = SeedSigner(bytes(32)), b"m" * 32
@@ -78,7 +78,7 @@ def test_a_decoder_raises_only_its_own_error(target):
 )
 def test_padding_has_exactly_the_size_of_its_operation(sizes):
     for size in sizes:
-        assert len(encode_valid(padding(size))) == size
+        assert len(encode(padding(size))) == size
         assert is_padding(padding(size))
 
 
