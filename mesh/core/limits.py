@@ -44,7 +44,9 @@ MESSAGE_BYTES_MAX: Final = 1024 * 1024
 #: Bytes of entries that one `get` asks for; the next window is asked for when it has arrived.
 #: This bounds memory, and the data sent again after a disconnect.
 WINDOW_BYTES: Final = 256 * 1024
-#: Concurrent links. Above 16 nodes, not every pair is linked.
+#: Up to this many nodes, every pair is linked. In a larger mesh, regions up to this size are dense.
+ALL_PAIRS_MAX: Final = 16
+#: Concurrent links.
 LINKS_MAX: Final = 64
 #: Known peers that are remembered.
 PEERS_MAX: Final = 1_024

@@ -48,7 +48,6 @@ from mesh.core.inputs import Now
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.announcements import GraftRequest, MissingEntries
 from mesh.gossip.limits import (
-    ALL_PAIRS_MAX,
     DUPLICATE_PUSHES_MAX,
     ENTRIES_MAX,
     GRAFT_BYTES_MAX,
@@ -85,8 +84,8 @@ class _Origin:
 class BeatTrees(Protocol):
     """The trees along which heartbeats are relayed (`mesh.swarm.relays`)."""
 
-    def count(self) -> int:
-        """Return the number of other nodes whose heartbeats arrive here."""
+    def is_mesh_large(self) -> bool:
+        """Whether heartbeats arrive from too many nodes for every pair to be linked."""
 
     def is_on_tree(self, link: int, author: NodeKey) -> bool | None:
         """Whether the heartbeats of *author* are relayed on *link*; None if they do not arrive."""
@@ -236,12 +235,9 @@ class Broadcast:
     def _starts_eager(self, link: int, author: NodeKey) -> bool:
         """Whether to relay an author's entries on a link that has no mode for that author yet."""
         is_on_tree = self._beat_trees.is_on_tree(link, author)
-        if self._is_mesh_large() and is_on_tree is not None:
+        if self._beat_trees.is_mesh_large() and is_on_tree is not None:
             return is_on_tree
         return self._links[link].eager_by_default
-
-    def _is_mesh_large(self) -> bool:
-        return self._beat_trees.count() + 1 > ALL_PAIRS_MAX
 
     def _hops_of(self, author: NodeKey) -> int:
         """Return the hop count to put on this author's entries when sending them to peers."""
@@ -432,7 +428,7 @@ class Broadcast:
 
     def _announce_soon(self, now: Now, *, is_routine: bool = False) -> None:
         due_ms = now.mono_ms + HAVE_DELAY_MS
-        if is_routine and self._is_mesh_large():
+        if is_routine and self._beat_trees.is_mesh_large():
             due_ms = max(due_ms, self._next_round_ms)
         if self._announce_ms is None or due_ms < self._announce_ms:
             self._announce_ms = due_ms

@@ -131,9 +131,7 @@ HINTS_MAX: Final = 64
 OWN_ADDRESSES_MAX: Final = 64
 #: Size of one encoded peer record.
 PEER_BYTES_MAX: Final = 4096
-#: Up to this many nodes, every pair is linked. In a larger mesh, regions up to this size are dense.
-ALL_PAIRS_MAX: Final = 16
-#: In a larger mesh, a node in a dense region dials local peers until it has the first number of
+#: In a large mesh, a node in a dense region dials local peers until it has the first number of
 #: links, and no node keeps more than the second. An estimate: a dozen idle links cost little.
 DENSE_MIN: Final = 10
 LINKS_KEPT_MAX: Final = 12

@@ -31,10 +31,9 @@ from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Disconnect, Effect, Send
 from mesh.core.inputs import Now, Tick
-from mesh.core.limits import ADDRESSES_MAX, REDIAL_MS_MAX
+from mesh.core.limits import ADDRESSES_MAX, ALL_PAIRS_MAX, REDIAL_MS_MAX
 from mesh.core.ports import Peer
 from mesh.gossip.limits import (
-    ALL_PAIRS_MAX,
     CROSS_REGION_GRACE_MS,
     DENSE_MIN,
     GATEWAY_LINKS_MAX,

@@ -3,8 +3,12 @@ Heartbeat relaying along one tree per author, like the broadcast of entries.
 
 Initially every node relays every heartbeat on all links, so most arrivals are duplicates. A node
 asks peers that deliver duplicates to stop relaying that author, and keeps the fastest link or the
-author's own. If that link closes, it asks another that had delivered them. If a heartbeat is late,
-it asks all links. Either way, it is immediately sent what it missed.
+author's own. If that link closes or a heartbeat is late, it asks all links, and is immediately sent
+what it missed.
+
+A small mesh links every pair, so all relays are equally near an author. There, a node prunes a new
+link at once, and replaces a closed link with one fallback. In a large mesh these shortcuts would
+deepen the trees with every change of links, and a fallback often depends on the node that asks it.
 
 Source: Leitão, Pereira, Rodrigues, "Epidemic broadcast trees", SRDS 2007, §3.
 
@@ -21,7 +25,7 @@ from capability.form import Value, array, ascending, fixed, record
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field, frozen
-from mesh.core.limits import PEERS_MAX
+from mesh.core.limits import ALL_PAIRS_MAX, PEERS_MAX
 
 #: Duplicates are collected for this long, in ms, so that one message prunes many. An estimate.
 GATHER_MS: Final = 1_000
@@ -47,7 +51,7 @@ class Relays:
     pruned: dict[int, dict[NodeKey, None]] = field(factory=dict)
     #: Author → the link that delivers its heartbeats; one per node heard.
     source: dict[NodeKey, int] = field(factory=dict)
-    #: Author → a fallback link for its heartbeats.
+    #: Author → a fallback link for its heartbeats, used only in a small mesh.
     fallback: dict[NodeKey, int] = field(factory=dict)
     #: Link → authors whose heartbeats it duplicated, and that are not pruned yet.
     _duplicates: dict[int, set[NodeKey]] = field(factory=dict)
@@ -56,7 +60,9 @@ class Relays:
     missing: dict[NodeKey, int | None] = field(factory=dict)
 
     def opened(self, link: int, peer: NodeKey) -> Relay | None:
-        """Return a request that a new peer not forward heartbeats that already arrive here."""
+        """In a small mesh, ask a new peer not to forward heartbeats that already arrive here."""
+        if self.is_mesh_large():
+            return None
         sourced = sorted(author for author in self.source if author != peer)
         self.fallback.update(dict.fromkeys(sourced, link))
         return Relay(wanted=False, authors=tuple(sourced)) if sourced else None
@@ -65,6 +71,8 @@ class Relays:
         """Pick other connections to supply the heartbeats that a closed connection delivered."""
         self.pruned.pop(link, None)
         self._duplicates.pop(link, None)
+        if self.is_mesh_large():
+            self.fallback.clear()
         for author in [author for author, fallback in self.fallback.items() if fallback == link]:
             del self.fallback[author]
         for author in [author for author, source in self.source.items() if source == link]:
@@ -128,9 +136,9 @@ class Relays:
         """Whether the peer on *link* has asked not to be sent the heartbeats of *author*."""
         return author in self.pruned.get(link, ())
 
-    def count(self) -> int:
-        """Return the number of other nodes whose heartbeats arrive here."""
-        return len(self.source)
+    def is_mesh_large(self) -> bool:
+        """Whether heartbeats arrive from too many nodes for every pair to be linked."""
+        return len(self.source) + 1 > ALL_PAIRS_MAX
 
     def is_on_tree(self, link: int, author: NodeKey) -> bool | None:
         """Whether the heartbeats of *author* are relayed on *link*; None if they do not arrive."""

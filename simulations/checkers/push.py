@@ -24,10 +24,10 @@ from capability.ids import NodeKey
 from mesh.core.effects import Disconnect, Persist, Send
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import LinkClosed, LinkOpened, OutboxDrained, OutboxFull, Received, Tick
-from mesh.core.limits import MESSAGE_BYTES_MAX
+from mesh.core.limits import ALL_PAIRS_MAX, MESSAGE_BYTES_MAX
 from mesh.core.records import PutEntry
 from mesh.engine.wire import TAGS, Message, Unknown
-from mesh.gossip.limits import ALL_PAIRS_MAX, HAVE_DELAY_MS, HAVE_INTERVAL_MS, HAVE_LINKS_MAX
+from mesh.gossip.limits import HAVE_DELAY_MS, HAVE_INTERVAL_MS, HAVE_LINKS_MAX
 from mesh.gossip.messages import Entries, Graft, Have, Push, Rows
 from simulations.checkers.checker import Checker
 from simulations.identity import tag_of

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.core.limits import BEAT_MS
+from mesh.core.limits import ALL_PAIRS_MAX, BEAT_MS
 from mesh.core.writes import SetRegister
-from mesh.gossip.limits import ALL_PAIRS_MAX, GRAFT_MS, HAVE_INTERVAL_MS
+from mesh.gossip.limits import GRAFT_MS, HAVE_INTERVAL_MS
 from mesh.swarm.relays import Relays
 from simulations.meters import Meters
 from simulations.strike import SECOND_US

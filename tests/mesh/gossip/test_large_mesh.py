@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from mesh.gossip.limits import ALL_PAIRS_MAX, HAVE_DELAY_MS, HAVE_INTERVAL_MS
+from mesh.core.limits import ALL_PAIRS_MAX
+from mesh.gossip.limits import HAVE_DELAY_MS, HAVE_INTERVAL_MS
 from mesh.gossip.messages import Graft, GraftItem, Prune
 from mesh.swarm.relays import Relay
 from tests.mesh.gossip.single_node import ME, A, B, Node, have, push, send_effect

@@ -8,10 +8,10 @@ import pytest
 
 from mesh.core.effects import Disconnect
 from mesh.core.inputs import Now
+from mesh.core.limits import ALL_PAIRS_MAX
 from mesh.core.ports import Peer
 from mesh.engine.wire import encode_message
 from mesh.gossip.limits import (
-    ALL_PAIRS_MAX,
     GATEWAY_LINKS_MAX,
     GATEWAYS,
     LINKS_KEPT_MAX,

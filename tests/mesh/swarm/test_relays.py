@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 from attrs import define, field
 
+from mesh.core.limits import ALL_PAIRS_MAX
 from mesh.swarm.heartbeats import MISSED_MIN, Beat
 from mesh.swarm.relays import GATHER_MS, Relay, Relays
 from simulations.host import Host
@@ -111,6 +112,30 @@ def test_lost_route_falls_back_to_another_or_to_all() -> None:
         3: Relay(wanted=True, authors=(B,)),
     }
     assert list(relays.take_requests((2, 3), GATHER_MS)) == []
+
+
+def among(nodes: int) -> Relays:
+    """Return the state of a node that hears A on link 1, and all other nodes on link 2."""
+    relays = Relays()
+    relays.on_first_arrival(1, A)
+    for number in range(nodes - 2):
+        relays.on_first_arrival(2, bytes([number]) * 32)
+    return relays
+
+
+def test_new_link_is_pruned_at_once_only_in_a_small_mesh() -> None:
+    assert A in among(ALL_PAIRS_MAX).opened(3, B).authors
+    assert among(ALL_PAIRS_MAX + 1).opened(3, B) is None
+
+
+@pytest.mark.parametrize(("nodes", "asked"), [(ALL_PAIRS_MAX, [2]), (ALL_PAIRS_MAX + 1, [2, 3])])
+def test_fallback_is_used_only_in_a_small_mesh(nodes, asked) -> None:
+    relays = among(nodes)
+    relays.on_duplicate(2, A, is_own=False, now_ms=0)
+    assert list(relays.take_requests((1, 2), GATHER_MS)) == [(2, Relay(wanted=False, authors=(A,)))]
+    relays.closed(1)
+    wanted = Relay(wanted=True, authors=(A,))
+    assert dict(relays.take_requests((2, 3), GATHER_MS)) == dict.fromkeys(asked, wanted)
 
 
 def test_received_heartbeat_is_no_longer_missing() -> None:
