@@ -152,9 +152,9 @@ slow: $(READY) $(VENV)/.fuzz
 	  --minutes=$(MINUTES) --timeout=3600 --ignore=tests/mutants \
 	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml
 
-# Resumes if interrupted.
+# Resumes if interrupted. TARGETS='wire manifest' selects some decoders.
 fuzz: $(VENV)/.fuzz
-	$(BIN)/python -m tests.fuzz --all
+	$(BIN)/python -m tests.fuzz --all $(TARGETS)
 
 breaks: $(READY)
 	$(PYTEST) -m slow tests/mutants

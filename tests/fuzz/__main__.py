@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 from tests.fuzz.campaign import RunStats, campaign, merge_corpus, write_seeds
@@ -20,7 +21,13 @@ from tests.fuzz.target import CORPUS, MODULES, find
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.fuzz", description=__doc__)
     parser.add_argument("target", nargs="?", choices=sorted(MODULES))
-    parser.add_argument("--all", action="store_true", help="go on with the long campaign")
+    parser.add_argument(
+        "--all",
+        nargs="*",
+        choices=sorted(MODULES),
+        metavar="TARGET",
+        help="go on with the long campaign, for these targets or for all",
+    )
     parser.add_argument("--table", action="store_true", help="how far the long campaign is")
     parser.add_argument("--seconds", type=int, default=60)
     parser.add_argument("--corpus", type=Path, help="where inputs are found and kept")
@@ -28,8 +35,8 @@ def main() -> int:
     parser.add_argument("--plant", action="store_true", help="only write the first inputs")
     parser.add_argument("--keep", type=Path, help="take up what is new in this folder, and end")
     args = parser.parse_args()
-    if args.all:
-        return _go_on()
+    if args.all is not None:
+        return _go_on(args.all or MODULES)
     if args.table:
         print(*table(), sep="\n")
         return 0
@@ -49,9 +56,9 @@ def main() -> int:
     return bool(tally.finding)
 
 
-def _go_on() -> int:
+def _go_on(names: Iterable[str]) -> int:
     tallies = []
-    for name in MODULES:
+    for name in names:
         tallies.append(fuzz(name))
         print(tallies[-1].line(), flush=True)
     return any(tally.finding for tally in tallies)
