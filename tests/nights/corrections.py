@@ -93,7 +93,9 @@ class Corrections:
             said = (await host.do("tell", to=task, text=word, now=correction.kind == "now"))[
                 "effect"
             ]
-        is_late = correction.kind == "comment" and task in self._delivered
+        # A machine that is cut off may not know of the delivery yet.
+        is_known = task in self._delivered and said not in {"ready", "running"}
+        is_late = correction.kind == "comment" and is_known
         correction.is_binding = not is_late and said not in {*_ENDED, "ended"}
         return said
 

@@ -35,6 +35,25 @@ def test_a_released_nodes_corrections_count_and_its_workers_work_is_flagged(tmp_
         assert not any(name.startswith("_") for name in old.ok("show", told)["fields"])
 
 
+def test_a_released_worker_is_given_a_persons_comment_and_its_work_is_not_flagged(tmp_path):
+    origin = make_origin(tmp_path)
+    variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    with mixed_mesh(tmp_path, "0.5.0") as (new, old):
+        task = new.ok("create", "Cache")["id"]
+        new.ok("--session", "@ana", "comment", task, "Use Redis")
+        converge(new, old)
+        words = ("work", "--until-empty", "--land", "main", "--agent", "custom", "--", "sh", "-c")
+        script = "grep -c Redis > mentions; echo DONE: made"
+        done = old.run(*words, script, cwd=clone(origin, "a"), **variables)
+        assert done.returncode == 0, done
+        converge(new, old)
+        assert (clone(origin, "reader") / "mentions").read_text() == "1\n"
+        for machine in new, old:
+            shown = machine.ok("show", task)
+            assert (shown["stage"], shown["flags"]) == ("done", [])
+            assert not any(name.startswith("_") for name in shown["fields"])
+
+
 def test_a_released_worker_answers_a_rejection_without_a_flag(tmp_path):
     origin = make_origin(tmp_path)
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}

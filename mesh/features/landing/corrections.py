@@ -126,7 +126,7 @@ def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
             # Only the sender of a message has been told that it arrives or flags the work.
             return False
         if one.is_inherited or (one.kind != "message" and _DEFINING.isdisjoint(one.fields)):
-            return one.hlc < delivered_hlc
+            return one.is_in_time or one.hlc < delivered_hlc
         return one.was_open or result is None or one.hlc < result.hlc
 
     return list(filter(matters, _unseen(replica, task, run.claim)))

@@ -16,13 +16,14 @@ from capability.ops import NS_COMMENT, NS_PLAIN
 from mesh.core.workers import is_job_session
 from mesh.core.writes import Append, Create, SetRegister, Write
 from mesh.features.agents.authority import AGENT_PROGRAMS, is_person, is_restricted_to_fields
-from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 from mesh.operations.context import Context
 from mesh.worknode import files
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json, from_json, to_json
 from mesh.worknode.text_versions import MARKS
 from mesh.worknode.view import kind_of
@@ -30,6 +31,8 @@ from mesh.worknode.view import kind_of
 COMMENTS: Final = "comments"
 #: In the mark of a comment that gives the reason for a rejection.
 REJECTION: Final = "rejection"
+#: In the mark of a correction whose author's node expected a run to read it.
+IN_TIME: Final = "in_time"
 #: The fields that a prompt quotes.
 TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes")
 #: A larger batch is an import's, and may have no room for marks.
@@ -64,7 +67,7 @@ def speaks_for_person(context: Context, task: WorknodeId) -> bool:
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
-    """Return the marks for *writes*. A comment needs one only if its author's name misleads."""
+    """Return the marks for *writes*."""
     if len(writes) > _WRITES_MAX:
         return ()
     edits: dict[WorknodeId, list[SetRegister]] = {}
@@ -77,7 +80,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
             case Append(name="comments") if context.operation in _COMMENTING:
                 if write.ns == NS_COMMENT and _is_open_task(context, write.node):
                     is_persons = is_person(context) and speaks_for_person(context, write.node)
-                    if is_persons != is_persons_comment(to_json(write.value)):
+                    # An agent's comment needs a mark only if its author's name misleads.
+                    if is_persons or is_persons_comment(to_json(write.value)):
                         marks.append(_mark(context, write, [COMMENTS], is_persons=is_persons))
     for task, changes in edits.items():
         fields = read_fields(context.node.replica, task)
@@ -113,7 +117,7 @@ def _file_marks(context: Context, writes: Sequence[Write]) -> list[Write]:
         agent = agent_of(replica, replica.author_of(claim.at), claim.session)
         if not is_job_session(session_name(replica, agent)):
             return []
-    mark = {"name": fields["title"].value, "by": caller_name(context)}
+    mark = {"name": fields["title"].value, **_persons_mark(context, task)}
     return [Append(task, NS_COMMENT, files.ADDED, from_json(mark))]
 
 
@@ -122,8 +126,16 @@ def _is_open_task(context: Context, item: WorknodeId) -> bool:
     return kind_of(store, item) in CLAIMABLE and store.task_state(item).result is None
 
 
+def _persons_mark(context: Context, task: WorknodeId) -> dict[str, str | bool]:
+    """Name the person, and say whether this node still expects work on *task*."""
+    node = context.node
+    is_cancelled = node.tasks.stage(task, node.now().wall_ms) is Stage.CANCELLED
+    is_in_time = not is_cancelled and current_delivery(node.replica, task) is None
+    return {"by": caller_name(context), IN_TIME: is_in_time}
+
+
 def _mark(
     context: Context, write: SetRegister | Append, fields: list[str], *, is_persons: bool
 ) -> Write:
-    mark = {"fields": fields, "by": caller_name(context)} if is_persons else {}
+    mark = {"fields": fields, **_persons_mark(context, write.node)} if is_persons else {}
     return Append(write.node, write.ns, MARKS, from_json(mark))

@@ -24,6 +24,7 @@ from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER, inherited_messages
 from mesh.features.policy.edits import (
     COMMENTS,
+    IN_TIME,
     REJECTION,
     TEXTS,
     is_persons_comment,
@@ -54,6 +55,7 @@ class Correction(NamedTuple):
         text: That of a message or comment, or a file's name. An edit has `fields` instead.
         is_now: It was sent with `--now`.
         was_open: Its author is known to have seen the task unfinished, whatever the clocks say.
+        is_in_time: Its author's node is known to have had no delivery, and expected one.
         is_read: Someone has marked the message as read.
         is_inherited: It is a message to a task above this one.
         is_rejection: It is the comment with which a person has rejected a delivery.
@@ -67,6 +69,7 @@ class Correction(NamedTuple):
     fields: tuple[str, ...] = ()
     is_now: bool = False
     was_open: bool = False
+    is_in_time: bool = False
     is_read: bool = False
     is_inherited: bool = False
     is_rejection: bool = False
@@ -100,10 +103,7 @@ def corrections_of(replica: Replica, task: WorknodeId) -> list[Correction]:
     if record is None:
         return []
     found = [*_messages(replica, task), *_comments(replica, record), *_edits(replica, record)]
-    found += (
-        Correction(hlc, replica.author_of(at), "file", str(mark.get("by")), str(mark.get("name")))
-        for at, hlc, mark in _mappings(record, NS_COMMENT, ADDED)
-    )
+    found += _files(replica, record)
     return sorted(found)[-CORRECTIONS_MAX:]
 
 
@@ -135,8 +135,16 @@ def _comments(replica: Replica, record: Worknode) -> Iterator[Correction]:
         if comment.get("text") and (is_persons_comment(comment) if mark is None else "by" in mark):
             by = str((mark or {}).get("by") or comment.get("author"))
             signer, text = replica.author_of(at), str(comment["text"])
-            is_rejection = mark is not None and mark.get(REJECTION) is True
-            yield Correction(hlc, signer, "comment", by, text, is_rejection=is_rejection)
+            is_rejection, is_in_time = _says(mark, REJECTION), _says(mark, IN_TIME)
+            yield Correction(
+                hlc, signer, "comment", by, text, is_in_time=is_in_time, is_rejection=is_rejection
+            )
+
+
+def _files(replica: Replica, record: Worknode) -> Iterator[Correction]:
+    for at, hlc, mark in _mappings(record, NS_COMMENT, ADDED):
+        signer, by, name = replica.author_of(at), str(mark.get("by")), str(mark.get("name"))
+        yield Correction(hlc, signer, "file", by, name, is_in_time=_says(mark, IN_TIME))
 
 
 def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:
@@ -146,7 +154,9 @@ def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:
         explained.add(dot_entry(at))
         if fields := tuple(name for name in TEXTS if name in _texts(mark.get("fields"))):
             signer, by = replica.author_of(at), str(mark.get("by"))
-            yield Correction(hlc, signer, "edit", by, fields=fields, was_open=True)
+            yield Correction(
+                hlc, signer, "edit", by, "", fields, was_open=True, is_in_time=_says(mark, IN_TIME)
+            )
     for name in TEXTS:
         cell = record.cells.get((NS_PLAIN, name, REGISTER))
         if isinstance(cell, RegisterCell) and dot_entry(cell.dot) not in explained:
@@ -158,6 +168,10 @@ def _mappings(record: Worknode, ns: int, name: str) -> Iterator[tuple[Dot, int, 
     for at, (hlc, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
         stored = to_json(value)
         yield at, hlc, stored if isinstance(stored, dict) else {}
+
+
+def _says(mark: dict[str, Json] | None, key: str) -> bool:
+    return mark is not None and mark.get(key) is True
 
 
 def _texts(value: Json) -> list[str]:

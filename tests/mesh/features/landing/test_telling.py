@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 
 import pytest
@@ -76,6 +77,11 @@ def comment(person, task):
 
 def states(client, task):
     return [one["state"] for one in client.show(task)["corrections"]]
+
+
+def attach(person, task):
+    content = base64.b64encode(b"Use Redis").decode()
+    person.call("file_upload", {"node": task, "name": "spec.md", "content": content})
 
 
 def is_flagged(client, task):
@@ -243,6 +249,24 @@ def test_work_is_flagged_for_corrections_from_across_a_partition_whenever_they_w
         theirs = nodes.client(JOB, "ben")
         deliver(theirs, begin(theirs, returned), SECOND)
     assert alerted(job) == alerted(ben) == {*early, *late, returned}
+
+
+@pytest.mark.parametrize("change", [comment, attach, lambda *on: edit(*on, "notes")])
+def test_a_comment_is_late_only_if_its_authors_node_had_the_delivery(nodes, change):
+    ben, job = nodes.client(PERSON, "ben"), nodes.client(JOB)
+    ready, running, delivered, cancelled = (job.new("Cache") for _ in range(4))
+    attempt = begin(job, running)
+    deliver(job, begin(job, delivered))
+    with nodes.cut_off("ben"):
+        deliver(job, attempt)
+        deliver(job, begin(job, ready))
+        deliver(job, begin(job, cancelled))
+        ben.call("cancel", {"node": cancelled})
+        for task in ready, running, delivered, cancelled:
+            land(job, task)
+            change(ben, task)
+    assert alerted(job) == alerted(ben) == {ready, running}
+    assert states(job, running) == ["missed"]
 
 
 @pytest.mark.parametrize("has_further_turn", [True, False])
