@@ -98,14 +98,18 @@ def _field(
     if needed is None:
         return _rejected(f"unknown namespace {ns}")
     owner = authority.perms & OWN and ns in _OWNED
-    if ns == NS_SELF or not authority.perms & needed:
-        if not owner:
-            return _rejected(f"permission to {_permission_names(needed)} is not granted")
-        if not origins.knows(op.node):
-            return Authorization(Verdict.UNDECIDED, _ORIGIN_UNKNOWN, op.node)
-        if not origins.owned_by(op.node, author):
-            return _rejected("the Worknode's birth key does not name the author")
-    return _within(origins, authority, op.node)
+    if ns != NS_SELF and authority.perms & needed:
+        return _within(origins, authority, op.node)
+    if not owner:
+        return _rejected(f"permission to {_permission_names(needed)} is not granted")
+    if not origins.knows(op.node):
+        return Authorization(Verdict.UNDECIDED, _ORIGIN_UNKNOWN, op.node)
+    found = _within(origins, authority, op.node)
+    # The fold checks a waiting operation again only when its whole path is known. An earlier
+    # rejection would make the set of waiting operations depend on the order of arrival.
+    if found.verdict is Verdict.UNDECIDED or origins.owned_by(op.node, author):
+        return found
+    return _rejected("the Worknode's birth key does not name the author")
 
 
 def _create(

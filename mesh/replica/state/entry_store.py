@@ -366,13 +366,16 @@ class EntryStore:
             found = self.ledger.validate(self.table.header(n), self.table.ids[n])
             verdict, before = found[0], self.table.verdicts[n]
             # Under an adopter's authority, a different set of its operations may be valid.
-            is_other = verdict != before or n in self.table.adopted
+            was_adopted = n in self.table.adopted
             self.table.set_verdict(n, *found)
-            if not is_other and n not in self.table.adopted:
+            is_reauthorized = was_adopted or n in self.table.adopted
+            if verdict == before and not is_reauthorized:
                 continue
             if Verdict.COUNTS in (verdict, before) and n not in self.table.parked:
                 touched = touched_by(self.data_at(n))
                 nodes.update(touched)
+                if is_reauthorized:
+                    self.fold.reauthorized.add(n)
                 if before == Verdict.UNDECIDED:
                     # Its grant arrived after it, so subscribers have not seen its events yet.
                     self.fold.unreported.add(n)

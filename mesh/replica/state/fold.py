@@ -132,6 +132,8 @@ class Fold:
     unreported: set[int] = field(factory=set)
     #: Items that need a correction event because a write's validity changed.
     corrected: set[WorknodeId] = field(factory=set)
+    #: Entries that may have another authority now. Their items must be due for a rebuild.
+    reauthorized: set[int] = field(factory=set)
     #: Creates that a rebuild has undone. If one returns with its parent, that is a correction.
     _undone: set[Dot] = field(factory=set)
     #: A bounded cache of `Context.allowed` by (leaf, author).
@@ -423,6 +425,15 @@ class Fold:
     def _is_valid(self, at: Dot) -> bool:
         return dot_entry(at) <= self.table.last and self.table.should_apply(dot_entry(at))
 
+    def _dequeue_reauthorized(self) -> None:
+        """Remove the waiting operations of `reauthorized`; a rebuild queues those that remain."""
+        if self.reauthorized:
+            entries, self.reauthorized = self.reauthorized, set()
+            for node, ops in list(self.waiting.items()):
+                self.waiting[node] = {op: None for op in ops if op[0] not in entries}
+                if not self.waiting[node]:
+                    del self.waiting[node]
+
     def fold_again(self, nodes: Iterable[WorknodeId]) -> None:
         """
         Clear these items and rebuild them from the valid entries.
@@ -431,6 +442,7 @@ class Fold:
         (`unreported`). Cost: O(entries that affect the items); each is read once.
         """
         again = set(nodes)
+        self._dequeue_reauthorized()
         self.store.clear_all(sorted(again))
         was_quiet, refused = self.is_quiet, dict(self.refused)
         for n in sorted({n for node in again for n in self.touching(node)}):

@@ -217,6 +217,8 @@ def settle(entry_store: EntryStore, basis: Basis) -> None:
         was = basis.verdicts[n] == Verdict.COUNTS and n not in basis.parked
         # Under an adopter's authority, a different set of its operations may be valid.
         is_adopted = basis.verdicts[n] == _ADOPTED or n in entry_store.table.adopted
+        if is_adopted:
+            entry_store.fold.reauthorized.add(n)
         if was != entry_store.table.should_apply(n) or is_adopted:
             nodes.update(touched_by(entry_store.data_at(n)))
         if basis.required[n] != entry_store.table.required[n]:

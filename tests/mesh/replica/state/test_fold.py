@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import permutations
 
 import pytest
 
 from capability.bodies import Scope
 from capability.entry import LANE_DATA, Entry
 from capability.ids import CLASS_SHARED
-from capability.ops import OP_REGISTER, Op, Register
+from capability.ops import NS_SELF, OP_REGISTER, Op, Register
 from capability.verifier import data_of
 from crdt.cells import REGISTER, SET, DotCell, RegisterCell
 from mesh.replica.state import fold as module
 from mesh.replica.state.authorize import Authorization, authorize_op
+from mesh.replica.state.compare import same_waiting_ops
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.raw_writer import add, create, inc, put, raw_writer, rem
 from tests.mesh.replica.scenario import Scenario
@@ -196,3 +198,25 @@ def test_permission_through_an_origin_is_lost_with_it(write: Callable[..., Op]) 
     before = scenario.node.replica.state_hash()
     scenario.node.reload()
     assert scenario.node.replica.state_hash() == before
+
+
+def test_a_write_to_anothers_item_waits_for_its_ancestors_in_every_order() -> None:
+    """A newcomer rejects a snapshot whose waiting operations differ from those of a replay."""
+    scenario = Scenario()
+    carol, dave = (raw_writer(scenario.mesh, name) for name in ("carol", "dave"))
+    scenario.node.receive([scenario.root.grant(carol), scenario.root.grant(dave)])
+    parent = create(scenario.task, own=(scenario.bob.author, 2))
+    child = create(parent.node, own=(carol.author, 1))
+    entries = carol.data(child), dave.data(put(child.node, "f", 1, ns=NS_SELF))
+    nodes = []
+    for order in permutations(entries):
+        nodes.append(node := observer(scenario.mesh))
+        node.receive(scenario.node.log()[1:])
+        for entry in order:
+            node.receive([entry])
+    assert same_waiting_ops(*(node.replica.entry_store for node in nodes))
+    last = scenario.bob.data(parent)
+    for node in nodes:
+        node.receive([last])
+        assert node.replica.store.exists(child.node) and node.replica.counts()["undecided"] == 0
+        assert node.replica.store.cell(child.node, (NS_SELF, "f", REGISTER)) is None

@@ -10,6 +10,7 @@ from capability import permissions
 from capability.bodies import Scope
 from capability.entry import Entry
 from capability.ids import CLASS_SHARED, worknode_id
+from capability.ops import NS_CONFIG
 from crdt.cells import REGISTER, RegisterCell
 from crdt.codec import Value, decode, encode
 from crdt.hlc import Clock, pack
@@ -135,6 +136,24 @@ def test_entry_valid_under_its_author_again_loses_the_adopters_permissions() -> 
         ]
     )
     assert settled(scenario, op.node, scenario.root.cut(annas_grant.id, ())) == (1, None)
+
+
+def test_operation_that_only_its_former_adopter_could_write_stops_waiting() -> None:
+    scenario = Scenario()
+    node, root = scenario.node, scenario.root
+    anna, dan = raw_writer(scenario.mesh, "anna"), raw_writer(scenario.mesh, "dan")
+    annas_grant, dans_grant = root.grant(anna, perms=permissions.ALL), scenario.bob.grant(dan)
+    unborn = create(scenario.top, shared=b"unborn").node
+    entry = dan.data(put(unborn, "f", 1), put(unborn, "f", 1, ns=NS_CONFIG))
+    node.receive(
+        [annas_grant, dans_grant, entry, anna.cut(dans_grant.id, ()), root.adopt(1, entry)]
+    )
+    assert node.replica.counts()["undecided"] == 2
+    node.run(node.replica.snapshot(least=1))
+    node.receive([root.cut(annas_grant.id, ())])
+    assert node.replica.counts()["undecided"] == 1
+    node.reload()
+    assert node.replica.entry_store.saved_n and node.replica.counts()["undecided"] == 1
 
 
 # The snapshot alone: its contents, and data that is rejected as a snapshot.
