@@ -48,6 +48,7 @@ FOUND = {
     83468: "a forked host restates a claim that has ended",
     84016: "a revoked run is adopted while its task is being pruned",
     85213: "a fork takes the parent of a stub, which another host then restates",
+    3157298925: "a laptop moves a keyed task, of which it knows only a create on a lost branch",
 }
 
 

@@ -23,6 +23,7 @@ from capability.form import array, binary
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId
 from capability.ops import Op
 from capability.values import TAG_NODE
+from capability.verdict import Verdict
 from crdt.cells import RegisterCell, dot_entry
 from crdt.classes import define, field
 from crdt.codec import Value, decode, encode
@@ -79,7 +80,7 @@ class LateWrites:
             origins[node] = next(iter(creates.values()))
             todo += filter(None, (origins[node].parent, old.parent(node)))
             # Otherwise the item is itself late, and waits only for an ancestor.
-            if creates.keys() - _creates(after, node).keys():
+            if _has_lost_create(after, node, creates):
                 needed.append(node)
         restated: list[Op] = []
         for node in sorted(needed, key=lambda node: _depth(origins, node)):
@@ -128,6 +129,16 @@ def _creates(entry_store: EntryStore, node: WorknodeId) -> dict[bytes, Origin]:
         for created, create in origins_in(entry_store.data_at(n))
         if created == node
     }
+
+
+def _has_lost_create(after: EntryStore, node: WorknodeId, known: Iterable[bytes]) -> bool:
+    """Whether the pruning has removed one of the creates *known*, or the only valid one."""
+    left = _creates(after, node)
+    if any(entry not in left for entry in known):
+        return True
+    # This node may know only another member's create of the key, which a fork has invalidated.
+    verdicts = (after.table.verdicts[after.table.number[entry]] for entry in left)
+    return node in after.store.pruned_keys and Verdict.COUNTS not in verdicts
 
 
 def _has_written_on_stub(entry_store: EntryStore, node: WorknodeId) -> bool:

@@ -17,6 +17,7 @@ from mesh.worknode.record import STUB
 from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.features.members import mesh_of, until
 from tests.mesh.features.pruning.apart import away, back, finished, prune
+from tests.mesh.node.pruned import agree, running
 
 pytestmark = pytest.mark.full
 
@@ -153,6 +154,28 @@ async def test_a_write_on_a_stub_outlives_its_revoked_author(tmp_path, write, ha
         else:
             assert [it["id"] for it in await anna.do("ready", under=project)] == [part]
         assert anna.node.replica.store.tree.is_ancestor(id_bytes(project), id_bytes(task))
+
+
+async def test_a_write_gets_a_stub_if_its_author_knew_only_an_invalid_create_of_the_key(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        project = await mesh.anna.new("Shop", kind="project")
+        ben = await mesh.join("ben")
+        carl = await mesh.join("carl")
+        await mesh.agree(mesh.anna, ben, carl)
+        await mesh.close("anna")
+        task = await carl.new("Row", under=project, key="row")
+        await mesh.agree(ben, carl)
+        await ben.do("comment", node=task, text="This is wrong")
+        await mesh.close("carl")
+        await mesh.close("ben")
+        anna = mesh.anna = await mesh.open("anna")
+        assert await finished(anna, "Row", under=project, key="row") == task
+        await anna.do("revoke", who="carl", yes=True)
+        await prune(anna)
+        async with running(tmp_path / "ben", anna.node) as returned:
+            await agree(anna.node, returned)
+        assert "This is wrong" in show(await anna.do("show", node=task))
+        assert await causes(anna) == {"pruned_written": {task}}
 
 
 @pytest.mark.parametrize("archived", ["itself", "its parent"])
