@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import base64
 import json
+import tracemalloc
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
@@ -242,6 +243,9 @@ def _wire(data: bytes) -> None:
     except ProtocolViolation:
         return
     if isinstance(message, Unknown):
+        return
+    if isinstance(message, Kept) and tracemalloc.is_tracing():
+        # The limit is for the decoder, and the compressor's tables alone take 300 kB.
         return
     again = encode_message(message)
     if isinstance(message, Kept) or (isinstance(message, Hello | Peers) and len(again) < len(data)):

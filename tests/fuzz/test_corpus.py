@@ -5,7 +5,15 @@ from __future__ import annotations
 import pytest
 
 from tests.fuzz import packed
-from tests.fuzz.target import CORPUS, MODULES, find, run_measured, saved_inputs, time_limit
+from tests.fuzz.target import (
+    CORPUS,
+    CRASHERS,
+    MODULES,
+    find,
+    run_measured,
+    saved_inputs,
+    time_limit,
+)
 
 #: Limit on the committed corpus, which keeps only the inputs needed for coverage.
 CORPUS_BYTES_MAX = 500_000
@@ -24,7 +32,7 @@ def test_corpus_inputs_cause_no_failure(name: str) -> None:
 @pytest.mark.parametrize("name", sorted(MODULES))
 def test_corpus_inputs_stay_within_the_allocation_limit(name: str) -> None:
     target = find(name)
-    for path in saved_inputs(name)[:12]:
+    for path in (*saved_inputs(name)[:12], *(CRASHERS / name).glob("*")):
         run_measured(target, path.read_bytes())
 
 
