@@ -9,7 +9,7 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition
-from mesh.core.writes import AddToSet
+from mesh.core.writes import AddToSet, RemoveFromSet
 from mesh.features.agents.claim_views import TaskRef, task_ref, work_view
 from mesh.features.files.retention import is_live
 from mesh.features.files.save import local_path, save_all
@@ -67,7 +67,7 @@ async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
     task_id, other = _resolve_pair(context, args["node"], args["on"])
     row = context.node.tasks.row(task_id)
     if row is not None and other in row.waived:
-        await update_sets(context, task_id, remove=(("waived", id_text(other)),))
+        await context.submit([RemoveFromSet(task_id, NS_PLAIN, "waived", node_value(other))])
     if other not in context.node.tasks.needs(task_id):
         await update_sets(context, task_id, add=(("depends_on", id_text(other)),))
     return await show(context, {"node": args["node"], "work_log": False})
@@ -82,7 +82,7 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
         await update_sets(context, other, remove=(("blocks", id_text(task_id)),))
     if is_step(context.node.replica.store, task_id) and other in context.node.tasks.needs(task_id):
         # A skipped step passes it on, so there is no link to remove.
-        await update_sets(context, task_id, add=(("waived", id_text(other)),))
+        await _add_waiver(context, task_id, other)
     return await show(context, {"node": args["node"], "work_log": False})
 
 
@@ -94,12 +94,19 @@ async def waive(context: Context, args: DepWaiveArgs) -> WorknodeSummary:
             id_text(need),
             short_id(replica, need),
         }:
-            await context.submit([AddToSet(task_id, NS_PLAIN, "waived", node_value(need))])
+            await _add_waiver(context, task_id, need)
             return await show(context, {"node": args["node"], "work_log": False})
     other = resolve(replica, args["on"])
     _require_dependency(context, task_id, other)
-    await update_sets(context, task_id, add=(("waived", id_text(other)),))
+    await _add_waiver(context, task_id, other)
     return await show(context, {"node": args["node"], "work_log": False})
+
+
+async def _add_waiver(context: Context, item: WorknodeId, need: WorknodeId) -> None:
+    # Only tasks declare the field, so on a project `update` would store the id as text.
+    row = context.node.tasks.row(item)
+    if row is None or need not in row.waived:
+        await context.submit([AddToSet(item, NS_PLAIN, "waived", node_value(need))])
 
 
 def _resolve_pair(context: Context, task: str, dependency: str) -> tuple[WorknodeId, WorknodeId]:

@@ -203,6 +203,9 @@ def comparable(views: list[dict[str, Any]]) -> list[dict[str, Any]]:
 @settings(max_examples=min(100, settings().max_examples // 8), deadline=None, phases=NO_SHRINKING)
 @given(ITEMS, LINKS)
 @example([("task", None, {}, ["ok", "ok"])] * 3, [("waived", 1, 0), ("blocks", 1, 2)])
+@example(
+    [("folder", None, {}, []), ("task", 0, {}, []), ("task", None, {}, [])], [("waived", 0, 2)]
+)
 @example([("decision", None, {}, [])] * 2, [("supersedes", 1, 0)])
 @example([("decision", None, {}, []), ("task", None, {}, [])], [("depends_on", 1, 0)])
 def test_an_export_and_import_preserve_the_tree(

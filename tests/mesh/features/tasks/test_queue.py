@@ -31,6 +31,21 @@ async def test_dependency_applies_until_it_is_waived(tmp_path: Path) -> None:
             await mesh.do("dep_remove", node=ship, on=build)
 
 
+@pytest.mark.parametrize("kind", ["project", "folder"])
+async def test_waiver_on_a_container_frees_the_tasks_below_it(tmp_path: Path, kind: str) -> None:
+    async with single_node(tmp_path) as mesh:
+        build, release = await mesh.new("build"), await mesh.new("release", kind=kind)
+        ship = await mesh.new("ship", under=release)
+        for operation, stage in (
+            ("dep_add", "waiting"),
+            ("dep_waive", "ready"),
+            ("dep_waive", "ready"),
+            ("dep_add", "waiting"),
+        ):
+            await mesh.do(operation, node=release, on=build)
+            assert (await mesh.do("show", node=ship))["stage"] == stage
+
+
 async def test_dependency_declared_by_the_other_task_is_removed_too(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         second = await mesh.new("second")
