@@ -9,6 +9,21 @@ from tests.released.mixed import converge, mixed_mesh
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 
+#: Its agent counts the lines of its prompt that mention Redis.
+COUNTING_WORKER = (
+    *("work", "--until-empty", "--land", "main", "--agent", "custom"),
+    *("--", "sh", "-c", "grep -c Redis > mentions; echo DONE: made"),
+)
+
+
+def assert_heeded_and_unflagged(task, origin, new, old):
+    converge(new, old)
+    assert (clone(origin, "reader") / "mentions").read_text() == "1\n"
+    for machine in new, old:
+        shown = machine.ok("show", task)
+        assert (shown["stage"], shown["flags"]) == ("done", [])
+        assert not any(name.startswith("_") for name in shown["fields"])
+
 
 def test_a_released_nodes_corrections_count_and_its_workers_work_is_flagged(tmp_path):
     origin = make_origin(tmp_path)
@@ -42,16 +57,9 @@ def test_a_released_worker_is_given_a_persons_comment_and_its_work_is_not_flagge
         task = new.ok("create", "Cache")["id"]
         new.ok("--session", "@ana", "comment", task, "Use Redis")
         converge(new, old)
-        words = ("work", "--until-empty", "--land", "main", "--agent", "custom", "--", "sh", "-c")
-        script = "grep -c Redis > mentions; echo DONE: made"
-        done = old.run(*words, script, cwd=clone(origin, "a"), **variables)
+        done = old.run(*COUNTING_WORKER, cwd=clone(origin, "a"), **variables)
         assert done.returncode == 0, done
-        converge(new, old)
-        assert (clone(origin, "reader") / "mentions").read_text() == "1\n"
-        for machine in new, old:
-            shown = machine.ok("show", task)
-            assert (shown["stage"], shown["flags"]) == ("done", [])
-            assert not any(name.startswith("_") for name in shown["fields"])
+        assert_heeded_and_unflagged(task, origin, new, old)
 
 
 def test_a_released_worker_answers_a_rejection_without_a_flag(tmp_path):
@@ -60,19 +68,12 @@ def test_a_released_worker_answers_a_rejection_without_a_flag(tmp_path):
     with mixed_mesh(tmp_path, "0.5.0") as (new, old):
         task = new.ok("create", "Cache")["id"]
         new.ok("gate", "add", "eyes", "--human")
-        words = ("work", "--until-empty", "--land", "main", "--agent", "custom", "--", "sh", "-c")
-        script = "grep -c Redis > mentions; echo DONE: made"
         for machine, verdict in (new, ("--reject", "Use Redis")), (old, ("--approve",)):
             converge(new, old)
             folder = clone(origin, f"clone{verdict[0]}")
-            done = machine.run(*words, script, cwd=folder, **variables)
+            done = machine.run(*COUNTING_WORKER, cwd=folder, **variables)
             assert done.returncode == 0, done
             converge(new, old)
             new.ok("--session", "@ana", "review", task, *verdict)
         assert new.run("land", "main", cwd=clone(origin, "lander"), **variables).returncode == 0
-        converge(new, old)
-        assert (clone(origin, "reader") / "mentions").read_text() == "1\n"
-        for machine in new, old:
-            shown = machine.ok("show", task)
-            assert (shown["stage"], shown["flags"]) == ("done", [])
-            assert not any(name.startswith("_") for name in shown["fields"])
+        assert_heeded_and_unflagged(task, origin, new, old)

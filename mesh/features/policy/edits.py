@@ -31,7 +31,7 @@ from mesh.worknode.view import kind_of
 COMMENTS: Final = "comments"
 #: In the mark of a comment that gives the reason for a rejection.
 REJECTION: Final = "rejection"
-#: In the mark of a correction whose author's node expected a run to read it.
+#: In the mark of a correction whose author's node still expected a delivery.
 IN_TIME: Final = "in_time"
 #: The fields that a prompt quotes.
 TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes")
@@ -127,7 +127,7 @@ def _is_open_task(context: Context, item: WorknodeId) -> bool:
 
 
 def _persons_mark(context: Context, task: WorknodeId) -> dict[str, str | bool]:
-    """Name the person, and say whether this node still expects work on *task*."""
+    """Name the person, and say whether this node still expects a delivery of *task*."""
     node = context.node
     is_cancelled = node.tasks.stage(task, node.now().wall_ms) is Stage.CANCELLED
     is_in_time = not is_cancelled and current_delivery(node.replica, task) is None

@@ -55,7 +55,7 @@ class Correction(NamedTuple):
         text: That of a message or comment, or a file's name. An edit has `fields` instead.
         is_now: It was sent with `--now`.
         was_open: Its author is known to have seen the task unfinished, whatever the clocks say.
-        is_in_time: Its author's node is known to have had no delivery, and expected one.
+        is_in_time: Its author's node is known to have still expected a delivery.
         is_read: Someone has marked the message as read.
         is_inherited: It is a message to a task above this one.
         is_rejection: It is the comment with which a person has rejected a delivery.
