@@ -96,9 +96,8 @@ class Offers:
         regions = {"", own_region} if own_region else None
         return self._offered(regions, lambda task: not self.is_elsewhere(task))
 
-    def _offered(
-        self, regions: Collection[str] | None, in_regions: Callable[[WorknodeId], bool]
-    ) -> Iterator[WorknodeId]:
+    def _abandoned(self, in_regions: Callable[[WorknodeId], bool]) -> Iterator[WorknodeId]:
+        """Yield the tasks with an unresponsive holder, unless a job here is taking them over."""
         beats, backlog = self.beats, self.backlog
         # Reading a claim is costly, and after a start all nodes are missing. So skip the nodes on
         # which not even the shortest lease has expired, and read claims only as they are needed.
@@ -107,14 +106,23 @@ class Offers:
             for key in missing(beats, backlog, self.now)
             if beats.is_lease_expired(key, lease_ms=1)
         ]
-        abandoned = (
+        return (
             task
             for task in (backlog.claimed(gone) if gone else ())
-            if is_holder_unresponsive(beats, backlog.store, task)
+            if task not in backlog.promised
+            and is_holder_unresponsive(beats, backlog.store, task)
             and not is_stub(backlog.store, task)
             and self.wanted(task)
             and in_regions(task)
         )
+
+    def _abandoned_elsewhere(self) -> Iterator[WorknodeId]:
+        return self._abandoned(self.is_elsewhere)
+
+    def _offered(
+        self, regions: Collection[str] | None, in_regions: Callable[[WorknodeId], bool]
+    ) -> Iterator[WorknodeId]:
+        backlog, abandoned = self.backlog, self._abandoned(in_regions)
         free = backlog.ready(self.now.wall_ms, regions, under=self.under, besides=self.besides)
         ready = filter(self.wanted, free)
         first = next(abandoned, None)
@@ -142,6 +150,9 @@ class Offers:
         """
         is_anywhere = not self.beats.region or ignore_regions
         tasks = self._candidates(Offers.everywhere if is_anywhere else Offers.local_tasks)
+        if not tasks and not is_anywhere:
+            # The lease has already given the holder's region its time, and all of it may be gone.
+            tasks = self._candidates(Offers._abandoned_elsewhere)
         if self.head_starts is not None:
             self.head_starts.forget_taken(self.backlog, self.now)
         if tasks and waits and waited_ms:
@@ -152,7 +163,6 @@ class Offers:
         task, pause = self._from_overloaded_region(waited_ms)
         if task is not None or (waits and not has_waited_enough(self.beats, waited_ms)):
             return task, pause
-        # Include tasks with an unresponsive holder, whose whole region may be gone.
         return self._choose(Offers.everywhere), 0.0
 
     def elsewhere(self) -> Choice:

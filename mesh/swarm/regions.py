@@ -120,10 +120,15 @@ def overloaded_regions(
     return [
         name
         for name in others
-        if _has_more(
-            backlog, name, _region(beats, ages[name], backlog).idle if name in ages else 0, now
-        )
+        if _has_more(backlog, name, _idle_agents(beats, ages.get(name, {}), backlog), now)
     ]
+
+
+def _idle_agents(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> int:
+    """Count the agents to which a region's tasks are left; none once all its nodes are lost."""
+    if all(beats.is_lease_expired(author, lease_ms=1) for author in ages):
+        return 0
+    return _region(beats, ages, backlog).idle
 
 
 def has_waited_enough(beats: Beats, waited_ms: int) -> bool:

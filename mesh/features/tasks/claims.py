@@ -195,8 +195,15 @@ async def claim_best(
 async def _claim_selected(
     context: Context, task: WorknodeId, pause_s: float, options: ClaimOptions, stack: str | None
 ) -> bool:
-    """Claim a task and have that confirmed; False if a limit or a catch-up now prevents it."""
+    """
+    Begin a new attempt at a task and have that confirmed; False if something now prevents it.
+
+    Many jobs may share a session, for which a repeated claim would succeed and name the same
+    attempt. So one job at a time claims a task, and never one that this node holds.
+    """
     node, promised = context.node, context.node.tasks.promised
+    if task in promised:
+        return False
     async with AsyncExitStack() as until_confirmed:
         promised.add(task)
         try:
@@ -205,7 +212,9 @@ async def _claim_selected(
                 await node.settled()
             await until_confirmed.enter_async_context(paced(node, task))
             _reject_manually_started(context, task)
-            if is_catching_up(node) or _limit_error(context, task) is not None:
+            if is_catching_up(node) or _is_held_here(context, task):
+                return False
+            if _limit_error(context, task) is not None:
                 return False
             await _claim(context, task, options, stack)
         finally:
@@ -215,6 +224,12 @@ async def _claim_selected(
             await node.settled()
             require_claim_not_lost(context, task)
     return True
+
+
+def _is_held_here(context: Context, task: WorknodeId) -> bool:
+    replica = context.node.replica
+    holder = replica.store.task_state(task).holder
+    return holder is not None and replica.author_of(holder.at) == context.node.node_key
 
 
 async def _confirm(context: Context) -> None:
