@@ -197,7 +197,9 @@ def wait(data: dict[str, Any]) -> str:
 
 
 def dep_add(data: dict[str, Any]) -> str:
-    """Render a task whose dependencies were changed, and what now blocks it, if anything."""
+    """Render an item whose dependencies were changed, and what now blocks it if it is a task."""
+    if "why" not in data:
+        return confirmation("changed", data)
     return f"{confirmation('changed', data)}  {data['why'] or 'can be started'}"
 
 

@@ -48,6 +48,14 @@ def test_field_name_from_another_tool_gets_a_warning(founded: Machine) -> None:
     assert f"mesh: warning: {warning}" in created.stderr
 
 
+def test_dependencies_of_a_project_are_changed(founded: Machine) -> None:
+    task = founded.ok("create", "Design")["id"]
+    project = founded.ok("create", "Shop", "--kind", "project", "--after", task)["id"]
+    for verb in ("waive", "remove"):
+        run = founded.run("dep", verb, project, task)
+        assert run.returncode == 0 and "Shop" in run.stdout, run
+
+
 def test_program_that_cannot_run_is_reported_with_the_cause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
