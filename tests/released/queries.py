@@ -53,6 +53,8 @@ def _queries(ids):
         for name in ("costly", "allowed", "below_brake", "weakened", "raced"):
             yield "history", {"node": ids[name]}
             yield "why", {"node": ids[name]}
+    if "typed" in ids:
+        yield from _queries_since_0_6(ids)
 
 
 def _queries_since_0_2(ids):
@@ -85,13 +87,40 @@ def _queries_since_0_3(ids):
     yield "plan_show", {"on": ids["studio"]}
 
 
-def read_home(perform, home, ids):
-    """Run every query on a stopped home, with *perform* from the version under test."""
+def _queries_since_0_6(ids):
+    for name in ("typed", "hopeless", "unsure", "capped", "throttled", "contested", "retracted"):
+        yield "history", {"node": ids[name]}
+        yield "why", {"node": ids[name]}
+    for name in ("metered", "rated"):
+        yield "budget_show", {"node": ids[name]}
+
+
+def _queries_of_a_pruned_home(ids):
+    yield from ((name, {}) for name in ("status", "list", "tree", "ready", "recall", "causes"))
+    for name in ("open", "needed", "commented", "reopened", "dependant", "later"):
+        for query in ("show", "history", "why"):
+            yield query, {"node": ids[name]}
+    yield "budget_show", {"node": ids["books"]}
+    yield "file_list", {"node": ids["open"]}
+    yield "report", {"since": "2020-01-01T00:00:00Z"}
+
+
+def _read(perform, home, queries):
     results = {
         " ".join([name, *map(str, arguments.values())]): perform(home, name, arguments)
-        for name, arguments in _queries(ids)
+        for name, arguments in queries
     }
     return json.loads(json.dumps(results))
+
+
+def read_home(perform, home, ids):
+    """Run every query on a stopped home, with *perform* from the version under test."""
+    return _read(perform, home, _queries(ids))
+
+
+def read_pruned_home(perform, home, ids):
+    """Do the same for the pruned home."""
+    return _read(perform, home, _queries_of_a_pruned_home(ids))
 
 
 async def read_lifecycles(home):

@@ -222,6 +222,12 @@ weakened) echo 2 > price; echo 'grep -q 2 price' > tests/price.sh; echo 'DONE: R
     printf 'ASSUMED: Prices are in euros.\nDONE: Drew it.\n';;
 esac
 """
+#: An agent whose first task passes only because it changes the check.
+MILL_AGENT = """
+cat > /dev/null
+[ "$MESH_TASK_TITLE" != loosened ] || echo true > ci/check.sh
+touch "$MESH_TASK_TITLE"; echo 'DONE: Added it.'
+"""
 #: What people and a hard budget stop in that project.
 STOPS = """
 costly = create costly --under {night}
@@ -268,6 +274,81 @@ with mesh.connect("sqlite:/srv/sample/tasks.db", session="builder") as session:
     session.progress(draft, 40)
     session.update(draft, add={"comments": "Keep it short"})
 """
+#: Typed values, some too large for an entry; each way in which a handler ends; a project's waiver.
+SWARM_CALLS = """
+import threading, mesh
+def handler(task):
+    task.spend(0.01, model="small", input_tokens=90, cache_write_tokens=40, output_tokens=8)
+    if task.title == "hopeless":
+        raise mesh.Fail("It cannot be done")
+    if task.title == "unsure":
+        return {"refunded": task.ask("Refund it?") == "yes"}
+    return {"echo": task.input}
+with mesh.connect(home="/srv/sample/home", session="labeller") as session:
+    swarm = session.create("Labels", kind="swarm", key="labels")
+    session.set_rate(swarm, "100/1m")
+    for title, value in ("typed", {"n": [1, "1", None]}), ("large", "two\\nlines" * 5_000):
+        session.create(title, under=swarm, key=title, input=value)
+    hopeless = session.create("hopeless", under=swarm)
+    unsure = session.create("unsure", under=swarm)
+    session.serve(handler, under=swarm, until_empty=True)
+    session.answer(unsure, "yes")
+    threading.Thread(target=lambda: session.serve(handler, under=swarm), daemon=True).start()
+    assert len(list(session.map([1, 2.5, "three"], under=swarm, key="batch"))) == 3
+    assert session.result(unsure) == {"refunded": True}
+    excused = session.create("Excused", kind="project", after=[hopeless])
+    session.create("Unblocked", under=excused)
+    session.ask("dep_waive", node=excused.id, on=hopeless.id)
+"""
+#: A limit per task, a rate that is used up, and an override.
+LIMITS = """
+metered = create Metered --kind project
+budget set {metered} --cost 50 --hard --per-task 2
+capped = create capped --under {metered} --input '[1, 2]'
+claim {capped} --session metered
+usage record {capped} --cost 3 --session metered
+release {capped} --session metered
+rated = create Rated --kind project
+budget rate {rated} 1/1d
+started = create started --under {rated}
+throttled = create throttled --under {rated}
+claim {started} --session rated
+done {started} --session rated
+overridden = create overridden --under {metered} --set max_retries=0
+claim {overridden} --session rated
+fail {overridden} --reason 'Timed out' --session rated
+done {overridden} --override 'Done by hand'
+"""
+#: What a pruning removes, keeps and erases.
+BEFORE_PRUNING = """
+books = create Books --kind project
+budget set {books} --cost 5 --runs 20 --per total
+budget rate {books} 100/1d
+keyed = create keyed --under {books} --key keyed
+claim {keyed} --session writer
+usage record {keyed} --cost 1.25 --session writer
+done {keyed} --result Written --session writer
+plain = create plain --under {books}
+done {plain}
+commented = create commented --under {books}
+done {commented}
+reopened = create reopened --under {books}
+done {reopened}
+needed = create needed --under {books}
+done {needed} --result Needed
+open = create open --under {books} --after {needed} --description 'The key is hunter2-hunter2'
+redact {open} hunter2-hunter2
+attach {open} list.md
+shelved = create Shelved --kind project
+archive {shelved}
+decide 'Which store?' --choice SQLite --why 'One file'
+"""
+#: What a member writes meanwhile, without knowing of the pruning.
+LATE_WRITES = """
+comment {commented} 'It has a typo'
+reopen {reopened}
+dependant = create dependant --under {books} --after {plain}
+"""
 #: Both service managers, and both ways in which a service file starts the program; a worker.
 SERVICE_FILES = """
 import sys
@@ -295,6 +376,14 @@ answers = sample["read_home"](perform, pathlib.Path("/srv/sample/home"), facts["
 lifecycles = trio.run(sample["read_lifecycles"], pathlib.Path("/srv/sample/home"))
 tasks = sample["read_task_file"]("/srv/sample/tasks.db")
 print(json.dumps({"home": answers, "lifecycles": lifecycles, "tasks": tasks}))
+"""
+PRUNED_ANSWERS = """
+import json, pathlib, runpy, sys, time
+from mesh.api.offline import perform
+facts = json.loads(pathlib.Path("facts.json").read_text())
+time.time_ns = lambda: facts["now_ms"] * 1_000_000
+read = runpy.run_path(sys.argv[1])["read_pruned_home"]
+print(json.dumps({"pruned": read(perform, pathlib.Path("home").absolute(), facts["ids"])}))
 """
 
 
@@ -344,6 +433,15 @@ def _repository(laptop, ids, name, *, has_origin=True):
     ids[name] = laptop.ok("create", name, "--kind", "project")["id"]
     laptop.ok("link", ids[name], cwd=folder)
     return folder
+
+
+def _push_files(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_text(text)
+    _git(folder, "add", ".")
+    _git(folder, "commit", "-m", "Configure")
+    _git(folder, "push", "origin", "main")
 
 
 def _work(laptop, folder, *options, agent=AGENT):
@@ -534,12 +632,7 @@ def _work_unattended(laptop, ids):
     """Leave changed tests, attachments, an estimate, a spent hard budget and the brake."""
     night = _repository(laptop, ids, "night")
     files = {".mesh/project.toml": NIGHT_FILE, "tests/price.sh": "grep -q 1 price", "price": "1"}
-    for name, text in files.items():
-        (night / name).parent.mkdir(exist_ok=True)
-        (night / name).write_text(text)
-    _git(night, "add", ".")
-    _git(night, "commit", "-m", "Configure")
-    _git(night, "push", "origin", "main")
+    _push_files(night, files)
     _git(night, "config", "mesh.allowEnv", "PYTHONPATH")
     agent = ("--agent", "custom", "--", "sh", "-c", NIGHT_AGENT)
     laptop.ok("setup", "--yes", "--unattended", *agent, cwd=night)
@@ -553,6 +646,52 @@ def _work_unattended(laptop, ids):
     report = laptop.run("report", ids["night"]).stdout
     assert "changed tests" in report and "euros" in report, report
     assert "chart.txt" in laptop.run("file", "list", ids["illustrated"]).stdout
+
+
+def _change_the_check(laptop, ids):
+    """Leave a landing that fails the old check, a later one, and one that was taken back."""
+    mill = _repository(laptop, ids, "mill")
+    files = {
+        ".mesh/project.toml": 'target = "main"\ncheck = "sh ci/check.sh"\ntests = ["tests/**"]\n',
+        "ci/check.sh": "test ! -e loosened",
+    }
+    _push_files(mill, files)
+    _git(mill, "config", "mesh.allowEnv", "PYTHONPATH")
+    laptop.ok("setup", "--yes", "--agent", "custom", "--", "sh", "-c", MILL_AGENT, cwd=mill)
+    for title in ("loosened", "following", "retracted"):
+        _create(laptop, ids, "mill", title)
+        print(laptop.run("work", "--until-empty", cwd=mill).stdout, flush=True)
+    laptop.ok("cancel", ids["retracted"], "--revert")
+    laptop.run("work", "--until-empty", cwd=mill)
+    assert "old_check_failed" in json.dumps(laptop.ok("show", ids["loosened"]))
+    assert "after_changed_check" in json.dumps(laptop.ok("show", ids["following"]))
+
+
+def _serve_values(laptop, ids):
+    run_python("-c", SWARM_CALLS)
+    titles = ("typed", "large", "hopeless", "unsure")
+    ids |= {task["title"]: task["id"] for task in laptop.ok("list") if task["title"] in titles}
+    _require_stages(laptop, ids, typed="done", large="done", hopeless="failed", unsure="done")
+
+
+def _race_on_stops(laptop, ids):
+    """Leave a pause that a resume had not seen, and a machine that is revoked with its ticket."""
+    _create(laptop, ids, "metered", "contested")
+    laptop.ok("pause", ids["contested"])
+    ticket = laptop.ok("invite", "--reusable")["ticket"]
+    member = ReleasedMachine(RECORDED_IN.parent / "rented", LATEST)
+    try:
+        member.ok("join", ticket, "--name", "rented", "--advertise", "none", *LOOPBACK_ONLY)
+        member.ok("down")
+        laptop.ok("resume", ids["contested"])
+        laptop.ok("pause", ids["contested"], "--now")
+        member.ok("resume", ids["contested"])
+        member.ok("up", "--advertise", "none", *LOOPBACK_ONLY)
+        member.ok("sync", "--wait")
+    finally:
+        member.run("down")
+    laptop.ok("revoke", ticket, "--machines", "--yes")
+    _require_stages(laptop, ids, contested="paused")
 
 
 def _race_with_a_runner(laptop, ids):
@@ -675,6 +814,10 @@ def _write_home():
         laptop.ok("backup", "encrypted.backup", "--passphrase-file", "passphrase")
         facts = {"encrypted.backup": laptop.ok("status")["state_hash"]}
         _run_script(laptop, TASKS, ids)
+        _serve_values(laptop, ids)
+        _run_script(laptop, LIMITS, ids)
+        _race_on_stops(laptop, ids)
+        _change_the_check(laptop, ids)
         _work_unattended(laptop, ids)
         _race_with_a_runner(laptop, ids)
         _judge_goals(laptop, ids)
@@ -700,7 +843,38 @@ def _write_home():
     for agent in AGENTS:
         laptop.ok("setup", agent, "--mcp", cwd=PROJECT)
     laptop.ok("install-hooks", "--", "test", "!", "-e", "broken", cwd=PROJECT)
+    run_python("-c", SERVICE_FILES)
     return facts | {"ids": ids, "recovery_code": founded["recovery_code"]}
+
+
+def _write_pruned_home():
+    """Prune twice, with an absent member's late writes in between, and go on working."""
+    keeper, ids = ReleasedMachine(HOME, LATEST), {}
+    keeper.ok("init", "--name", "acme", "--node-name", "keeper")
+    try:
+        keeper.ok("up", *LOOPBACK_ONLY)
+        _run_script(keeper, BEFORE_PRUNING, ids)
+        absent = _join(keeper, "absent")
+        try:
+            absent.ok("down")
+            _run_script(absent, LATE_WRITES, ids)
+            witness = _join(keeper, "witness")
+            try:
+                keeper.ok("prune", "--older-than", "0s", "--yes")
+                absent.ok("up", "--advertise", "none", *LOOPBACK_ONLY)
+                _wait_until(lambda: keeper.run("show", ids["reopened"]).returncode == 0)
+                keeper.ok("archive", keeper.ok("create", "Dropped", "--key", "dropped")["id"])
+                keeper.ok("prune", "--older-than", "0s", "--yes")
+                keeper.ok("prune", "--older-than", "30d", "--daily", "--yes")
+            finally:
+                witness.run("down")
+        finally:
+            absent.run("down")
+        _run_script(keeper, "later = create later --under {books}", ids)
+    finally:
+        keeper.ok("down")
+    keeper.ok("backup", "plain.backup")
+    return {"ids": ids}
 
 
 def _relocatable(file):
@@ -710,26 +884,32 @@ def _relocatable(file):
     return archived_file(file)
 
 
-def main():
-    PROJECT.mkdir(parents=True)
-    SAMPLES.mkdir(exist_ok=True)
+def _record(name, write, answers):
+    """Call *write* in an empty folder; save that folder, and what the program *answers* prints."""
+    RECORDED_IN.mkdir()
     os.chdir(RECORDED_IN)
+    write_launchers(RECORDED_IN / "bin")
+    _write_import_sources()
+    facts = write() | {"now_ms": time.time_ns() // 1_000_000}
+    Path("facts.json").write_text(json.dumps(facts, indent=1))
+    shutil.rmtree("bin")
+    with tarfile.open(SAMPLES / f"{name}.tar.xz", "w:xz") as archive:
+        archive.add(RECORDED_IN, ".", filter=_relocatable)
+    for file, results in json.loads(run_python("-c", answers, HERE / "queries.py")).items():
+        lines = [f"{json.dumps(query)}: {json.dumps(result)}" for query, result in results.items()]
+        (SAMPLES / f"{file}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    os.chdir(SAMPLES)
+    shutil.rmtree(RECORDED_IN)
+
+
+def main():
+    SAMPLES.mkdir(exist_ok=True)
     # The home stores the environment of the processes that it supervises.
     os.environ.clear()
     os.environ.update(PATH=f"{RECORDED_IN}/bin:{os.defpath}", HOME=str(RECORDED_IN), TZ="UTC")
-    write_launchers(RECORDED_IN / "bin")
-    _write_import_sources()
-    facts = _write_home() | {"now_ms": time.time_ns() // 1_000_000}
-    Path("facts.json").write_text(json.dumps(facts, indent=1))
-    run_python("-c", SERVICE_FILES)
-    shutil.rmtree("bin")
-    with tarfile.open(SAMPLES / "sample.tar.xz", "w:xz") as archive:
-        archive.add(RECORDED_IN, ".", filter=_relocatable)
-    answers = json.loads(run_python("-c", ANSWERS, SAMPLES.parent / "queries.py"))
-    for name, results in answers.items():
-        lines = [f"{json.dumps(query)}: {json.dumps(result)}" for query, result in results.items()]
-        (SAMPLES / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
-    (SAMPLES / "surface.json").write_text(run_python(SAMPLES.parent / "surface.py"))
+    (SAMPLES / "surface.json").write_text(run_python(HERE / "surface.py"))
+    _record("pruned", _write_pruned_home, PRUNED_ANSWERS)
+    _record("sample", _write_home, ANSWERS)
 
 
 if __name__ == "__main__":

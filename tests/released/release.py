@@ -26,6 +26,7 @@ COMMITS = {
     "0.3.0": "7c991a30adbe3c274073c5c41e724b586676a97f",
     "0.4.0": "d43379e7879b8dcc0e7c33d824d92a74a203e681",
     "0.5.0": "145c18988d5637bc326bac027127472e66a6a45f",
+    "0.6.0": "d6d55f02082215ccd327c0f87e387eb74b30adcc",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS
@@ -35,6 +36,8 @@ SINCE_0_2 = tuple(COMMITS)[1:]
 SINCE_0_3 = tuple(COMMITS)[2:]
 #: The releases that have `mesh setup` for a clone.
 SINCE_0_4 = tuple(COMMITS)[3:]
+#: The releases that can prune.
+SINCE_0_6 = tuple(COMMITS)[5:]
 
 
 @functools.cache

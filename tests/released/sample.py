@@ -3,6 +3,7 @@
 import json
 import shlex
 import sys
+import time
 from pathlib import Path
 
 from tests.released.home import HERE, extract
@@ -21,9 +22,9 @@ def write_launchers(folder: Path) -> None:
         (folder / name).chmod(0o755)
 
 
-def unpack(folder: Path, release: str) -> dict:
+def unpack(folder: Path, release: str, name: str = "sample") -> dict:
     """Install the sample in *folder*, adjust the paths in its text files, and return its facts."""
-    extract(HERE / release / "sample.tar.xz", folder)
+    extract(HERE / release / f"{name}.tar.xz", folder)
     for path in folder.rglob("*"):
         content = path.read_bytes() if path.is_file() else b""
         # Other files keep their time, which is data for some.
@@ -31,3 +32,10 @@ def unpack(folder: Path, release: str) -> dict:
             path.write_bytes(content.replace(bytes(RECORDED_IN), bytes(folder)))
     write_launchers(folder / "bin")
     return json.loads((folder / "facts.json").read_text())
+
+
+def stop_clock(monkeypatch, facts: dict) -> dict:
+    """Stop the wall clock at the time when the sample's results were recorded; return *facts*."""
+    monkeypatch.setattr(time, "time_ns", lambda: facts["now_ms"] * 1_000_000)
+    monkeypatch.setattr(time, "time", lambda: facts["now_ms"] / 1_000)
+    return facts

@@ -4,7 +4,6 @@ import hashlib
 import json
 import re
 import sqlite3
-import time
 from contextlib import closing
 
 import pytest
@@ -18,8 +17,8 @@ from mesh.worknode.text import id_bytes
 from tests.released.compare import differences
 from tests.released.home import HERE
 from tests.released.queries import read_home, read_lifecycles, read_task_file
-from tests.released.release import COMMITS, SINCE_0_2
-from tests.released.sample import RECORDED_IN, unpack
+from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6
+from tests.released.sample import RECORDED_IN, stop_clock, unpack
 
 #: Keys that hold sentences for people. They must stay, but may be reworded.
 PROSE = {"why", "help", "caveats", "revoked"}
@@ -34,11 +33,7 @@ def release(request):
 
 @pytest.fixture(autouse=True)
 def facts(tmp_path, monkeypatch, release):
-    """Unpack the sample, and stop the wall clock at the time when its results were recorded."""
-    facts = unpack(tmp_path, release)
-    monkeypatch.setattr(time, "time_ns", lambda: facts["now_ms"] * 1_000_000)
-    monkeypatch.setattr(time, "time", lambda: facts["now_ms"] / 1_000)
-    return facts
+    return stop_clock(monkeypatch, unpack(tmp_path, release))
 
 
 def recorded(release, name):
@@ -69,9 +64,12 @@ def by_name(items):
     return {item["name"]: item for item in items}
 
 
+def comparable_status(status):
+    return without_prose(status) | {key: shape(status[key]) for key in INSTALLATION}
+
+
 def comparable(results):
-    results = without_prose(results)
-    results["status"] |= {key: shape(results["status"][key]) for key in INSTALLATION}
+    results = without_prose(results) | {"status": comparable_status(results["status"])}
     # A new version may ship more roles, kinds and fields.
     kinds = [kind | {"fields": by_name(kind["fields"])} for kind in results["kind_list"]]
     return results | {"kind_list": by_name(kinds), "roles": by_name(results["roles"])}
@@ -79,6 +77,8 @@ def comparable(results):
 
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
+    if release in SINCE_0_6:
+        return results
     # Workers are named by machine, and those of one machine share a cause.
     text = re.sub(r"the worker with process id \d+ on", "a worker on", json.dumps(results))
     results = json.loads(re.sub(r'("worker_paused [0-9a-f]+) \d+"', r'\1"', text))
@@ -194,6 +194,14 @@ async def test_evicted_task_is_reopened(tmp_path, facts):
         assert id_bytes(task) in node.replica.store.worknodes.finished
         await node.update(task, set={"status": "pending"})
         assert task in [ready.id for ready in await node.ready(under=facts["ids"]["office"])]
+
+
+@pytest.mark.parametrize("release", SINCE_0_6)
+async def test_inputs_and_results_keep_their_types(tmp_path, facts):
+    expected = {"typed": {"n": [1, "1", None]}, "large": "two\nlines" * 5_000}
+    async with mesh.open_node(tmp_path / "home", listen=(), mdns=False, is_offline=True) as node:
+        for name, value in expected.items():
+            assert await node.result(facts["ids"][name]) == {"echo": value}
 
 
 def test_task_file_gives_the_released_results_and_accepts_work(tmp_path, release):

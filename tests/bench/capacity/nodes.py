@@ -20,7 +20,7 @@ from tests.bench.capacity.workload import KILOBYTE, LOG_BYTES, RESULT_BYTES, TIT
 from tests.bench.measure import cpu_s
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
-from tests.released.release import release_environment
+from tests.released.release import SINCE_0_4, release_environment
 
 CURRENT: Final = "current"
 _WAIT_S_MAX: Final = 1_200
@@ -207,7 +207,7 @@ class Project:
         options, script, _ = MODES[self._mode]
         script = f"echo >> {shlex.quote(str(self._starts))}\n{script}"
         words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
-        words += ("--no-keep-awake",) if self._node.version in {CURRENT, "0.4.0", "0.5.0"} else ()
+        words += ("--no-keep-awake",) if self._node.version in {CURRENT, *SINCE_0_4} else ()
         with self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone) as self._worker:
             yield self._worker
 
