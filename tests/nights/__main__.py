@@ -12,7 +12,8 @@ from collections import Counter
 from pathlib import Path
 
 from tests.nights.faults import FAULTS
-from tests.nights.night import Night, Violation
+from tests.nights.night import Night
+from tests.nights.world import Violation
 
 
 def main() -> int:
@@ -40,7 +41,7 @@ def main() -> int:
         cost = f"{night.clock.now():.0f} s in {sum(os.times()[:4]) - began_s:.1f} s of CPU"
         outcome = (night.violation or "ok").partition("\n")[0][:200]
         digest = zlib.crc32("".join(night.trace).encode())
-        print(f"{seed} {digest:08x} {night.options.route} {kinds} ({cost}): {outcome}", flush=True)
+        print(f"{seed} {digest:08x} {night.summary()} {kinds} ({cost}): {outcome}", flush=True)
     mean_s = (sum(os.times()[:4]) - first_cpu_s) / arguments.count
     print(f"{broken.total()} of {arguments.count} broken; {mean_s:.1f} s of CPU per night")
     for invariant, count in broken.most_common():

@@ -4,22 +4,16 @@ from __future__ import annotations
 
 import os
 import re
-import traceback
-from collections import Counter
-from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
-from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import trio
 import trio.testing
-from attrs import define, evolve, field
+from attrs import evolve
 
 from cli import main
 from cli.app import App
-from mesh.core.sessions import Process
 from mesh.worker.git.process import Git
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.mesh.worker.git.projects import ENVIRONMENT
@@ -35,7 +29,6 @@ from tests.nights.goals import Goal
 from tests.nights.invariants import Judge
 from tests.nights.limits import Limits
 from tests.nights.models import Models
-from tests.nights.nodes import Network
 from tests.nights.other_checks import OtherChecks
 from tests.nights.people import People
 from tests.nights.programs import Agent
@@ -48,66 +41,19 @@ from tests.nights.reverts import Reverts
 from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
 from tests.nights.stacks import Stacks
-from tests.nights.virtual import VirtualClock, VirtualProcess
 from tests.nights.weakened import WeakenedTests
-
-#: Above every real process id.
-_FIRST_PID = 5_000_000
-#: How long a command may take to exit after a signal. A hung git step runs to its time limit.
-EXIT_S_MAX = 300
+from tests.nights.world import Machine, World
 
 
-class Violation(AssertionError):
-    """An invariant is broken. The message has the trace."""
-
-
-@define(eq=False)
-class Machine:
-    """
-    Attributes:
-        ills: For each illness, how many faults are causing it.
-        busy: The checks that are running on it, and the git commands that hang.
-        steps_left: Its commands are killed after this many more steps, and `struck` is set.
-        power: Held by the fault that has stopped its node.
-    """
-
-    name: str
-    clone: Path
-    cache: Path
-    host: object = None
-    ills: Counter = field(factory=Counter)
-    processes: list = field(factory=list)
-    busy: int = 0
-    steps_left: int = 0
-    struck: trio.Event | None = None
-    power: trio.Lock = field(factory=trio.Lock)
-
-    async def be_busy(self, duration_s):
-        self.busy += 1
-        try:
-            await trio.sleep(duration_s)
-        finally:
-            self.busy -= 1
-
-    @contextmanager
-    def held_down(self):
-        """Keep commands that have ended from being started again."""
-        self.ills["down"] += 1
-        yield
-        self.ills["down"] -= 1
-
-
-class Night:
+class Night(World):
     """*kinds* and *options* replace the kinds of fault and the options that the seed draws."""
 
     def __init__(self, seed, folder, kinds=None, **options):
-        self.seed, self.folder, self.random = seed, folder.resolve(), Random(seed)
+        super().__init__(seed, folder)
         self.setup = CloneSetup(self)
         self.options = evolve(self.setup.adapted(Options.draw(self.random)), **options)
         self.planned = draw_tasks(self.random, self.options)
         self.faults = draw_faults(self.random, self.options, kinds)
-        self._time = trio.testing.MockClock(autojump_threshold=0)
-        self.clock, self.network = VirtualClock(self._time, self._on_crash), Network()
         self.agent, self.people, self.judge = Agent(self), People(self), Judge(self)
         self.stacks = Stacks(self)
         self.goal = Goal(self)
@@ -130,9 +76,9 @@ class Night:
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
-        #: The tasks by id, the processes by pid, and every run of the check.
-        self.tasks, self.processes, self.checks = {}, {}, []
-        self.trace, self.violation, self.faults_left = [], None, len(self.faults)
+        #: The tasks by id, and every run of the check.
+        self.tasks, self.checks = {}, []
+        self.faults_left = len(self.faults)
 
     def run(self):
         """Run the night and return it, or raise Violation."""
@@ -146,52 +92,41 @@ class Night:
             self._furnish()
             self.project.furnish()
             self.push_rates.furnish()
-            try:
-                trio.run(self._main, clock=self._time)
-            finally:
-                self.clock.close()
-        if self.violation is not None:
-            again = f"python -m tests.nights {self.seed}"
-            raise Violation("\n".join((self.violation, "", *self.trace, "", f"Repeat it: {again}")))
-        return self
+            return self._live()
 
-    async def _main(self):
-        async with trio.open_nursery() as nursery:
-            self.clock.nursery = nursery
-            homes = {machine.name: machine.clone.with_name("home") for machine in self.machines}
-            await self.network.start(nursery, homes)
-            for machine in self.machines:
-                machine.host = self.network.hosts[machine.name]
-            await self.setup.run()
-            await self._leave_work()
-            await self.limits.start(nursery)
-            await self.costly.start(nursery)
-            for machine in self.machines:
-                work = self.models.with_options(self.options.work())
-                nursery.start_soon(self._keep_running, machine, work)
-                if self.setup.is_drawn and self.options.route == "mesh":
-                    await trio.sleep(3)  # The first to start becomes the lander.
-            if self.options.has_lander:
-                arguments = self.other_checks.lander(self.options.land())
-                nursery.start_soon(self._keep_running, self.machines[0], arguments)
-            if self.reviews.is_drawn and not (self.project.is_drawn or self.setup.is_drawn):
-                nursery.start_soon(self._keep_running, self.machines[0], self.reviews.command())
-            for fault in self.faults:
-                nursery.start_soon(self._strike, *fault)
-            nursery.start_soon(self.people.review_in_the_mesh)
-            nursery.start_soon(self.project.attend)
-            nursery.start_soon(self.reverts.attend)
-            self.corrections.start(nursery)
-            self.refusals.start(nursery)
-            if self.site is not None:
-                nursery.start_soon(self.forge.attend)
-            await self.judge.watch()
-            for machine in self.machines:
-                machine.ills["down"] += 1
-                await self.terminate(machine)
-            await self.judge.audit()
-            await self.project.audit()
-            nursery.cancel_scope.cancel()
+    def summary(self):
+        return self.options.route
+
+    async def _main(self, nursery):
+        await self.setup.run()
+        await self._leave_work()
+        await self.limits.start(nursery)
+        await self.costly.start(nursery)
+        for machine in self.machines:
+            work = self.models.with_options(self.options.work())
+            nursery.start_soon(self._keep_running, machine, work)
+            if self.setup.is_drawn and self.options.route == "mesh":
+                await trio.sleep(3)  # The first to start becomes the lander.
+        if self.options.has_lander:
+            arguments = self.other_checks.lander(self.options.land())
+            nursery.start_soon(self._keep_running, self.machines[0], arguments)
+        if self.reviews.is_drawn and not (self.project.is_drawn or self.setup.is_drawn):
+            nursery.start_soon(self._keep_running, self.machines[0], self.reviews.command())
+        for at_s, kind, duration_s in self.faults:
+            nursery.start_soon(self._strike, at_s, kind, FAULTS[kind][0], duration_s)
+        nursery.start_soon(self.people.review_in_the_mesh)
+        nursery.start_soon(self.project.attend)
+        nursery.start_soon(self.reverts.attend)
+        self.corrections.start(nursery)
+        self.refusals.start(nursery)
+        if self.site is not None:
+            nursery.start_soon(self.forge.attend)
+        await self.judge.watch()
+        for machine in self.machines:
+            machine.ills["down"] += 1
+            await self.terminate(machine)
+        await self.judge.audit()
+        await self.project.audit()
 
     # -- the evening ----------------------------------------------------------------------------
 
@@ -250,14 +185,10 @@ class Night:
             await self.pause(5, 40)
 
     async def run_command(self, machine, arguments):
-        pid, home = _FIRST_PID + len(self.processes), str(machine.host.home)
-        variables = {"MESH_HOME": home, "XDG_CACHE_HOME": str(machine.cache)}
+        variables = {"MESH_HOME": str(machine.host.home), "XDG_CACHE_HOME": str(machine.cache)}
         variables |= {"GH_TOKEN": self.site.token(self.forge.user)} if self.site else {}
         name = f"{machine.name}.{'review' if '--checks' in arguments else arguments[0]}"
-        environment, is_troubled = {**os.environ, **variables}, bool(self.faults_left)
-        process = VirtualProcess(name, Process(pid, "1"), machine, environment, is_troubled)
-        self.processes[pid] = process
-        machine.processes.append(process)
+        process = self.new_process(name, machine, {**os.environ, **variables})
         self.log(name, f"starts: mesh {' '.join(arguments)}")
         self.clock.start(partial(self._command, process, arguments), process)
         await process.ended.wait()
@@ -269,53 +200,7 @@ class Night:
         self.judge.on_exit(process, code)
         self.clock.in_loop(process.kill)
 
-    def _on_crash(self, process, error):
-        self.violate(
-            "no thread dies", f"{process.name}: {''.join(traceback.format_exception(error))}"
-        )
-
-    def step(self, name):
-        """Note that the running process has just done something that others can see."""
-        machine = self.clock.process.machine
-        machine.steps_left -= 1
-        if machine.steps_left == 0:
-            self.log(self.clock.process.name, f"has got as far as: {name}")
-            self.clock.in_loop(self.kill, machine)
-
-    def kill(self, machine):
-        machine.struck.set()
-        for process in machine.processes:
-            if not process.is_dead:
-                self.log(process.name, "is killed")
-                process.kill()
-
-    async def terminate(self, machine):
-        """Send each command a termination signal, and wait for it to exit."""
-        for process in list(machine.processes):
-            self.log(process.name, "gets a signal")
-            process.stopping.set() if process.stopping else process.kill()
-            with trio.move_on_after(EXIT_S_MAX):
-                await process.ended.wait()
-            if not process.is_dead:
-                self.violate("a command exits after a signal", process.name)
-
-    async def _strike(self, at_s, kind, duration_s):
-        await self.while_there_is_work(at_s)
-        if not self.judge.all_ended.is_set():
-            machine = self.random.choice(self.machines)
-            self.log("FAULT", f"{kind} begins ({machine.name}, {duration_s} s)")
-            await FAULTS[kind][0](self, machine, duration_s)
-            self.log("FAULT", f"{kind} is over")
-        self.faults_left -= 1
-
     # -- for the other parts --------------------------------------------------------------------
-
-    async def pause(self, least_s, most_s):
-        await trio.sleep(self.random.uniform(least_s, most_s))
-
-    async def while_there_is_work(self, duration_s):
-        with trio.move_on_after(duration_s):
-            await self.judge.all_ended.wait()
 
     def git_dates(self):
         date = f"{self.clock.wall():.0f} +0000"
@@ -343,11 +228,4 @@ class Night:
             text = re.sub(r"checks/\w+-", "checks/-", text)
             for key, task in self.tasks.items():
                 text = re.sub(f"{key[:8]}({key[8:]})?(  {task.title})?", task.title, text)
-            self.trace.append(f"{self.clock.now():8.2f} {who:<7} {text}".rstrip())
-
-    def violate(self, invariant, detail):
-        """End the night, because *invariant* does not hold."""
-        if self.violation is None:
-            self.log("BROKEN", f"{invariant}: {detail}")
-            self.violation = self.trace[-1].partition("BROKEN")[2].strip()
-            self.clock.in_loop(self.clock.nursery.cancel_scope.cancel)
+            super().log(who, text)

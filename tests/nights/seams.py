@@ -65,34 +65,50 @@ _REFUSED = "git@git.invalid: Permission denied (publickey).\nfatal: Could not re
 _FULL = "fatal: unable to write loose object file: No space left on device"
 
 
+def _seeded(night):
+    """Return the replacements that every night needs, as (owner, name, value)."""
+    clock, entropy = night.clock, random.Random(night.seed)
+    return [
+        # Chance and time.
+        (os, "urandom", entropy.randbytes),
+        (random, "_urandom", entropy.randbytes),
+        (random, "uniform", entropy.uniform),
+        (trio_run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
+        (trio_run, "_r", random.Random(night.seed)),
+        (node_clock, "time", SimpleNamespace(time_ns=lambda: int(clock.wall() * 1e9))),
+        *((module, "perf_counter", clock.now) for module in (calls, inbox, timeslice)),
+        # A slice begins at the real `perf_counter`, which is the machine's uptime.
+        (timeslice, "SLICE_S", math.inf),
+        # The node's threads and processes, which would make the order a matter of speed.
+        (trio, "run_process", _run_process),
+        (trio.to_thread, "run_sync", _without_thread),
+        (commit_thread.Worker, "__call__", lambda _, *call: _without_thread(*call)),
+    ]
+
+
+@contextmanager
+def replacing(night, replacements):
+    with ExitStack() as stack:
+        stack.enter_context(chdir(night.folder))
+        for owner, name, value in (*_seeded(night), *replacements):
+            stack.enter_context(patch.object(owner, name, value))
+        yield
+
+
 class Seams:
     def __init__(self, night):
         self.night, self.clock = night, night.clock
         self._real_git, self._real_flock = Git._run, fcntl.flock
         self._real_inspect = processes.inspect_process
 
-    @contextmanager
     def installed(self):
-        clock, entropy = self.clock, random.Random(self.night.seed)
+        clock = self.clock
         (temporary := self.night.folder / "tmp").mkdir()
         replaced = [
-            # Chance and time.
-            (os, "urandom", entropy.randbytes),
-            (random, "_urandom", entropy.randbytes),
-            (random, "uniform", entropy.uniform),
-            (trio_run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
-            (trio_run, "_r", random.Random(self.night.seed)),
-            (node_clock, "time", SimpleNamespace(time_ns=lambda: int(clock.wall() * 1e9))),
-            *((module, "perf_counter", clock.now) for module in (calls, inbox, timeslice)),
-            # A slice begins at the real `perf_counter`, which is the machine's uptime.
-            (timeslice, "SLICE_S", math.inf),
+            # Time.
             (github_stand_in, "now", lambda: time.strftime("%FT%TZ", time.gmtime(clock.wall()))),
             (work, "SYSTEM", clock),
             *((Clock, name, self.system(name)) for name in vars(Clock) if not name.startswith("_")),
-            # The node's threads and processes, which would make the order a matter of speed.
-            (trio, "run_process", _run_process),
-            (trio.to_thread, "run_sync", _without_thread),
-            (commit_thread.Worker, "__call__", lambda _, *call: _without_thread(*call)),
             # A worktree is reused only if it is on the clone's file system.
             (tempfile, "tempdir", str(temporary)),
             # Processes.
@@ -114,11 +130,7 @@ class Seams:
             (Git, "_run", lambda git, *command: self.git(git, *command)),  # noqa: PLW0108
             (http, "build_opener", lambda _: SimpleNamespace(open=self.request)),
         ]
-        with ExitStack() as stack:
-            stack.enter_context(chdir(self.night.folder))
-            for owner, name, value in replaced:
-                stack.enter_context(patch.object(owner, name, value))
-            yield
+        return replacing(self.night, replaced)
 
     def system(self, name):
         """Return a method of the system's clock, which only `mesh setup` may use."""

@@ -8,7 +8,8 @@ import pytest
 from attrs import evolve
 
 from mesh.worker.agents.run import PROBE
-from tests.nights.night import Night, Violation
+from tests.nights.night import Night
+from tests.nights.world import Violation
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
 

@@ -15,8 +15,9 @@ from mesh.worker.git.change import Change
 from tests.nights.corrections import Correction
 from tests.nights.draw import Options, Task
 from tests.nights.faults import FAULTS, draw_faults
-from tests.nights.night import Night, Violation
+from tests.nights.night import Night
 from tests.nights.refusals import Refusal
+from tests.nights.world import Violation
 from tests.tiers import tiered
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]

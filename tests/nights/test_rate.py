@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.nights.night import Night, Violation
+from tests.nights.night import Night
+from tests.nights.world import Violation
 
 pytestmark = pytest.mark.integration
 
