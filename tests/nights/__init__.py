@@ -10,4 +10,6 @@ processes, `nodes` the mesh, and `seams` the places at which a command meets the
 `programs`, `people`, `forge` and `faults`. `invariants` judges the night.
 `reviews` adds an agent that reviews, and judges the check that comes before a wait.
 `goals` adds a goal, with its planner and judge.
+
+`swarm` has nights of Python programs in place of the commands. Both kinds build on `world`.
 """

@@ -167,6 +167,18 @@ FAULTS = {
 }
 
 
+def draw_times(random, kinds):
+    """Return five faults of these kinds as (start, kind, duration); none without any kind."""
+    return sorted(
+        (
+            2 + BEGIN_S_MAX * random.random() * random.random(),
+            random.choice(kinds),
+            random.choices((3, 20, 90, 300), (3, 4, 3, 1))[0],
+        )
+        for _ in range(5 if kinds else 0)
+    )
+
+
 def draw_faults(random, options, kinds=None):
     """Return a night's faults as (start, kind, duration). Few kinds at once meet more often."""
     possible = [name for name, (_, applies) in FAULTS.items() if applies(options)]
@@ -174,14 +186,7 @@ def draw_faults(random, options, kinds=None):
     # Kills have the most places to strike, and the forge's faults the fewest nights.
     weights = [3 if name == "kill" or FAULTS[name][1] is _has_forge else 1 for name in possible]
     drawn = random.choices(possible, weights, k=3)
-    faults = sorted(
-        (
-            2 + BEGIN_S_MAX * random.random() * random.random(),
-            random.choice(drawn if kinds is None else kinds),
-            random.choices((3, 20, 90, 300), (3, 4, 3, 1))[0],
-        )
-        for _ in range(5 if kinds != [] else 0)
-    )
+    faults = draw_times(random, drawn if kinds is None else kinds)
     # The agent's login fails instead of half of its provider's faults, by a draw of its own.
     return [
         (at_s, "agent_login", span_s)

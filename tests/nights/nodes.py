@@ -49,9 +49,7 @@ class Host:
         self._stopped = trio.Event()
         with trio.CancelScope() as self._scope:
             async with (
-                open_node(
-                    self.home, routes=_routes_of(self), **options
-                ) as node,
+                open_node(self.home, routes=_routes_of(self), **options) as node,
                 trio.open_nursery() as self._nursery,
             ):
                 found = services(node, self.settings.copy, programs=False, eager_index=False)

@@ -1,0 +1,35 @@
+"""Nights of Python swarms. `make breaks` shows that each invariant catches its seeded bugs."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.nights.swarm.draw import QUIRKS
+from tests.nights.swarm.night import UNSUPPORTED, SwarmNight
+from tests.nights.swarm.people import FAULTS
+from tests.tiers import tiered
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize("seed", tiered(range(20), quick=1, full=3))
+def test_a_swarm_keeps_its_promises_by_its_own_ledger(seed, tmp_path):
+    night = SwarmNight(seed, tmp_path).run()
+    assert night.submitted == {batch.name for batch in night.batches}
+    assert night.ledger.charged(None) > 0
+
+
+@pytest.mark.slow(shares=2)
+def test_new_swarm_nights(campaign, tmp_path):
+    for seed in campaign():
+        assert SwarmNight(seed, tmp_path / str(seed)).run().faults_left == 0
+
+
+def test_the_seeds_draw_every_kind_of_worker_input_and_fault(tmp_path):
+    nights = [SwarmNight(seed, tmp_path) for seed in range(100)]
+    workers = {(it.kind, it.jobs) for night in nights for it in night.workers}
+    batches = [it for night in nights for it in night.batches]
+    assert {kind for night in nights for _, kind, _ in night.faults} == set(FAULTS) - UNSUPPORTED
+    assert {kind for kind, jobs in workers if jobs == 20} == {"async", "plain", "loops"}
+    assert {it.quirk for batch in batches for it in batch.inputs} == {None, *QUIRKS}
+    assert len({(it.way, bool(it.limit), bool(it.region)) for it in batches}) == 8
