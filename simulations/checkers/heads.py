@@ -16,7 +16,8 @@ from capability.entry import LANE_DATA, Entry
 from capability.ids import NodeKey
 from capability.limits import HEADS_MAX
 from mesh.core.effects import Persist
-from mesh.core.records import PutEntry
+from mesh.core.records import PutEntry, PutMeta
+from mesh.replica.repair.recovery import META_RECOVER
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
@@ -52,13 +53,13 @@ class Heads(Checker):
         del inputs
         if not host.is_honest:
             return
-        arrived = []
+        arrived, returned = [], _returned_from_set_aside(effects)
         for record in _data_entries(effects):
             if record.entry.header.author != host.signer.public:
                 self._arrivals[host.number].records.append(record)
                 arrived.append(record.n)
                 continue
-            if record.own:
+            if record.own and record.n not in returned:
                 self._check(host, record.entry)
             self._arrivals[host.number] = _Arrivals()
         # Only now: an entry may have become valid after a write of the same step.
@@ -86,6 +87,17 @@ class Heads(Checker):
                     past.update(_heads(host, record.entry), [header.prev])
             message = f"a new entry loses part of its past without the log of {lost.hex()[:8]}"
             self.require(host, message, that=omitted <= past)
+
+
+def _returned_from_set_aside(effects: Sequence[Effect]) -> set[int]:
+    """Return the entries that end a recovery. Their heads were checked when they were written."""
+    return {
+        record.n
+        for effect in effects
+        if type(effect) is Persist and PutMeta(META_RECOVER, b"") in effect.records
+        for record in effect.records
+        if type(record) is PutEntry
+    }
 
 
 def _data_entries(effects: Sequence[Effect]) -> Iterator[PutEntry]:
