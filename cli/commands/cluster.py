@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+import click
+
 from cli.app import App
 from cli.output import access, cluster, reach
 from cli.output.cluster import upgrade as shown
 from cli.output.render import peer_name
+from cli.parsing.addresses import PEER
 from cli.parsing.from_spec import handwritten
 from mesh.api.joining import TICKET_NOTE
 from mesh.core.errors import Unavailable
@@ -18,8 +21,46 @@ from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 _SLACK_S: Final = 5.0
 
 
-@handwritten("invite")
+_NETWORK_OPTIONS: Final = (
+    click.Option(
+        ["--relay", "relays"],
+        multiple=True,
+        metavar="URL",
+        help="Use this relay from now on, and name it in tickets. Repeatable.",
+    ),
+    click.Option(
+        ["--advertise"],
+        multiple=True,
+        metavar="HOST:PORT",
+        help="Name this address as this node's from now on, such as a cloud machine's public one.",
+    ),
+    click.Option(
+        ["--peer", "peers"],
+        type=PEER,
+        multiple=True,
+        metavar="HOST:PORT",
+        help="Keep dialling the new machine here, if it cannot dial this one. Repeatable.",
+    ),
+)
+
+
+def _change_network(app: App, flags: dict[str, Any]) -> None:
+    from cli.daemon import network, settings  # noqa: PLC0415 - slow to import
+
+    changes = network.parse(**flags)
+    if "peers" in changes:
+        # Machines that were invited earlier are still wanted.
+        earlier = settings.current(app.home.path).get("peers", ())
+        changes["peers"] = tuple(dict.fromkeys((*earlier, *changes["peers"])))
+    network.apply(app, changes)
+    network.report_tunnels(app)
+
+
+@handwritten("invite", *_NETWORK_OPTIONS)
 def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    flags = {str(option.name): args.pop(str(option.name)) for option in _NETWORK_OPTIONS}
+    if any(flags.values()):
+        _change_network(app, flags)
     data = app.call(operation.name, args, is_write=True)
     app.done(data, "\n".join(data["tickets"]))
     if not app.is_json:
@@ -29,8 +70,11 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
             others = access.member_names(data["admitters"]) or "no other member yet"
             app.note(f"while this node is off, they are admitted by {others}")
             app.note(f"to stop new joins: mesh revoke {data['id'][:8]}")
-        if not args.get("no_address"):
-            for warning in reach.ticket_warnings(app.call("status")):
+        if not args.get("no_address") and not any(flags.values()):
+            status = app.call("status")
+            # A node of an earlier version names only its own addresses.
+            addresses = data.get("addresses", status["advertised"])
+            for warning in reach.ticket_warnings(status, addresses):
                 app.note(warning)
     return 0
 

@@ -16,7 +16,12 @@ import click
 from cli import interrupts
 from cli.app import App, format_error
 from cli.commands.init import host_name
-from cli.commands.up_down import options_of, run_in_foreground, running_options
+from cli.commands.up_down import (
+    changes_for_running_node,
+    options_of,
+    run_in_foreground,
+    running_options,
+)
 from cli.output import reach
 from cli.output.cluster import join_progress
 from cli.parsing.options import command
@@ -72,10 +77,22 @@ def join(
     file, or in MESH_TICKET. If there are several, an unused one is chosen. Without a ticket, this
     lists the meshes on the local network; a member then runs `mesh approve`, and you both compare a
     code. The command returns once this node is in sync with a member, and the node keeps running in
-    the background.
+    the background. If it reaches nobody, repeat it with other options or a new ticket.
     """
     tickets = split_tickets(_ticket(app, ticket, ticket_file, name or host_name()))
     options = options_of(app, **flags)
+    if not foreground and _is_running_for(app, tickets[-1]):
+        status = app.call("status")
+        if status["provisional"] and not status["peers"]:
+            # An earlier attempt has met nobody. A restart also takes over this one's environment.
+            _stop(app)
+        elif changes := changes_for_running_node(app, flags):
+            from cli.daemon import network  # noqa: PLC0415 - beside its use
+
+            network.apply(app, changes)
+            data = wait_for_copy(app, timeout)
+            app.done(data, _welcome(data))
+            return
     options = _with_confirmed_relay(app, tickets[-1], options)
     from mesh.node.setup import OtherTicket  # noqa: PLC0415 - slow to import
 
@@ -87,6 +104,16 @@ def join(
                 raise
         else:
             return
+
+
+def _is_running_for(app: App, ticket: str) -> bool:
+    """Whether this home's node is running, in the mesh of *ticket*."""
+    from mesh.api.socket import client  # noqa: PLC0415 - beside its use
+    from mesh.node.setup import read_ticket  # noqa: PLC0415 - slow to import
+
+    if not client.is_served(app.home.find_socket()):
+        return False
+    return bool(app.call("status")["mesh_id"] == read_ticket(ticket)[0].mesh.hex())
 
 
 def _with_confirmed_relay(app: App, ticket: str, options: Options) -> Options:
@@ -127,7 +154,7 @@ def _join(
     try:
         prepared = prepare_join(home.path, ticket, name, wall_ms())
     except HomeInUse as error:
-        hint = f"if `mesh status` shows that mesh, this machine has joined; otherwise {error.hint}"
+        hint = f"if `mesh peers` lists a member, this machine has joined; otherwise {error.hint}"
         raise HomeInUse(error.message, hint=hint) from error
     except (CapabilityError, Denied, Precondition):
         if not home_existed:
@@ -141,6 +168,8 @@ def _join(
     except MeshError as error:
         if not home_existed and (isinstance(error, Denied) or error.code in _BIND_ERRORS):
             delete_node_files(home, existing)
+        if prepared.keeps_ticket and isinstance(error, Denied):
+            error.hint = f"{home.path} keeps its first ticket; join from another --home"
         raise
 
 
@@ -268,10 +297,7 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
 
 
 def _timeout_error(status: dict[str, Any], timeout_s: float) -> MeshError:
-    hint = (
-        "the node keeps trying in the background: see `mesh status`, or name another address with "
-        "--peer"
-    )
+    hint = "the node keeps trying in the background: see `mesh status`"
     if any(peer["state"] == "connected" for peer in status["peers"]):
         return Unavailable(f"the first copy is not complete after {timeout_s:g} s", hint=hint)
     tried = [
@@ -283,6 +309,8 @@ def _timeout_error(status: dict[str, Any], timeout_s: float) -> MeshError:
     if why := next(reach.tunnel_problems(status), None) or reach.why_unreachable(status):
         attempts += f"; {why[0]}"
         hint = f"{why[1]}. Until then {hint}"
+    else:
+        hint += ". Start a member, open its port, or repeat this command with --peer HOST:PORT"
     return Unavailable(f"no member could be reached within {timeout_s:g} s{attempts}", hint=hint)
 
 

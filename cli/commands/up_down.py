@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import sys
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -13,16 +12,12 @@ import click
 
 from cli import interrupts
 from cli.app import App, format_error
-from cli.output import reach
 from cli.parsing.addresses import HTTP, HTTP_DEFAULT, LISTEN, LISTEN_DEFAULT, PEER, Address
 from cli.parsing.options import command
 from cli.parsing.parameter_types import RegionType, SecondsType
-from mesh.core.addresses import CONNECTING, is_ssh
+from mesh.core.addresses import is_ssh
 from mesh.core.errors import LocalError, MeshError, Unknown
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
-
-#: How long `mesh up` waits to report on the tunnels.
-_TUNNELS_S_MAX: Final = 12.0
 
 region_option: Final = click.option(
     "--region",
@@ -88,36 +83,29 @@ def running_options(function: Any) -> Any:
     return function
 
 
-def options_of(
-    app: App,
+def _given(
     *,
     listen: tuple[Address, ...],
-    peers: tuple[Address, ...],
-    advertise: tuple[str, ...],
-    relays: tuple[str, ...],
     mdns: bool | None,
-    reset: bool,
     beat: float | None,
     region: str | None,
     http: tuple[Address, ...] | None = None,
-    record: Path | None = None,
-) -> Any:
+    **network_flags: Any,
+) -> dict[str, Any]:
+    """Return the settings that the flags name."""
+    from cli.daemon import network  # noqa: PLC0415 - beside its use
+
+    plain = {"listen": listen or None, "mdns": mdns, "beat_s": beat, "region": region, "http": http}
+    given = {name: value for name, value in plain.items() if value is not None}
+    return network.parse(**network_flags) | given
+
+
+def options_of(app: App, *, reset: bool, record: Path | None = None, **others: Any) -> Any:
     """Return the node's `Options` from the flags, environment, saved settings and defaults."""
     from cli.daemon import settings  # noqa: PLC0415 - beside its use
     from cli.daemon.main import Options  # noqa: PLC0415 - as above
 
-    flags: dict[str, Any] = {}
-    if advertise:
-        advertised = () if advertise == ("none",) else advertise
-        flags["advertise"] = tuple(PEER.convert(text, None, None) for text in advertised)
-    if relays:
-        flags["relays"] = settings.parse("relays", relays)
-    lists = {"listen": listen, "peers": peers}
-    flags |= {name: addresses for name, addresses in lists.items() if addresses}
-    plain = {"mdns": mdns, "beat_s": beat, "region": region}
-    flags |= {name: value for name, value in plain.items() if value is not None}
-    if http is not None:
-        flags["http"] = http
+    flags = _given(**others)
     saved = settings.without_up_options(app.home.path) if reset else settings.load(app.home.path)
     default: dict[str, Any] = {"listen": (LISTEN.convert(LISTEN_DEFAULT, None, None),)}
     effective = default | settings.effective_settings(saved) | flags
@@ -162,15 +150,21 @@ def up(app: App, *, foreground: bool, **flags: Any) -> None:
     Start the node in the background; `mesh down` stops it.
 
     --listen, --peer, --advertise, --relay, --mdns, --http, --beat and --region are saved for later
-    starts.
+    starts. --peer, --advertise and --relay also apply to a node that is running.
     """
+    from cli.daemon import network, spawn  # noqa: PLC0415 - beside their use
+
     app.home.open(app.home.path)
+    if not foreground and (changes := changes_for_running_node(app, flags)):
+        network.apply(app, changes)
+        network.report_tunnels(app)
+        data = _running(app)
+        app.done(data, f"✓ node {data['node_id'][:8]} was running, and now uses these options")
+        return
     options = options_of(app, **flags)
     if foreground:
         run_in_foreground(app, options)
         return
-    from cli.daemon import spawn  # noqa: PLC0415 - beside its use
-
     interrupted = LocalError(
         f"{interrupts.INTERRUPTED}; the node continues starting in the background",
         hint="see `mesh status`, or stop it: mesh down",
@@ -178,7 +172,7 @@ def up(app: App, *, foreground: bool, **flags: Any) -> None:
     with interrupts.exiting(interrupts.FAILED, *format_error(app, interrupted)):
         data = spawn.start(options, app.progress)
         if options.relays or any(map(is_ssh, options.peers)):
-            _report_tunnels(app)
+            network.report_tunnels(app)
     web = f"\n  HTTP API at http://{data['http'][0]}" if data["http"] else ""
     app.done(data, f"✓ node {data['node_id'][:8]} is up at {', '.join(data['listen'])}{web}")
     if options.http and not data["http"]:
@@ -188,18 +182,31 @@ def up(app: App, *, foreground: bool, **flags: Any) -> None:
         )
 
 
-def _report_tunnels(app: App) -> None:
-    """Wait for the first attempt of each tunnel, and warn of those that failed."""
-    deadline_s = time.monotonic() + _TUNNELS_S_MAX
-    while True:
-        status = app.call("status")
-        waiting = [row["host"] for row in status["tunnels"] if row["problem"] == CONNECTING]
-        if not waiting or time.monotonic() > deadline_s:
-            break
-        app.progress(f"logging in to {waiting[0]}")
-        time.sleep(0.1)
-    for cause, remedy in reach.tunnel_problems(status):
-        app.warning(f"no tunnel to {cause}; the node keeps trying. Otherwise {remedy}")
+def _running(app: App) -> dict[str, Any]:
+    """Describe the running node with the keys that a start reports."""
+    from cli.daemon import settings  # noqa: PLC0415 - beside its use
+
+    status, http = app.call("status"), settings.current(app.home.path).get("http", ())
+    return {
+        "node_id": status["node_id"],
+        "listen": status["listen"],
+        "http": settings.to_file_format(http),
+        "pid": int(app.home.lock_path.read_text()),
+    }
+
+
+def changes_for_running_node(app: App, flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings to apply if the node is running, and *flags* need no restart."""
+    from cli.daemon import network, settings  # noqa: PLC0415 - beside their use
+    from mesh.api.socket import client  # noqa: PLC0415 - as above
+
+    given = _given(**{key: flags[key] for key in flags.keys() - {"reset", "record"}})
+    changes = {name: given.pop(name) for name in network.NAMES if name in given}
+    if not changes or flags["reset"] or flags.get("record"):
+        return {}
+    if not client.is_served(app.home.find_socket()):
+        return {}
+    return changes if given.items() <= settings.current(app.home.path).items() else {}
 
 
 def run_in_foreground(app: App, options: Any) -> None:

@@ -219,7 +219,9 @@ def check_network(status: dict[str, Any]) -> Iterator[Finding]:
             yield Finding("peer", True, f"away: {who}. {_IF_AWAY} {peer['node_id'][:8]}")
     connected = sum(peer["state"] == "connected" for peer in status["peers"])
     if connected and not missing_peers(status):
-        yield Finding("peers", True, f"{connected} connected")
+        indirect = sum(bool(peer.get("through")) for peer in status["peers"])
+        others = f", {indirect} heard through others" if indirect else ""
+        yield Finding("peers", True, f"{connected} connected{others}")
     yield from check_addresses(status)
     yield from check_local_network(status)
     for tunnel in status.get("tunnels") or ():
@@ -261,8 +263,8 @@ def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
     """
     Return the known peers that should be connected but are not.
 
-    Omitted are peers that have presumably rejoined under a new key and id, and those disconnected
-    by a problem of this node itself.
+    Omitted are peers that are heard through others, those that have presumably rejoined under a new
+    key and id, and those disconnected by a problem of this node itself.
     """
     blocked, retired = status.get("blocked") or None, _retired(status)
     is_revoked = bool(status.get("revoked"))
@@ -270,6 +272,7 @@ def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
         peer
         for peer in status["peers"]
         if peer["state"] not in {"connected", "spare"}
+        and (not peer.get("through") or is_refused(peer))
         and peer["node_id"] not in retired
         and (blocked is None or peer.get("last_error") != blocked)
         # Every peer refuses a revoked node for the same reason, which is reported once.
@@ -307,7 +310,8 @@ def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
                 "address",
                 False,
                 f"{dial['address']}: {dial['last_error']}",
-                "check that a member of this mesh listens there, or forget it: mesh up --reset",
+                "check that a member of this mesh listens there, or forget it: mesh down, "
+                "mesh up --reset",
             )
     for cause, remedy in reach.tunnel_problems(status):
         yield Finding("tunnel", False, cause, remedy)

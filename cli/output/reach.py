@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from mesh.core.addresses import is_private, ssh_hosts_in
 
+_RELAY_REMEDY: Final = "name an SSH host that both can log in to, on both: --relay ssh://USER@HOST"
+#: For a machine that reaches no member.
 NAT_REMEDY: Final = (
-    "use a VPN, or give both machines an SSH host that they can reach: --relay ssh://USER@HOST"
+    "if a member has a public address, add --peer HOST:PORT. If this machine has one, run on a "
+    f"member: mesh up --peer HOST:PORT. If neither has, {_RELAY_REMEDY}"
 )
 #: The errors of an address at which no node answers, unlike those of a failed handshake.
 _SILENCE: Final = (
@@ -20,16 +23,16 @@ _SILENCE: Final = (
 )
 
 
-def ticket_warnings(status: dict[str, Any]) -> Iterator[str]:
-    """Yield why this node's tickets may work only on its own network."""
-    advertised = status["advertised"]
+def ticket_warnings(status: dict[str, Any], addresses: Sequence[str]) -> Iterator[str]:
+    """Yield why a ticket with these *addresses* may work only on this node's own network."""
     for cause, remedy in tunnel_problems(status):
         yield f"no tunnel to {cause}; {remedy}"
-    remote = [text for text in advertised if not text.startswith(("127.", "[::1]", "localhost:"))]
+    remote = [text for text in addresses if not text.startswith(("127.", "[::1]", "localhost:"))]
     if remote and all(map(is_private, remote)):
         yield (
             f"the ticket has only private addresses, such as {remote[0]}. For a machine on another "
-            f"network, {NAT_REMEDY}"
+            "network, invite again with --advertise HOST:PORT if this machine has a public "
+            f"address, or with --peer HOST:PORT if that one has. If neither has, {_RELAY_REMEDY}"
         )
 
 
@@ -55,7 +58,7 @@ def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:
     if hosts and not any(host.name.lower() in named for host in hosts):
         return (
             f"a member is behind the SSH host {hosts[0]}, which you have not named",
-            f"if you trust that host: mesh down, then mesh up --relay {hosts[0]}",
+            f"if you trust that host: mesh up --relay {hosts[0]}",
         )
     errors = [dial["last_error"] for dial in dials if dial["last_error"]]
     is_silent = all(any(text in error for text in _SILENCE) for error in errors)

@@ -235,8 +235,8 @@ def _fit(blocks: list[list[str]], room: int) -> list[str]:
 
 def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
     """Render the table of peers in at most *room* lines, those with problems first."""
-    rank = {"connected": 1, "spare": 2}
-    ordered = sorted(found, key=lambda peer: (rank.get(peer["state"], 0), bool(peer["in_sync"])))
+    rank = {"connected": 1, "working": 2, "spare": 2}
+    ordered = sorted(found, key=lambda peer: (rank.get(_state(peer), 0), bool(peer["in_sync"])))
     lines = peers([_short(peer) for peer in ordered]).split("\n")
     if len(lines) <= room:
         return lines
@@ -257,17 +257,28 @@ def peers(found: list[dict[str, Any]]) -> str:
         (
             peer_name(peer),
             or_dash(peer["address"]),
-            or_dash(peer.get("route")),
-            peer["state"],
+            _route(peer),
+            _state(peer),
             {True: "yes", False: "no", None: UNKNOWN}[peer["in_sync"]],
             or_dash(_rounded(peer["rtt_ms"]), " ms"),
             or_dash(_rounded(peer["last_heard_s"]), " s ago"),
-            peer.get("last_error") or "",
+            "" if _state(peer) == "working" else peer.get("last_error") or "",
         )
         for peer in found
     ]
     header = ("PEER", "ADDRESS", "ROUTE", "STATE", "IN SYNC", "RTT", "HEARD", "")
     return table(rows, header) or "no peers known"
+
+
+def _state(peer: dict[str, Any]) -> str:
+    is_working = peer.get("through") and not diagnostics.is_refused(peer)
+    return "working" if is_working else str(peer["state"])
+
+
+def _route(peer: dict[str, Any]) -> str:
+    if through := peer.get("through"):
+        return f"through {one_line(through['name']) or through['node_id'][:8]}"
+    return or_dash(peer.get("route"))
 
 
 def _rounded(value: float | None) -> float | None:

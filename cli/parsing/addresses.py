@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 import click
@@ -12,6 +13,8 @@ from mesh.core.addresses import SSH, ssh_host
 #: The port is unassigned.
 PORT_DEFAULT: Final = 7340
 LISTEN_DEFAULT: Final = f":{PORT_DEFAULT}"
+#: A name with a dot, or an IP address. A single word is more likely a mistake.
+_HOST_ALONE: Final = r"[\w-]+(\.[\w-]+)+|\[[0-9a-fA-F:.]+\]"
 
 Address = tuple[str, int]
 
@@ -56,11 +59,13 @@ LISTEN: Final = AddressType("::")
 
 
 class PeerType(AddressType):
-    """A click type for a node's address: HOST:PORT, or ssh://HOST/PORT on an SSH host."""
+    """A click type for a node's address: HOST[:PORT], or ssh://HOST/PORT on an SSH host."""
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> Address:
+        if isinstance(value, str) and re.fullmatch(_HOST_ALONE, value):
+            value = f"{value}:{PORT_DEFAULT}"
         if not isinstance(value, str) or not value.startswith(SSH):
             return super().convert(value, param, ctx)
         name, _, port = value.removeprefix(SSH).partition("/")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import click
@@ -26,14 +26,21 @@ class _Option(click.Option):
         return record and (record[0].replace(sorted_names, ", ".join(self.opts), 1), record[1])
 
 
-def command_of(operation: Operation, run: Run = execute) -> click.Command:
-    """Build the click command for *operation*; *run* executes it, by default on the node."""
+def command_of(
+    operation: Operation, run: Run = execute, extra: Sequence[click.Option] = ()
+) -> click.Command:
+    """
+    Build the click command for *operation*; *run* executes it, by default on the node.
+
+    The *extra* options are not the operation's, so *run* must remove them from the arguments.
+    """
 
     def call(app: App, **parsed: Any) -> int:
         for argument in operation.arguments:
             if (file := parsed.get(key := f"{argument.name}_file")) is not None:
                 parsed[key] = read_text(file, characters_max=argument.bytes_max)
-        return run(app, operation, arguments_of(operation, parsed))
+        own = {str(option.name): parsed.pop(str(option.name)) for option in extra}
+        return run(app, operation, arguments_of(operation, parsed) | own)
 
     return command(
         operation.words[-1],
@@ -42,7 +49,8 @@ def command_of(operation: Operation, run: Run = execute) -> click.Command:
             for argument in operation.arguments
             if argument.is_cli_argument
             for parameter in _parameters(argument)
-        ],
+        ]
+        + list(extra),
         help=f"{operation.help}\n\n{operation.text}",
         short_help=operation.help,
     )(call)
@@ -67,13 +75,13 @@ def group_of(word: str, run_of: Callable[[Operation], Run]) -> click.Group:
     return decorated
 
 
-def handwritten(name: str) -> Callable[[Run], click.Command]:
+def handwritten(name: str, *extra: click.Option) -> Callable[[Run], click.Command]:
     """
     Return a decorator that makes a function the click command of the operation *name*.
 
-    The options and help come from the operation's specification.
+    The help and the options, apart from *extra*, come from the operation's specification.
     """
-    return lambda run: command_of(OPERATIONS[name], run)
+    return lambda run: command_of(OPERATIONS[name], run, extra)
 
 
 def _parameters(argument: Argument) -> Iterator[click.Parameter]:

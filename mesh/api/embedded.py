@@ -170,7 +170,7 @@ async def open_node(
     """
     opening = plain.open_node(
         home, listen=listen, peers=peers, mdns=mdns, name=name, region=region, record=record,
-        advertise=advertise, is_offline=is_offline, beat_s=beat_s,
+        advertise=advertise, is_offline=is_offline, beat_s=beat_s, keeps_port=True,
     )  # fmt: skip
     async with with_services(
         opening, serve=serve, housekeeping=housekeeping, programs=programs, alerts=not is_offline

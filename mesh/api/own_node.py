@@ -268,7 +268,7 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
         opening = open_node(
             plan.home, listen=plan.listen, peers=plan.peers, advertise=plan.advertise,
             mdns=plan.mdns, region=plan.region, beat_s=plan.beat_s,
-            bootstrap=Bootstrap(silence_s_max=plan.timeout_s),
+            bootstrap=Bootstrap(silence_s_max=plan.timeout_s), keeps_port=True,
         )  # fmt: skip
         async with with_services(opening, serve=True, housekeeping=True) as node:
             await _sync(node, plan.timeout_s, is_new=is_new and bool(ticket))

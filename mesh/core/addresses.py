@@ -26,6 +26,7 @@ _PRIVATE: Final = (
     r"(10|192\.168|172\.(1[6-9]|2\d|3[01])|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])|169\.254)"
     r"(\.\d+)+:|\[(fe80|f[cd]\w\w):|.*\.local\.?:"
 )
+_LOCAL: Final = r"(::ffff:)?127(\.\d+)+|0\.0\.0\.0|::1?|localhost"
 
 
 class SshHost(NamedTuple):
@@ -57,6 +58,16 @@ def ssh_hosts_in(addresses: Iterable[str]) -> list[SshHost]:
 def is_ssh(address: tuple[str, int]) -> bool:
     """Whether *address* leads through an SSH host."""
     return address[0].startswith(SSH)
+
+
+def is_tunnel(address: tuple[str, int]) -> bool:
+    """Whether *address* leads through a third machine, which it names by a URL."""
+    return "://" in address[0]
+
+
+def is_local(address: tuple[str, int]) -> bool:
+    """Whether *address* means the machine that dials it."""
+    return re.fullmatch(_LOCAL, address[0]) is not None
 
 
 def text_of(address: tuple[str, int]) -> str:

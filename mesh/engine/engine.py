@@ -50,8 +50,15 @@ from mesh.core.records import PutMeta
 from mesh.engine import hello as hellos
 from mesh.engine import peer_exchange
 from mesh.engine.hello import EngineConfig, Refused
+from mesh.engine.hints import Hints
 from mesh.engine.machines import Machines
-from mesh.engine.status import LinkState, exclude_backfilling, status_of, with_activity
+from mesh.engine.status import (
+    LinkState,
+    exclude_backfilling,
+    heard_through_others,
+    status_of,
+    with_activity,
+)
 from mesh.engine.wire import Message, Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
 from mesh.gossip.limits import HELLO_BYTES_MAX
@@ -61,6 +68,7 @@ from mesh.gossip.reconcile import ForkFound, Reconcile
 from mesh.replica.admission import Admitted
 from mesh.replica.authority.requests import issue
 from mesh.replica.replica import Replica
+from mesh.replica.transient import forgotten
 
 #: Goodbye messages kept for `status`.
 _GOODBYES_MAX: Final = 16
@@ -77,6 +85,7 @@ class Engine:
     reconcile: Reconcile
     reader: LogReader
     machines: Machines
+    hints: Hints
     links: dict[int, LinkState] = field(factory=dict)
     hello_timeouts: hellos.HelloTimeouts = field(factory=hellos.HelloTimeouts)
     #: (peer, code, text) of the latest goodbyes from peers whose hello was accepted.
@@ -114,6 +123,7 @@ class Engine:
             reconcile=Reconcile(signer.public, replica.port, encode_message),
             reader=reader,
             machines=machines,
+            hints=Hints.load(reader, replica.entry_store.read(1).header.author, membership),
         )
 
     def start(self, now: Now) -> list[Effect]:
@@ -243,7 +253,25 @@ class Engine:
         )
         links = with_activity(self.links, heard_ms or {})
         syncs = exclude_backfilling(syncs, self.machines.unequal_peers(now))
-        return status_of(self.replica, links, syncs, peers, goodbyes=goodbyes, now=now)
+        indirect = heard_through_others(self.machines.beats, links, now)
+        return status_of(
+            self.replica,
+            links,
+            syncs,
+            peers,
+            goodbyes=goodbyes,
+            indirect=indirect,
+            names=self.names(),
+            now=now,
+        )
+
+    def names(self) -> dict[NodeKey, str]:
+        """Return the name that each known peer has reported, and the founder's. Cost: O(peers)."""
+        names = {it.node: it.name for it in self.membership.targets.values() if it.node}
+        founder, name = self.hints.founder, self.hints.founder_name
+        if name and (founder in names or founder not in forgotten(self.replica)):
+            names[founder] = name
+        return names
 
     # -- links ----------------------------------------------------------------------------------
 
@@ -258,7 +286,11 @@ class Engine:
             return effects
         caller = hellos.RemotePeer(item.peer, item.handshake_hash)
         config = self.config.with_listen(item.listen)
-        hello = hellos.build_hello(self.replica, self.reader, caller=caller, config=config, now=now)
+        self.links[item.link].own_addresses = config.listen
+        hints = self.hints.for_peer(item.peer, item.address if item.outbound else None)
+        hello = hellos.build_hello(
+            self.replica, self.reader, caller=caller, config=config, now=now, hints=hints
+        )
         return [*effects, Send(item.link, encode_message(hello))]
 
     def _outbox(self, item: OutboxFull | OutboxDrained, now: Now) -> list[Effect]:
@@ -343,7 +375,7 @@ class Engine:
                 hellos.check(hello, replica=self.replica, caller=caller, now=now)
         except Refused as refused:
             return effects + self._refuse(link, refused.code, refused.text)
-        effects += state.on_hello(hello, now)
+        effects += state.on_hello(hello, now) + self.hints.on_hello(hello, state.own_addresses)
         effects += self.membership.accepted(link, hello.addresses, hello.name, now)
         self.broadcast.ready(link, state.peer)
         effects += self._mark_sent() + self.machines.ready(link, state.peer, hello, now)

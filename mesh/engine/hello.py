@@ -37,7 +37,7 @@ from capability.permissions import READ
 from capability.ticket import join_proof, verify_join_proof
 from capability.verdict import Reason, Verdict
 from crdt.classes import define, field, frozen
-from crdt.codec import decode
+from crdt.codec import Value, decode
 from mesh.consensus.voting import EXT_ABSTAINS, abstains
 from mesh.core.inputs import Address, Now
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS
@@ -171,6 +171,7 @@ def build_hello(
     caller: RemotePeer,
     config: EngineConfig,
     now: Now,
+    hints: tuple[tuple[int, Value], ...] = (),
 ) -> Hello:
     """Build the first message that this node sends on a connection, proving its membership."""
     signature = b""
@@ -197,7 +198,7 @@ def build_hello(
         region=config.region,
         wall_ms=max(now.wall_ms, 0),
         join=Join(chain_of(replica, reader), signature),
-        ext=((EXT_NAME, config.name), *abstention, (EXT_PRUNES, True)),
+        ext=((EXT_NAME, config.name), *abstention, (EXT_PRUNES, True), *hints),
     )
 
 

@@ -41,6 +41,7 @@ from mesh.gossip.messages import Hello
 from mesh.gossip.views import Views, pin_link
 from mesh.replica.bootstrap.backfill import Backfill
 from mesh.replica.bootstrap.sender import BootstrapSender
+from mesh.replica.inquiry import Inquiries
 from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
 from mesh.replica.rights import would_be_valid
@@ -130,7 +131,8 @@ class Machines:
         machines = (peer_exchange, *chosen, beats, bootstrap_sender, backfill, voting, files)
         meters = Meters(beats, encode_message)
         named = beats, voting, bootstrap_sender, files, confirmations, meters, backfill, prunings
-        return cls((*machines, confirmations, progress, meters, prunings), *named)
+        inquiries = Inquiries(replica, partial(is_member, replica), encode_message)
+        return cls((*machines, confirmations, progress, meters, prunings, inquiries), *named)
 
     def handle_local(
         self,

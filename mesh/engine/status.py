@@ -17,7 +17,7 @@ from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
 from capability.links import AuthorityEntry
 from capability.verdict import Verdict
-from crdt.classes import define
+from crdt.classes import define, frozen
 from crdt.hlc import milliseconds
 from mesh.core.addresses import text_of
 from mesh.core.chunks import META_BACKFILL
@@ -30,8 +30,8 @@ from mesh.gossip.reconcile import LinkSync
 from mesh.replica.replica import Replica
 from mesh.replica.transient import current_members
 from mesh.replica.write.grants import session_of
-from mesh.swarm.heartbeats import FEATURE_BEATS
-from mesh.worknode.node_profile import profile_name
+from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
+from mesh.worknode.node_profile import has_left, profile_name
 from mesh.worknode.text import iso
 
 #: Revocations listed in a status.
@@ -52,6 +52,8 @@ class LinkState:
     address: Address | None
     handshake_hash: bytes
     hello: Hello | None = None
+    #: The addresses that this node has named in its own hello.
+    own_addresses: tuple[Address, ...] = ()
     #: The peer's wall clock at this node's monotonic time 0, from its latest report.
     peer_epoch_ms: int = 0
     #: The same for this node's wall clock, as last reported to the peer.
@@ -99,6 +101,29 @@ class LinkState:
         return ("link", self.handshake_hash[:LINK_NAME_BYTES]), ("peer", self.peer)
 
 
+@frozen
+class Indirect:
+    """A live member without a link, whose heartbeats the peer *through* passes on."""
+
+    through: NodeKey
+    region: str
+    heard_s: float | None
+
+
+def heard_through_others(
+    beats: Beats, links: Mapping[int, LinkState], now: Now
+) -> dict[NodeKey, Indirect]:
+    """Return the members that have no link to this node, but are heard through a peer."""
+    peers = {link: state.peer for link, state in links.items() if state.hello is not None}
+    linked, found = set(peers.values()), {}
+    for member, region in beats.alive(now).items():
+        through = peers.get(beats.relays.source.get(member, -1))
+        # A peer whose link has just closed counts only once it has been heard again.
+        if through is not None and member not in linked and not beats.heard[member].is_cut_off:
+            found[member] = Indirect(through, region, beats.last_heard_s(member, now))
+    return found
+
+
 def with_activity(
     links: Mapping[int, LinkState], heard_ms: Mapping[int, int]
 ) -> dict[int, LinkState]:
@@ -125,6 +150,8 @@ def status_of(
     peers: Sequence[PeerView],
     *,
     goodbyes: Sequence[tuple[NodeKey, int, str]],
+    indirect: Mapping[NodeKey, Indirect],
+    names: Mapping[NodeKey, str],
     now: Now,
 ) -> dict[str, object]:
     """Build the node's status report on itself and its peers. Scripts rely on the keys."""
@@ -134,6 +161,8 @@ def status_of(
     # Non-members are not peers, but a node that is not a member cannot tell who is.
     known = [view for view in peers if view.node and (view.node in members or not is_member)]
     skews = [state.skew_ms(now) for state in links.values() if state.hello is not None]
+    rows = _peers(replica, links=links, syncs={it.link: it for it in syncs}, peers=known, now=now)
+    _add_indirect(replica, rows, {key: indirect[key] for key in members & indirect.keys()}, names)
     return {
         "mesh_id": replica.mesh_id.hex(),
         "mesh_name": replica.name,
@@ -146,9 +175,7 @@ def status_of(
             "skew_ms": _median(skews),
             "ahead_ms": max(0, milliseconds(replica.entry_store.clock.last) - now.wall_ms),
         },
-        "peers": _peers(
-            replica, links=links, syncs={sync.link: sync for sync in syncs}, peers=known, now=now
-        ),
+        "peers": [rows[node] for node in sorted(rows)],
         "outdated": _outdated(replica, links.values()),
         "dials": _dials(view for view in peers if view not in known),
         "members": len(current_members(replica, {view.node for view in known})),
@@ -160,12 +187,7 @@ def status_of(
         "blocked": replica.writer.write_barrier(),
         "revoked": replica.writer.session_grants.revocation_reason(),
         "revocations": _revocations(replica, members),
-        "stranded": {
-            "entries": len(replica.reissue.entries),
-            "waits_for": [replica.label(a) or a.hex()[:8] for a in replica.reissue.absent()]
-            if replica.reissue.is_active
-            else [],
-        },
+        "stranded": _stranded(replica),
         "refused": dict(sorted(replica.entry_store.fold.refused.items())),
         "refusals": [
             {"author": r.author.hex(), "lane": r.lane, "seq": r.seq, "reason": r.reason}
@@ -177,6 +199,15 @@ def status_of(
         "goodbyes": [
             {"node_id": node.hex(), "code": code, "text": text} for node, code, text in goodbyes
         ],
+    }
+
+
+def _stranded(replica: Replica) -> dict[str, object]:
+    """Report the entries of a former key that are not rewritten yet, and for whom they wait."""
+    absent = replica.reissue.absent() if replica.reissue.is_active else ()
+    return {
+        "entries": len(replica.reissue.entries),
+        "waits_for": [replica.label(member) or member.hex()[:8] for member in absent],
     }
 
 
@@ -259,7 +290,7 @@ def _peers(
     syncs: Mapping[int, LinkSync],
     peers: Iterable[PeerView],
     now: Now,
-) -> list[dict[str, object]]:
+) -> dict[NodeKey, dict[str, object]]:
     rows: dict[NodeKey, dict[str, object]] = {}
     for view in peers:
         rows[view.node] = _known_peer_row(replica, view)
@@ -284,7 +315,23 @@ def _peers(
         where = state.address or next(iter(state.hello.addresses), None)
         if where is not None:
             row["address"] = text_of(where)
-    return [rows[node] for node in sorted(rows)]
+    return rows
+
+
+def _add_indirect(
+    replica: Replica,
+    rows: dict[NodeKey, dict[str, object]],
+    indirect: Mapping[NodeKey, Indirect],
+    names: Mapping[NodeKey, str],
+) -> None:
+    """Say in the peers' *rows* who is heard through whom. Add those that name no address."""
+    for member, heard in indirect.items():
+        if heard.through in rows and not has_left(replica.store, member):
+            row = rows.setdefault(member, _empty_peer_row(replica, member) | {"state": "spare"})
+            through = {"node_id": heard.through.hex(), "name": rows[heard.through]["name"]}
+            row.update(through=through, region=heard.region, last_heard_s=heard.heard_s)
+    for member, row in rows.items():
+        row["name"] = row["name"] or names.get(member, "")
 
 
 def _outdated(replica: Replica, links: Iterable[LinkState]) -> list[dict[str, str]]:
@@ -323,6 +370,7 @@ def _empty_peer_row(replica: Replica, node: NodeKey) -> dict[str, object]:
         "rtt_ms": None,
         "in_sync": None,
         "last_heard_s": None,
+        "through": None,
     }
 
 

@@ -76,6 +76,7 @@ from mesh.replica.bootstrap.sender import (
     read_bootstrap_request,
     read_range_request,
 )
+from mesh.replica.inquiry import Heads, Inquiry, read_heads, read_inquiry, write_heads
 from mesh.replica.pruning import exchange as pruning
 from mesh.swarm.confirmations import Seen, Written, read_seen, read_written
 from mesh.swarm.heartbeats import Beat
@@ -92,7 +93,7 @@ from mesh.transfer.messages import (
     read_read,
 )
 
-__all__ = ["TAGS", "Message", "Unknown", "decode_message", "encode_message"]
+__all__ = ["TAGS", "Message", "Unknown", "decode_message", "encode_message", "read_address"]
 
 #: Every peer message.
 Message = (
@@ -108,6 +109,8 @@ Message = (
     | Seen
     | Report
     | Totals
+    | Inquiry
+    | Heads
     | pruning.PruningMessage
 )
 
@@ -131,7 +134,8 @@ def _header_values(headers: tuple[SignedHeader | None, ...]) -> Value:
     return tuple(None if header is None else header.value() for header in headers)
 
 
-def _address(value: Value) -> Address:
+def read_address(value: Value) -> Address:
+    """Decode a host and a port. Raises FormError."""
     host, port = record(value, 2, "address")
     return (
         text(host, "host", most=limits.HOST_BYTES_MAX),
@@ -153,7 +157,7 @@ def _join(value: Value) -> Join | None:
 def _addresses(value: Value) -> tuple[Address, ...]:
     """Decode a peer's list of addresses, keeping only the first few (its preferred ones)."""
     listed = array(value, "addresses", most=limits.ADDRESSES_RECEIVED_MAX)
-    return tuple(map(_address, listed))[:ADDRESSES_MAX]
+    return tuple(map(read_address, listed))[:ADDRESSES_MAX]
 
 
 def _ext(value: Value) -> tuple[tuple[int, Value], ...]:
@@ -410,6 +414,8 @@ _TABLE: Final[
     (25, Locate, _plain, read_locate),
     (26, Read, _plain, read_read),
     (27, Chunk, _plain, read_chunk),
+    (28, Inquiry, _plain, read_inquiry),
+    (29, Heads, write_heads, read_heads),
     (32, Written, _plain, read_written),
     (33, Seen, _plain, read_seen),
     (34, Report, _plain, read_report),

@@ -21,6 +21,9 @@ EXT_NAME: Final = 1
 #: Key of the pair that says that the node can follow a pruning. It is no feature bit or protocol
 #: version, for which earlier releases would ask to be upgraded in a mesh that never prunes.
 EXT_PRUNES: Final = 3
+#: Keys of the address at which the sender dialled the receiver, and of the founder's name.
+EXT_DIALLED: Final = 4
+EXT_FOUNDER: Final = 5
 
 
 class GoodbyeCode(IntEnum):

@@ -43,6 +43,8 @@ class PeerView:
     refused: bool = False
     #: Why its last accepted link ended. Unlike `last_error`, this outlasts failed dials.
     parting: str = ""
+    #: Those of `addresses` at which this node has reached it.
+    reached_at: tuple[Address, ...] = ()
 
 
 @define
@@ -177,11 +179,12 @@ class Target:
 
     def view(self) -> PeerView:
         waiting = self.link is None and self.dialing is None
+        ranked = self._ranked()
         idle_state = "spare" if self.is_spare else "waiting"
         return PeerView(
             node=self.node,
             name=self.name,
-            addresses=tuple(self._ranked()),
+            addresses=tuple(ranked),
             state="connected" if self.accepted else idle_state if waiting else "dialing",
             link=self.link,
             next_ms=self.next_ms if waiting and self.addresses and not self.is_postponed else None,
@@ -190,6 +193,7 @@ class Target:
             asked=self.asked,
             refused=self.refused and self.reached,
             parting=self.parting,
+            reached_at=tuple(address for address in ranked if self.addresses[address]),
         )
 
 

@@ -25,9 +25,11 @@ from capability.ticket import Ticket, reusable_audience
 from crdt.classes import define, field
 from mesh.channel import Channel
 from mesh.channel.pairing import EXCHANGE, EXCHANGED, Exchanged
+from mesh.core.addresses import is_private, text_of
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError
 from mesh.core.inputs import Address
+from mesh.core.limits import ADDRESSES_MAX
 from mesh.engine.hello import is_member
 from mesh.node.handshake import Authenticated
 from mesh.node.pairing import CHANNEL_ERRORS, PairingChannel
@@ -96,12 +98,23 @@ async def issue_ticket(
 
 
 def member_addresses(node: Node) -> list[Address]:
-    """Return the addresses of this node and its permanent peers, beginning with each one's best."""
+    """
+    Return the addresses for a ticket: those of this node and of its permanent peers.
+
+    Those at which this node has reached a peer come first, and loopback addresses last. If there
+    are too many, this node keeps its share, and each peer's best ones fill the rest.
+    """
     lasting = set(lasting_members(node.replica.entry_store))
-    peers = sorted(node.known_peers(), key=lambda view: view.state != "connected")
-    lists = (node.advertised, *(view.addresses for view in peers if view.node in lasting))
-    found = dict.fromkeys(filter(None, chain.from_iterable(zip_longest(*lists))))
-    return sorted(found, key=lambda address: is_loopback(address[0]))
+    peers = [view for view in node.known_peers() if view.node in lasting]
+    peers.sort(key=lambda view: (view.state != "connected", not view.reached_at))
+    reached = {at for view in peers for at in view.reached_at if not is_loopback(at[0])}
+    own = node.advertised
+    ranked = filter(None, chain.from_iterable(zip_longest(*(view.addresses for view in peers))))
+    others = [address for address in dict.fromkeys(ranked) if address not in own]
+    # Private addresses abound, and must not displace the one that works from anywhere.
+    others.sort(key=lambda address: is_loopback(address[0]) or is_private(text_of(address)))
+    found = [*own[:ADDRESSES_MAX], *others, *own[ADDRESSES_MAX:]][:TICKET_ADDRESSES_MAX]
+    return sorted(found, key=lambda address: (is_loopback(address[0]), address not in reached))
 
 
 @define(eq=False)

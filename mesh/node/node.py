@@ -42,6 +42,7 @@ from mesh.core.regions import region_name
 from mesh.core.status_texts import NODE_STOPS
 from mesh.core.timing import Timing
 from mesh.core.writes import Write
+from mesh.engine.status import heard_through_others
 from mesh.gossip.catch_up import CatchUps
 from mesh.gossip.messages import Hello
 from mesh.gossip.session import LinkSync
@@ -49,12 +50,12 @@ from mesh.gossip.targets import PeerView
 from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import system_now
 from mesh.node.invitations import Admitter
+from mesh.node.last_port import bind_again
 from mesh.node.pairing import PairingOffer
 from mesh.node.parts import Options, Parts, assemble, open_log
 from mesh.node.pruning import Pruner
 from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
-from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
 from mesh.node.tunnels import tunnel_rows
 from mesh.replica.enforcement import Enforcement
@@ -241,7 +242,12 @@ class Node:
 
     def peer_names(self) -> dict[NodeKey, str]:
         """Return the name that each known peer reported for itself, by key. Cost: O(peers)."""
-        return {view.node: view.name for view in self.known_peers() if view.node}
+        return self._parts.driver.engine.names()
+
+    def heard_through_others(self) -> set[NodeKey]:
+        """Return the live members without a link, whose heartbeats a peer passes on."""
+        engine = self._parts.driver.engine
+        return set(heard_through_others(self.beats, engine.links, self.now()))
 
     def peers_gone(self) -> list[NodeKey]:
         """Return the known peers that are not connected. Cost: O(peers)."""
@@ -426,6 +432,23 @@ class Node:
         for address in addresses:
             await self.find(address, source)
 
+    async def change_network(
+        self,
+        *,
+        peers: Sequence[Address] | None = None,
+        advertise: Sequence[Address] | None = None,
+        relays: Sequence[str] | None = None,
+    ) -> None:
+        """Replace the settings that are given, as if the node had started with them."""
+        parts, before = self._parts, self.advertised
+        await parts.tunnels.change(relays=relays, peers=peers)
+        if advertise is not None:
+            parts.advertise = advertise
+        await self.find_all(peers or (), USER)
+        if self.advertised != before:
+            # Peers learn a node's addresses only from its hello.
+            parts.links.reset("its addresses have changed")
+
 
 @asynccontextmanager
 async def open_node(
@@ -442,11 +465,13 @@ async def open_node(
     beat_s: float = BEAT_MS / 1000,
     routes: Routes = TCP_ONLY,
     bootstrap: Bootstrap | None = None,
+    keeps_port: bool = False,
 ) -> AsyncIterator[Node]:
     """
     Run a node without background services; `mesh.open_node` describes the arguments.
 
     With *bootstrap*, a new member of a large mesh first downloads a peer's state.
+    With *keeps_port*, port 0 means the port of the last such start, if that is free.
     However the block ends, buffered writes are appended (within `SEAL_S_MAX`) and peers notified.
     """
     self_test()
@@ -457,7 +482,10 @@ async def open_node(
     failure: Exception | None = None
     with ExitStack() as stack:
         opened_home, store, log = _open_home(Path(home), stack)
-        listeners = await _bind(listen, stack)
+        listeners = await (bind_again(store, listen) if keeps_port else tcp.bind(listen))
+        # The links also close these, but may never be created; closing twice is harmless.
+        for listener in listeners:
+            stack.callback(listener.socket.close)
         # This comes after binding, so that a port in use does not spend the ticket.
         if bootstrap is not None:
             await bootstrap.run(opened_home, store, peers, routes)
@@ -469,9 +497,7 @@ async def open_node(
         async with trio.open_nursery() as nursery:
             await nursery.start(parts.run, listeners)
             try:
-                ticket = read_addresses(store.meta(META_TICKET_PEERS))
-                guesses = () if node.peer_names() else routes.on_relays(ticket)
-                await node.find_all((*ticket, *guesses), "ticket")
+                await parts.tunnels.find_members()
                 await node.find_all(peers, USER)
                 yield node
             except Exception as error:  # noqa: BLE001 - raised below, outside of the group
@@ -480,14 +506,6 @@ async def open_node(
                 await _stop(node, parts)
     if failure is not None:
         raise failure
-
-
-async def _bind(listen: Sequence[Address], stack: ExitStack) -> list[trio.SocketListener]:
-    listeners = await tcp.bind(listen)
-    # The links also close these, but may never be created; closing twice is harmless.
-    for listener in listeners:
-        stack.callback(listener.socket.close)
-    return listeners
 
 
 def _beat_ms(beat_s: float) -> int:

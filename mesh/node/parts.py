@@ -37,6 +37,7 @@ from mesh.node.links import Links
 from mesh.node.pruning import Pruner
 from mesh.node.recorder import Recorder
 from mesh.node.replay import ReplayResult, replay_with
+from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscriptions
 from mesh.node.tunnels import Tunnels, with_relays
 from mesh.observe.logs import LogLimiter, NodeLog
@@ -85,15 +86,29 @@ class Parts:
     advertise: Sequence[Address] | None = None
     scope: trio.CancelScope = field(factory=trio.CancelScope)
     pruner: Pruner = field(init=False)
+    tunnels: Tunnels = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.pruner = Pruner(self.store, self.driver, self.log)
         self.driver.after_batch = self.pruner.after_batch
+        ticket = read_addresses(self.store.meta(META_TICKET_PEERS))
+        self.tunnels = Tunnels(self.links, self.driver, ticket)
+        self.links.listening = self._listening
 
-    def advertised(self) -> tuple[Address, ...]:
-        """Return the addresses at which peers should dial this node on its current interfaces."""
+    def advertised(self, near: str = "") -> tuple[Address, ...]:
+        """Return where peers should dial this node, beginning with its addresses on host *near*."""
         direct = _advertised(self.bound, own_addresses(), self.advertise)
-        return with_relays(direct, self.links.routes, self.signer.public)
+        if self.advertise is None and self.bound:
+            direct = tuple(dict.fromkeys((*self.driver.engine.hints.dialled, *direct)))
+        return with_relays(nearest_first(direct, near), self.links.routes, self.signer.public)
+
+    def _listening(self, host: str) -> tuple[Address, ...] | None:
+        """Return the addresses for the hello to a peer that is connected to the local *host*."""
+        try:
+            return self.advertised(host)
+        except OSError:
+            # The interfaces are changing; the addresses from startup are as good a guess as any.
+            return None
 
     async def run(
         self,
@@ -115,7 +130,7 @@ class Parts:
                 nursery.start_soon(self.file_jobs.run)
                 nursery.start_soon(self.pruner.run)
                 nursery.start_soon(self.pruner.erased.run)
-                nursery.start_soon(Tunnels(self.links, self.driver).run)
+                await nursery.start(self.tunnels.run)
                 if self.discovery is not None:
                     nursery.start_soon(self.discovery.run)
                 nursery.start_soon(
@@ -161,9 +176,7 @@ async def assemble(
     subscriptions = Subscriptions(store)
     inbox = Inbox(may_wait=is_broadcast)
     keys = ChannelKeys.create(signer, mesh_id)
-    listening = partial(_listening, tuple(bound), options, signer.public)
-    links = Links(keys, inbox.put, log, is_offline=options.is_offline, listening=listening)
-    links.routes = options.routes
+    links = Links(keys, inbox.put, log, is_offline=options.is_offline, routes=options.routes)
     file_jobs = FileJobs(home.path, lambda: driver.engine.replica, inbox.put)
     driver: Driver[Engine] = Driver(
         engine,
@@ -231,22 +244,6 @@ def _advertised(
     bound: Sequence[Address], own: Sequence[str], advertise: Sequence[Address] | None
 ) -> tuple[Address, ...]:
     return reachable_at(bound, own) if advertise is None else tuple(advertise)
-
-
-def _listening(
-    bound: Sequence[Address], options: Options, node_key: NodeKey, host: str
-) -> tuple[Address, ...] | None:
-    """
-    Return the addresses to advertise to a peer that is connected to the local address *host*.
-
-    Those closest to *host* come first. Return None if the network interfaces cannot be listed.
-    """
-    try:
-        direct = nearest_first(_advertised(bound, own_addresses(), options.advertise), host)
-    except OSError:
-        # The interfaces are changing; the addresses from startup are as good a guess as any.
-        return None
-    return with_relays(direct, options.routes, node_key)
 
 
 async def _config(store: SqliteStore, bound: Sequence[Address], options: Options) -> EngineConfig:

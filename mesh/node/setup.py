@@ -58,6 +58,8 @@ class CreatedHome:
     replaced: str = ""
     #: For a new mesh: lets another member take over if this node's key is lost or stolen.
     recovery_code: str = ""
+    #: Whether the home goes on with an earlier ticket, and took only the addresses of this one.
+    keeps_ticket: bool = False
 
 
 def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") -> CreatedHome:
@@ -101,9 +103,10 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
     """
     Set up a home for joining a mesh with a ticket, without connecting yet.
 
-    This creates the node's key and its signed membership grant. A second call with the same ticket
-    updates only the peer addresses. A mesh that was created in this home but never used is
-    replaced. A reusable ticket must go through `ticket_exchange.ticket_for` first.
+    This creates the node's key and its signed membership grant. A second call with the same ticket,
+    or with one that names new addresses, updates only those. A mesh that was created in this home
+    but never used is replaced. A reusable ticket must go through `ticket_exchange.ticket_for`
+    first.
 
     Raises:
         UsageError: The ticket is mistyped or inconsistent.
@@ -121,19 +124,23 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
         store = stack.enter_context(SqliteStore(home.database_path))
         existing_mesh = store.meta(META_MESH)
         records: list[Record] = [PutMeta(META_TICKET_PEERS, encode(ticket.addresses))]
+        is_other = not ticket.is_reusable and store.meta(META_JOIN_SEED) not in (None, ticket.seed)
+        known = read_addresses(store.meta(META_TICKET_PEERS))
         if existing_mesh is None:
             _refuse_lost_database(home)
             refuse_expired(facts, wall_ms)
             grant = member_grant(ticket, facts, signer.public, name, wall_ms)
             records += member_records(ticket, facts, grant, store.last_n() + 1, name=name)
-        elif not ticket.is_reusable and store.meta(META_JOIN_SEED) not in (None, ticket.seed):
+        elif is_other and set(ticket.addresses) <= set(known):
             raise OtherTicket(
                 f"{home.path} is already joining this mesh with another ticket",
                 hint="start it (`mesh up`) to use that ticket, or join from another --home",
             )
         store.commit(records)
         stored_name = store.meta(META_NAME) or b""
-    return CreatedHome(home.path, ticket.mesh, signer.public, stored_name.decode(), replaced)
+    return CreatedHome(
+        home.path, ticket.mesh, signer.public, stored_name.decode(), replaced, keeps_ticket=is_other
+    )
 
 
 def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> str:

@@ -13,10 +13,10 @@ from typing import Final
 
 import trio
 
-from crdt.classes import frozen
+from crdt.classes import define, field
 from mesh.core.addresses import is_ssh
 from mesh.core.effects import Log
-from mesh.core.inputs import Address
+from mesh.core.inputs import Address, Found
 from mesh.core.limits import ADDRESSES_MAX
 from mesh.engine.engine import Engine
 from mesh.node.driver import Driver
@@ -48,26 +48,49 @@ def tunnel_rows(routes: Routes) -> list[dict[str, object]]:
     ]
 
 
-@frozen
+@define(eq=False)
 class Tunnels:
     """Connects a node's routes to its link table."""
 
     links: Links
     driver: Driver[Engine]
+    #: The addresses in the ticket with which this node joined.
+    ticket: Sequence[Address]
+    _changing: trio.Lock = field(factory=trio.Lock)
 
-    async def run(self) -> None:
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Open the relay ports, and keep trying the direct addresses of peers behind tunnels."""
+        self._attach()
+        task_status.started()
+        try:
+            await self._prefer_direct()
+        finally:
+            # The logins outlast the node by a moment.
+            for login in self.links.routes.logins:
+                login.on_change = lambda: None
+
+    async def change(
+        self, *, relays: Sequence[str] | None, peers: Sequence[Address] | None
+    ) -> None:
+        """Use other *relays* or *peers* from now on. None keeps the present ones."""
+        async with self._changing:
+            self.links.routes = await self.links.routes.changed(relays=relays, peers=peers)
+            self._attach()
+        await self.find_members()
+
+    async def find_members(self) -> None:
+        """Have the engine dial the ticket's addresses, and where members may be on the relays."""
+        has_met_one = any(peer.node for peer in self.driver.engine.membership.peers_view())
+        guesses = () if has_met_one else self.links.routes.on_relays(self.ticket)
+        for address in (*self.ticket, *guesses):
+            await self.links.put(Found(address, "ticket"))
+
+    def _attach(self) -> None:
         links = self.links
         for login in links.routes.logins:
             login.on_change = partial(self._changed, login)
         for login in links.routes.relays:
             login.listen(relay_port(links.keys.node_key), partial(self._accept, login))
-        try:
-            await self._prefer_direct()
-        finally:
-            # The logins outlast the node by a moment.
-            for login in links.routes.logins:
-                login.on_change = lambda: None
 
     async def _prefer_direct(self) -> None:
         links = self.links

@@ -922,6 +922,12 @@ class MoveArgs(TypedDict):
     under: str
 
 
+class NetworkArgs(TypedDict):
+    peers: tuple[tuple[str, Any], ...] | None
+    advertise: tuple[tuple[str, Any], ...] | None
+    relays: tuple[str, ...] | None
+
+
 class OrderArgs(TypedDict):
     first: str
     second: str

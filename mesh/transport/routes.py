@@ -15,10 +15,12 @@ from contextlib import asynccontextmanager
 from typing import Final, TypeVar
 
 import trio
+from attrs import evolve
 
 from crdt.classes import frozen
 from mesh.channel import ChannelError
-from mesh.core.addresses import is_ssh, ssh_host
+from mesh.core.addresses import SshHost, is_ssh, ssh_host
+from mesh.core.errors import Precondition
 from mesh.core.inputs import Address
 from mesh.transport import tcp
 from mesh.transport.program import NothingThere, Program
@@ -68,6 +70,40 @@ class Routes:
         ]
         return *await _greeted(await Program.start(self._nursery, words), greet), COMMAND
 
+    async def changed(
+        self, *, relays: Sequence[str] | None = None, peers: Sequence[Address] | None = None
+    ) -> Routes:
+        """
+        Return the routes for other *relays* or *peers*, and begin and end logins accordingly.
+
+        Raises:
+            Precondition: An SSH host is named, but these routes do not come from `open_routes`.
+        """
+        peers = self._peers if peers is None else tuple(peers)
+        accepting = [login.host for login in self.relays]
+        wanted = accepting if relays is None else [*filter(None, map(ssh_host, relays))]
+        hosts = dict.fromkeys((*wanted, *filter(None, (ssh_host(host) for host, _ in peers))))
+        # A login keeps its relay port, so one that is no longer a relay is replaced.
+        ended = set(accepting).difference(wanted)
+        kept = {login.host: login for login in self.logins if login.host not in ended}
+        logins = {host: kept.get(host) or await self._log_in(host) for host in hosts}
+        for login in self.logins:
+            if logins.get(login.host) is not login:
+                login.scope.cancel()
+        listening = tuple(login for host, login in logins.items() if host in wanted)
+        return evolve(self, logins=tuple(logins.values()), relays=listening, peers=peers)
+
+    async def _log_in(self, host: SshHost) -> Login:
+        if self._nursery is None:
+            raise Precondition(
+                f"this node runs inside a Python program, and cannot log in to {host}",
+                hint="run the node with `mesh up`, and use mesh.connect in the program",
+            )
+        login = Login(host, self._nursery)
+        await login.resolve_alias()
+        self._nursery.start_soon(login.run)
+        return login
+
     def _login_for(self, text: str) -> Login:
         host = ssh_host(text)
         if host is None:
@@ -116,11 +152,6 @@ async def open_routes(
 ) -> AsyncIterator[Routes]:
     """Keep logins to *relays* and to the SSH hosts of *peers*, all of which the user has named."""
     async with trio.open_nursery() as nursery:
-        hosts = dict.fromkeys(map(ssh_host, (*relays, *(host for host, _ in peers))))
-        logins = {host: Login(host, nursery) for host in hosts if host is not None}
-        for login in logins.values():
-            await login.resolve_alias()
-            nursery.start_soon(login.run)
-        listening = tuple(login for host, login in logins.items() if host in map(ssh_host, relays))
-        yield Routes(tuple(logins.values()), listening, tuple(peers), dial_command, nursery)
+        routes = Routes(dial_command=dial_command, nursery=nursery)
+        yield await routes.changed(relays=relays, peers=peers)
         nursery.cancel_scope.cancel()

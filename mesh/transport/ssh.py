@@ -84,6 +84,8 @@ class Login:
     tried: trio.Event = field(factory=trio.Event)
     #: Called after each login and each change of `problem`.
     on_change: Callable[[], None] = lambda: None
+    #: Cancelling it ends `run`.
+    scope: trio.CancelScope = field(factory=trio.CancelScope)
     _wanted: tuple[int, Accept] | None = None
     _wake: trio.Event = field(factory=trio.Event)
     _master: Program | None = None
@@ -98,6 +100,8 @@ class Login:
 
     def listen(self, port: int, accept: Accept) -> None:
         """Keep *port* open on the host, and pass each connection to *accept*."""
+        if self._wanted is not None:
+            return
         self._wanted = port, accept
         self.problem = self.problem or CONNECTING
         self._wake.set()
@@ -135,6 +139,10 @@ class Login:
 
     async def run(self) -> None:
         """Log in, and again whenever the login ends, until cancelled."""
+        with self.scope:
+            await self._keep_logged_in()
+
+    async def _keep_logged_in(self) -> None:
         wait_s = 0.5
         while True:
             began_s, is_refused = trio.current_time(), False

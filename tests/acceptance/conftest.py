@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance import netns
+from tests.acceptance.internet import Internet
 from tests.acceptance.machine import Machine
 
 Networks = Callable[[Sequence[str]], list[netns.Host]]
@@ -30,6 +31,15 @@ def network(tmp_path: Path) -> Iterator[Networks]:
         yield lan.build
     finally:
         lan.clean()
+
+
+@pytest.fixture
+def internet(tmp_path: Path) -> Iterator[Internet]:
+    """Return a public network, to which a test adds machines behind NAT or a proxy."""
+    if _skip_reason():
+        pytest.skip(_skip_reason())
+    with Internet(tmp_path) as built:
+        yield built
 
 
 @pytest.fixture

@@ -151,6 +151,9 @@ class Machine:
             check=False,
         )
 
+    def environment(self) -> dict[str, str]:
+        return self._environment({})
+
     def _environment(self, variables: Mapping[str, str]) -> dict[str, str]:
         inherited = {key: os.environ[key] for key in ("PATH", "LANG") if key in os.environ}
         return {

@@ -26,13 +26,17 @@ table ip router {{
 """
 
 
-def put_behind(router: Host, host: Host, network: str) -> None:
-    """Move *host* from the switch to the private *network* of *router*."""
-    run("ip", "-n", host.namespace, "link", "del", INTERFACE)
+def plain_cable(router: Host, host: Host) -> None:
     run(
         *("ip", "link", "add", INTERFACE, "netns", host.namespace, "type", "veth"),
         *("peer", "name", "inside", "netns", router.namespace),
     )
+
+
+def put_behind(router: Host, host: Host, network: str, *, rules=ROUTER, cable=plain_cable) -> None:
+    """Move *host* from the switch to the private *network* of *router*."""
+    run("ip", "-n", host.namespace, "link", "del", INTERFACE)
+    cable(router, host)
     host.address = f"{network}.2"
     outer = f"addr add {network}.1/24 dev inside\nlink set inside up\n"
     # Packets for other private networks vanish, as on the Internet.
@@ -41,7 +45,7 @@ def put_behind(router: Host, host: Host, network: str) -> None:
     inner += f"route add default via {network}.1\n"
     run("ip", "-n", host.namespace, "-batch", "-", text=inner)
     run(*router.prefix, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
-    run(*router.prefix, "nft", "-f", "-", text=ROUTER)
+    run(*router.prefix, "nft", "-f", "-", text=rules)
 
 
 def processes(host: Host, name: str) -> list[int]:

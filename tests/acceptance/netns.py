@@ -95,6 +95,7 @@ class Lan:
     """Hosts on one switch, created by `build` and always removed by `clean`."""
 
     folder: Path
+    network: str = NETWORK
     hosts: list[Host] = field(factory=list)
     _switch: str = f"wm{os.getpid()}sw"
 
@@ -102,12 +103,10 @@ class Lan:
         run("ip", "netns", "add", self._switch)
         run("ip", "-n", self._switch, "link", "add", "br0", "type", "bridge")
         run("ip", "-n", self._switch, "link", "set", "br0", "up")
-        for number, name in enumerate(names, start=1):
-            self._add(name, f"{NETWORK}.{number}")
-        return self.hosts
+        return [self.add(name) for name in names]
 
-    def _add(self, name: str, address: str) -> None:
-        namespace = f"wm{os.getpid()}{name}"
+    def add(self, name: str) -> Host:
+        namespace, address = f"wm{os.getpid()}{name}", f"{self.network}.{len(self.hosts) + 1}"
         run("ip", "netns", "add", namespace)
         self.hosts.append(
             Host(
@@ -126,6 +125,7 @@ class Lan:
         inside = f"link set lo up\naddr add {address}/24 dev {INTERFACE}\nlink set {INTERFACE} up\n"
         run("ip", "-n", namespace, "-batch", "-", text=inside)
         run("ip", "-n", self._switch, "link", "set", port, "master", "br0", "up")
+        return self.hosts[-1]
 
     def clean(self) -> None:
         for host in self.hosts:

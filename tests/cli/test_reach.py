@@ -74,7 +74,7 @@ def test_parsed_host_round_trips_and_is_inert():
     ],
 )
 def test_invite_warns_of_private_addresses(advertised, is_warned):
-    assert bool(list(reach.ticket_warnings({"advertised": advertised}))) == is_warned
+    assert bool(list(reach.ticket_warnings({}, advertised))) == is_warned
 
 
 @pytest.mark.parametrize(

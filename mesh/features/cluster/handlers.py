@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Sequence
 from typing import Any, Final, NotRequired, TypedDict
 
 import trio
 
+from capability.errors import FormError
 from capability.ids import NodeKey
 from capability.ticket import decode_ticket
 from crdt.codec import decode
+from mesh.core.addresses import text_of
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.workers import is_job_session
+from mesh.engine.wire import read_address
 from mesh.features.access.reusable_tickets import (
     TicketView,
     other_admitters,
@@ -29,13 +33,20 @@ from mesh.features.monitoring.peer_down import resolve_writes
 from mesh.features.pruning.status import PruningStatus, pruning_status
 from mesh.features.tasks.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
-from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
+from mesh.operations.args import (
+    DownArgs,
+    ForgetArgs,
+    InviteArgs,
+    NetworkArgs,
+    PeersArgs,
+    StatusArgs,
+    SyncArgs,
+)
 from mesh.operations.context import Context
 from mesh.operations.version import VERSION
 from mesh.replica.authority.reusable import Reusable, Terms
 from mesh.replica.transient import current_members, ephemeral_label, forget_write
 from mesh.storage.worker_registry import registrations
-from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.node_profile import MemberRef
@@ -93,6 +104,7 @@ class InviteResult(TypedDict):
     tickets: list[str]
     expires_at: str
     role: str
+    addresses: list[str]
     id: NotRequired[str]
     admitters: NotRequired[list[MemberRef]]
 
@@ -101,6 +113,12 @@ class ForgetResult(PeerStatus):
     """The peer that `mesh forget` removed from the peer list, and whether on all nodes."""
 
     everywhere: bool
+
+
+class NetworkResult(TypedDict):
+    """The addresses that the node advertises after a change of its network settings."""
+
+    advertised: list[str]
 
 
 class DownResult(TypedDict):
@@ -277,7 +295,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
             f"--uses {args['uses']} cannot limit a reusable ticket, which admits any number",
             hint="omit --uses or --reusable",
         )
-    addresses = () if args["no_address"] else _addresses(context, with_peers=is_reusable)
+    addresses = () if args["no_address"] else _addresses(context)
     label = ephemeral_label(role.name) if args["ephemeral"] else role.name
     terms = Terms((under,), role.perms, label, exp_ms)
     tickets = [
@@ -292,6 +310,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         "tickets": tickets,
         "expires_at": iso(exp_ms),
         "role": role.name,
+        "addresses": [text_of(address) for address in addresses],
     }
     grant = decode_ticket(tickets[0]).grant
     if record := Reusable.of(node.replica.entry_store.ledger.links.acts[grant]):
@@ -301,21 +320,35 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
     return result
 
 
-def _addresses(context: Context, *, with_peers: bool) -> list[Address]:
+def _addresses(context: Context) -> list[Address]:
     if not context.is_running:
         raise Precondition(
             "the node is not running, so it has no address to put in a ticket",
             hint="start it (`mesh up`), or issue a ticket without addresses: --no-address",
         )
-    advertised = member_addresses(context.node) if with_peers else context.node.advertised
-    if not advertised:
+    addresses = member_addresses(context.node)
+    if not addresses:
         raise Precondition(
             "this node advertises no address to put in a ticket",
             hint="invite from another member, or use --no-address and have the new node join "
             "with --peer",
         )
-    # List addresses that others can reach before loopback addresses.
-    return sorted(advertised, key=lambda address: is_loopback(address[0]))
+    return addresses
+
+
+async def network(context: Context, args: NetworkArgs) -> NetworkResult:
+    if not context.is_running:
+        raise Precondition("the node is not running", hint="start it: mesh up")
+    peers, advertise = _checked(args["peers"]), _checked(args["advertise"])
+    await context.node.change_network(peers=peers, advertise=advertise, relays=args["relays"])
+    return {"advertised": [text_of(address) for address in context.node.advertised]}
+
+
+def _checked(pairs: Sequence[tuple[str, Any]] | None) -> list[Address] | None:
+    try:
+        return None if pairs is None else [read_address(pair) for pair in pairs]
+    except FormError as error:
+        raise UsageError(str(error), hint="pass pairs of a host and a port") from None
 
 
 async def down(context: Context, _: DownArgs) -> DownResult:

@@ -28,10 +28,15 @@ class StuckTask(WorknodeRef):
     waits_for: list[str]
 
 
-def reachable(node: Node) -> set[NodeKey]:
+def _linked(node: Node) -> set[NodeKey]:
     """Return the keys of this node, its connected peers, and live peers it can dial on demand."""
     peers = (peer for peer in node.known_peers() if peer.state in {"connected", "spare"})
     return {node.node_key, *(peer.node for peer in peers)}
+
+
+def reachable(node: Node) -> set[NodeKey]:
+    """Return the keys of this node and the live members, also those heard only through others."""
+    return _linked(node) | node.heard_through_others()
 
 
 def abstaining(node: Node) -> set[NodeKey]:
@@ -53,7 +58,8 @@ def able_to_vote(node: Node) -> set[NodeKey]:
 
     They are reachable, and have not lost the record of their past votes in a restore or repair.
     """
-    return reachable(node) - abstaining(node)
+    # Only voters pass votes on, so a member that is heard through others may not count.
+    return _linked(node) - abstaining(node)
 
 
 def has_majority(keys: Collection[NodeKey], able: set[NodeKey]) -> bool:

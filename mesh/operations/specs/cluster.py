@@ -83,7 +83,7 @@ _INVITE: Final = Operation(
             "no_address",
             "flag",
             default=False,
-            help="Leave this node's network addresses out of the ticket.",
+            help="Leave all network addresses out of the ticket.",
         ),
         Argument(
             "ephemeral",
@@ -104,11 +104,24 @@ _INVITE: Final = Operation(
     has_custom_command=True,
     help="Print a ticket that lets another machine join.",
     text="Treat a ticket like a password: anyone who has it can use it. It identifies the mesh, "
-    "this node and its addresses. Example: run `mesh invite` here, then `mesh join TICKET` on the "
-    "other machine.",
-    answer="`ticket, tickets, expires_at, role`; with --reusable also `id, admitters`",
+    "and has the addresses of this node and of other permanent members. Example: run `mesh invite` "
+    "here, then `mesh join TICKET` on the other machine.",
+    answer="`ticket, tickets, expires_at, role, addresses`; with --reusable also `id, admitters`",
     needs="DELEGATE",
     errors=(STOPPED, DENIED),
+)
+_NETWORK: Final = Operation(
+    "network",
+    "mesh.features.cluster.handlers:network",
+    (
+        Argument("peers", "pairs", help="The hosts and ports to dial."),
+        Argument("advertise", "pairs", help="The hosts and ports that peers should dial."),
+        Argument("relays", "texts", help="The URLs of the relays."),
+    ),
+    is_command=False,
+    help="Replace network settings of the running node, until it stops.",
+    answer="`advertised`",
+    errors=(STOPPED,),
 )
 
 FAMILY: Final = Family(
@@ -116,6 +129,7 @@ FAMILY: Final = Family(
     "Mesh and nodes",
     (
         _INVITE,
+        _NETWORK,
         Operation(
             "status",
             "mesh.features.cluster.handlers:status",

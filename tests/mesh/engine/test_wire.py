@@ -33,6 +33,7 @@ from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_mess
 from mesh.gossip import limits
 from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, RangeRequest
+from mesh.replica.inquiry import Heads, Inquiry
 from mesh.replica.pruning.exchange import GetKept, Kept, Offer
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
@@ -199,6 +200,8 @@ CASES: dict[str, tuple[Message, list[object]]] = {
         Report(A, 300, is_full=True, items=((LOT, 70_000, 40),), signature=b"s" * 64),
         [34, A, 300, True, [[LOT, 70_000, 40]], b"s" * 64],
     ),
+    "inquiry": (Inquiry(A, 300, (B,), b"s" * 64), [28, A, 300, [B], b"s" * 64]),
+    "heads": (Heads(B, A, 300, (None, None), b"s" * 64), [29, B, A, 300, [None, None], b"s" * 64]),
     "written": (Written(300), [32, 300]),
     "seen": (Seen(300, 7), [33, 300, 7]),
     "clock": (m.Clock(300), [18, 300]),
@@ -250,7 +253,7 @@ def test_only_routine_gossip_is_recognized_as_broadcast(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 28), *range(32, 39)]
+    assert sorted(TAGS.values()) == [*range(1, 30), *range(32, 39)]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])
