@@ -25,6 +25,7 @@ HANDWRITTEN: Final[Mapping[str, tuple[str, str]]] = {
     "invite": ("cli.commands.cluster:invite", OPERATIONS["invite"].help),
     "join": ("cli.commands.join:join", "Join an existing mesh and copy its data."),
     "up": ("cli.commands.up_down:up", "Start the node in the background."),
+    "relay": ("cli.commands.relay:relay", "Run a relay for machines behind NAT or a proxy."),
     "down": ("cli.commands.up_down:down", OPERATIONS["down"].help),
     "status": ("cli.commands.status:status", OPERATIONS["status"].help),
     "sync": ("cli.commands.cluster:sync", OPERATIONS["sync"].help),
@@ -99,7 +100,7 @@ _SECTIONS: Final = {
     ),
     "Run a node": (
         "up down status sync health stats doctor config service upgrade backup restore encryption "
-        "prune sim help"
+        "prune relay sim help"
     ),
 }
 

@@ -12,6 +12,7 @@ from cli.daemon import settings
 from cli.output.render import or_dash, table
 from cli.parsing.options import command, global_options
 from mesh.core.errors import LocalError
+from mesh.core.relays import without_tokens
 
 
 @click.group("config", short_help="Show or change the node's settings.")
@@ -43,7 +44,7 @@ def get(app: App, name: str | None) -> None:
     for key, setting in settings.SETTINGS.items():
         match = next(((by, known[key]) for by, known in sources if key in known), None)
         by, value = match or ("default", setting.default)
-        found.append({"name": key, "value": settings.to_file_format(value), "from": by})
+        found.append({"name": key, "value": _shown(key, value), "from": by})
     if name is not None:
         (row,) = (item for item in found if item["name"] == name)
         app.done(row, _text(row["value"]))
@@ -75,7 +76,7 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
             hint="check that its disk has space",
         ) from error
     profile = settings.profile_defaults(values)
-    shown = settings.to_file_format((profile | values).get(name, settings.SETTINGS[name].default))
+    shown = _shown(name, (profile | values).get(name, settings.SETTINGS[name].default))
     source = "file" if name in values else "profile" if name in profile else "default"
     is_live = settings.SETTINGS[name].is_live
     when = "" if is_live else "; it takes effect after a restart: mesh down, mesh up"
@@ -106,6 +107,11 @@ def check(app: App) -> int:
     lines = [f"BAD  {error.message}\n     → {error.hint}" for error in found]
     app.done(data, "\n".join(lines) or "ok", code=int(bool(found)))
     return int(bool(found))
+
+
+def _shown(name: str, value: Any) -> Any:
+    found = settings.to_file_format(value)
+    return [without_tokens(url) for url in found] if name == "relays" else found
 
 
 def _text(value: Any) -> str:

@@ -30,6 +30,7 @@ from mesh.api import joining
 from mesh.api.joining import existing_files, raise_refusal, split_tickets
 from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
 from mesh.core.errors import Denied, LocalError, MeshError, Precondition, Unavailable, UsageError
+from mesh.core.relays import WEB, relays_in
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 
@@ -117,16 +118,17 @@ def _is_running_for(app: App, ticket: str) -> bool:
 
 
 def _with_confirmed_relay(app: App, ticket: str, options: Options) -> Options:
-    """Offer the SSH host in a ticket as a relay, unless the user has named one."""
+    """Offer the SSH host in a ticket as a relay, unless another relay is named."""
     from capability.errors import CapabilityError  # noqa: PLC0415 - slow to import
     from capability.ticket import decode_ticket  # noqa: PLC0415 - as above
     from cli.daemon import settings  # noqa: PLC0415 - beside its use
 
     try:
-        hosts = ssh_hosts_in(map(text_of, decode_ticket(ticket).addresses))
+        addresses = decode_ticket(ticket).addresses
     except CapabilityError:
         return options  # Joining reports it.
-    if not hosts or options.relays or any(map(is_ssh, options.peers)):
+    hosts = ssh_hosts_in(map(text_of, addresses))
+    if not hosts or relays_in(addresses) or options.relays or any(map(is_ssh, options.peers)):
         return options
     if app.is_json or not sys.stdin.isatty():
         app.note(f"the ticket names an SSH host, which is used only with --relay {hosts[0]}")
@@ -300,18 +302,19 @@ def _timeout_error(status: dict[str, Any], timeout_s: float) -> MeshError:
     hint = "the node keeps trying in the background: see `mesh status`"
     if any(peer["state"] == "connected" for peer in status["peers"]):
         return Unavailable(f"the first copy is not complete after {timeout_s:g} s", hint=hint)
+    why = next(reach.tunnel_problems(status), None) or reach.why_unreachable(status)
+    # A relay's failures are the same for every address on it.
     tried = [
         f"{peer['address']} ({peer['last_error']})"
         for peer in (*status["peers"], *(status.get("dials") or ()))
         if peer.get("last_error") and peer.get("address")
+        if not (why and peer["address"].startswith(WEB))
     ]
-    attempts = f": {'; '.join(tried[:3])}" if tried else ""
-    if why := next(reach.tunnel_problems(status), None) or reach.why_unreachable(status):
-        attempts += f"; {why[0]}"
-        hint = f"{why[1]}. Until then {hint}"
-    else:
-        hint += ". Start a member, open its port, or repeat this command with --peer HOST:PORT"
-    return Unavailable(f"no member could be reached within {timeout_s:g} s{attempts}", hint=hint)
+    causes = "; ".join([*tried[:3], *(why[:1] if why else ())])
+    return Unavailable(
+        f"no member could be reached within {timeout_s:g} s{causes and ': '}{causes}",
+        hint=f"{why[1] if why else reach.GENERAL_REMEDY}. Until then {hint}",
+    )
 
 
 def _welcome(data: dict[str, Any]) -> str:

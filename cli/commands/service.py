@@ -53,6 +53,8 @@ _NO_MANAGER_HINT: Final = "instead, configure your service manager to run `mesh 
 _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 #: A service manager gives no useful value for these, and they hold no secret.
 _KEPT: Final = ("PATH", "LANG", "LC_ALL")
+#: What a node may need to reach a relay.
+_NETWORK_VARIABLES: Final = ("HTTPS_PROXY", "https_proxy")
 #: Options that make no sense in a command that is started again and again.
 _ONE_OFF: Final = ("--until-empty", "--dry-run", "--take-over", "--home")
 #: Folders of a Mac's user that a program may read only after a prompt, which no service gets.
@@ -238,6 +240,9 @@ def _hand_over(app: App, home: Home, *, system: bool, has_desktop: bool) -> bool
     for name in node_settings.environment():
         variable = node_settings.variable_of(name)
         app.note(f"the node's service lacks {variable}; to keep it: mesh config set {name} VALUE")
+    if lacking := [name for name in _NETWORK_VARIABLES if os.environ.get(name)]:
+        names = " and ".join(lacking)
+        app.note(f"the node's service lacks {names}; if its relay needs that, edit {unit.name}")
     if was_running:
         # These fail without a service manager, before the node is stopped.
         for argv in unit.install[:-1]:

@@ -52,9 +52,9 @@ def running_options(function: Any) -> Any:
             "--relay",
             "relays",
             multiple=True,
-            metavar="ssh://HOST",
-            help="Reach peers through ssh://[USER@]HOST[:PORT], as when both are behind NAT; "
-            "`none` turns it off. Repeatable.",
+            metavar="URL",
+            help="Reach peers through this `mesh relay`, or through ssh://[USER@]HOST[:PORT], as "
+            "when both are behind NAT; `none` turns it off. Default: the ticket's. Repeatable.",
         ),
         click.option(
             "--advertise",

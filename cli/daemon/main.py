@@ -59,8 +59,8 @@ class Options(NamedTuple):
     backup_folder: str = ""
     #: The address of the metrics endpoint; None disables it.
     metrics: tuple[str, int] | None = None
-    #: SSH hosts through which to dial peers and accept them.
-    relays: Sequence[str] = ()
+    #: Relays through which to dial peers and accept them. None uses those of the ticket.
+    relays: Sequence[str] | None = None
     #: The command that reaches those of `peers` that TCP does not.
     dial_command: str = ""
     #: The explicit settings, from this or an earlier start, to save once the node is running. None

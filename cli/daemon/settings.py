@@ -27,7 +27,6 @@ from cli.parsing.addresses import (
     LISTEN_DEFAULT,
     LOOPBACK,
     PEER,
-    RELAY,
     Address,
     AddressType,
 )
@@ -35,14 +34,13 @@ from cli.parsing.parameter_types import RegionType, SecondsType, read_text
 from mesh.core.addresses import text_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, FILES_QUOTA_MB
+from mesh.core.relays import read_relays
 
 FILE: Final = "config.toml"
 #: The file of earlier versions, read until the settings are next written.
 LEGACY_FILE: Final = "up.json"
 #: The size limit of the file; about a thousand times a typical one.
 _CHARACTERS_MAX: Final = 262_144
-#: Half of the addresses that peers keep for a node.
-RELAYS_MAX: Final = 4
 _EMPTY_LIST: Final = "none"
 _HEADER: Final = "This node's settings. `mesh config get` lists them all."
 
@@ -77,11 +75,8 @@ def _addresses(kind: AddressType) -> Callable[[Any], tuple[Address, ...]]:
 
 def _relays(value: Any) -> tuple[str, ...]:
     if not isinstance(value, list | tuple):
-        raise TypeError('expected a list of SSH hosts, such as ["ssh://ann@example.org"]')
-    hosts = tuple(dict.fromkeys(RELAY.convert(host, None, None) for host in value))
-    if len(hosts) > RELAYS_MAX:
-        raise ValueError(f"{len(hosts)} relays are named, and the limit is {RELAYS_MAX}")
-    return hosts
+        raise TypeError('expected a list of relays, such as ["ssh://ann@example.org"]')
+    return read_relays(value)
 
 
 def _command(value: Any) -> str:
@@ -171,7 +166,7 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         is_list=True,
     ),
     "relays": Setting(
-        _relays, [], "SSH hosts through which to reach peers: ssh://USER@HOST.", is_list=True
+        _relays, [], "Relays through which to reach peers, if not the ticket's.", is_list=True
     ),
     "dial_command": Setting(
         _command,

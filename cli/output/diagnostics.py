@@ -15,6 +15,7 @@ from cli.output import reach
 from cli.output.render import one_line, peer_name
 from mesh.core.addresses import is_private
 from mesh.core.limits import SKEW_MS_MAX
+from mesh.core.relays import WEB
 from mesh.core.status_texts import (
     CLOSED_BY_PEER,
     COPY_RUNS_THERE,
@@ -226,7 +227,8 @@ def check_network(status: dict[str, Any]) -> Iterator[Finding]:
     yield from check_local_network(status)
     for tunnel in status.get("tunnels") or ():
         if not tunnel["problem"]:
-            yield Finding("tunnel", True, f"logged in to {tunnel['host']}")
+            verb = "waiting at" if tunnel["host"].startswith(WEB) else "logged in to"
+            yield Finding("tunnel", True, f"{verb} {tunnel['host']}")
     if why := reach.why_unreachable(status):
         # Peers that are switched off look the same.
         yield Finding("network", True, f"{why[0]}; {why[1]}")
@@ -295,6 +297,8 @@ def is_refused(peer: dict[str, Any]) -> bool:
 
 def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
     """Yield diagnostic results on unreachable peer addresses and failed mDNS discovery."""
+    for cause, remedy in reach.tunnel_problems(status):
+        yield Finding("tunnel", False, cause, remedy)
     # Addresses from a ticket or mDNS matter only until the first member is reached, because members
     # advertise their own. A stranger found by mDNS is not a problem.
     is_connected = any(peer["state"] == "connected" for peer in status["peers"])
@@ -313,8 +317,6 @@ def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
                 "check that a member of this mesh listens there, or forget it: mesh down, "
                 "mesh up --reset",
             )
-    for cause, remedy in reach.tunnel_problems(status):
-        yield Finding("tunnel", False, cause, remedy)
     mdns = status.get("mdns")
     if mdns not in {None, "ok", "off"}:
         yield Finding(

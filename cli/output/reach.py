@@ -6,12 +6,19 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from mesh.core.addresses import is_private, ssh_hosts_in
+from mesh.core.relays import WEB
+from mesh.core.status_texts import NOT_AT_RELAY
 
-_RELAY_REMEDY: Final = "name an SSH host that both can log in to, on both: --relay ssh://USER@HOST"
 #: For a machine that reaches no member.
 NAT_REMEDY: Final = (
     "if a member has a public address, add --peer HOST:PORT. If this machine has one, run on a "
-    f"member: mesh up --peer HOST:PORT. If neither has, {_RELAY_REMEDY}"
+    "member: mesh up --peer HOST:PORT. If neither has, run `mesh relay --listen :443` on any "
+    "server, and then mesh up --relay URL here and on a member"
+)
+GENERAL_REMEDY: Final = (
+    "start a member and open its port, or repeat this command with --peer HOST:PORT. If this "
+    "network allows only web traffic, run `mesh relay --listen :443` on any server, and then mesh "
+    "up --relay URL here and on a member"
 )
 #: The errors of an address at which no node answers, unlike those of a failed handshake.
 _SILENCE: Final = (
@@ -32,15 +39,19 @@ def ticket_warnings(status: dict[str, Any], addresses: Sequence[str]) -> Iterato
         yield (
             f"the ticket has only private addresses, such as {remote[0]}. For a machine on another "
             "network, invite again with --advertise HOST:PORT if this machine has a public "
-            f"address, or with --peer HOST:PORT if that one has. If neither has, {_RELAY_REMEDY}"
+            "address, or with --peer HOST:PORT if that one has. If neither has, run "
+            "`mesh relay --listen :443` on any server, and invite with --relay URL"
         )
 
 
 def tunnel_problems(status: dict[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield the cause and the remedy for each SSH host that this node cannot use."""
+    """Yield the cause and the remedy for each relay or SSH host that this node cannot use."""
     for tunnel in status.get("tunnels") or ():
         host, problem = tunnel["host"], tunnel["problem"]
-        if problem and "forbids" in problem:
+        if problem and host.startswith(WEB):
+            restart = ", then: mesh down; mesh up" if tunnel["needs_restart"] else ""
+            yield f"{host}: {problem}", f"{tunnel['remedy'] or 'wait'}{restart}"
+        elif problem and "forbids" in problem:
             yield f"{host}: {problem}", "allow TCP forwarding for this account, or use another host"
         elif problem:
             remedy = f"check that `ssh {host}` logs in with no prompt, then: mesh down; mesh up"
@@ -61,6 +72,17 @@ def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:
             f"if you trust that host: mesh up --relay {hosts[0]}",
         )
     errors = [dial["last_error"] for dial in dials if dial["last_error"]]
+    if NOT_AT_RELAY in errors:
+        return (
+            NOT_AT_RELAY,
+            "start a member: mesh up, with --relay URL if it does not use this relay",
+        )
+    relays = {address.rpartition("/")[0] for address in addresses if address.startswith(WEB)}
+    if relays and relays.isdisjoint(tunnel["host"] for tunnel in status.get("tunnels") or ()):
+        return (
+            f"a member is behind the relay {min(relays)}, which this node does not use",
+            "name the whole URL that it prints: mesh up --relay URL",
+        )
     is_silent = all(any(text in error for text in _SILENCE) for error in errors)
     if errors and is_silent and all(map(is_private, addresses)):
         return (

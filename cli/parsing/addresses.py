@@ -7,7 +7,8 @@ from typing import Final
 
 import click
 
-from mesh.core.addresses import SSH, ssh_host
+from mesh.core.addresses import SSH
+from mesh.core.relays import WEB, read_relay
 
 #: A node listens on every interface by default, on one fixed port so that a firewall can allow it.
 #: The port is unassigned.
@@ -64,6 +65,8 @@ class PeerType(AddressType):
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> Address:
+        if isinstance(value, str) and value.startswith(WEB):
+            self.fail("a relay's URL is no node's address; pass it to --relay", param, ctx)
         if isinstance(value, str) and re.fullmatch(_HOST_ALONE, value):
             value = f"{value}:{PORT_DEFAULT}"
         if not isinstance(value, str) or not value.startswith(SSH):
@@ -78,21 +81,17 @@ class PeerType(AddressType):
 
 
 class RelayType(click.ParamType[str]):
-    """A click type for an SSH host."""
+    """A click type for the URL of a `mesh relay`, or an SSH host."""
 
-    name = "ssh://HOST"
+    name = "URL"
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> str:
-        host = ssh_host(str(value).strip().removesuffix("/"))
-        if host is None:
-            self.fail(
-                f"{value!r} is not ssh://[USER@]HOST[:PORT], such as ssh://ann@example.org",
-                param,
-                ctx,
-            )
-        return str(host)
+        try:
+            return read_relay(str(value))
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
 
 
 PEER: Final = PeerType("0.0.0.0")  # noqa: S104 - not bound to

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import time
 import tomllib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -20,9 +20,11 @@ from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.session import Caller, Session
 from mesh.api.sdk.state import SessionState
+from mesh.core.addresses import is_ssh
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
+from mesh.core.relays import WEB
 from mesh.features.events.watch import EventStream
 from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.node import node as plain
@@ -31,6 +33,7 @@ from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
+from mesh.transport.routes import TCP_ONLY, Routes
 
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup
@@ -40,7 +43,7 @@ if TYPE_CHECKING:
 #: A program is warned when it blocks its node for a heartbeat, within these bounds. Guesses.
 _BLOCKED_S_MIN: Final = 1.0
 _BLOCKED_S_MAX: Final = 5.0
-#: The settings that the background services read, with their types in the file.
+#: The settings that the node and its background services read, with their types in the file.
 _TYPES: Final = {
     "access_log": bool,
     "alerts": list,
@@ -49,6 +52,7 @@ _TYPES: Final = {
     "files_quota_mb": int,
     "mail_server": str,
     "programs": list,
+    "relays": list,
     "spawn_user": str,
 }
 
@@ -171,6 +175,7 @@ async def open_node(
     opening = plain.open_node(
         home, listen=listen, peers=peers, mdns=mdns, name=name, region=region, record=record,
         advertise=advertise, is_offline=is_offline, beat_s=beat_s, keeps_port=True,
+        routes=await routes_of(Path(home), None, peers),
     )  # fmt: skip
     async with with_services(
         opening, serve=serve, housekeeping=housekeeping, programs=programs, alerts=not is_offline
@@ -178,6 +183,16 @@ async def open_node(
         if not is_offline:
             node.state.group.start_soon(_warn_if_blocked, node, time.monotonic())
         yield node
+
+
+async def routes_of(home: Path, relays: Sequence[str] | None, peers: Sequence[Address]) -> Routes:
+    """Return the routes of a node inside a program. Without *relays*, the saved ones apply."""
+    if relays is None:
+        # The services warn of an invalid file.
+        relays = SavedSettings(home, warn=lambda _: None)().get("relays")
+    # Only `mesh up` logs in to SSH hosts.
+    relays = relays and [url for url in map(str, relays) if url.startswith(WEB)]
+    return await TCP_ONLY.changed(relays=relays, peers=[at for at in peers if not is_ssh(at)])
 
 
 @asynccontextmanager
@@ -277,8 +292,8 @@ class SavedSettings:
     `cli` writes and validates them. While the file is invalid, there are none.
     """
 
-    def __init__(self, home: Path) -> None:
-        self._path = home / "config.toml"
+    def __init__(self, home: Path, warn: Callable[[str], None] = log_warning) -> None:
+        self._path, self._warn = home / "config.toml", warn
         self._last_problem = ""
 
     def __call__(self) -> dict[str, Any]:
@@ -289,7 +304,7 @@ class SavedSettings:
         except (OSError, ValueError) as error:
             if str(error) != self._last_problem:
                 self._last_problem = str(error)
-                log_warning(f"{self._path} is ignored: {error}; correct it with `mesh config set`")
+                self._warn(f"{self._path} is ignored: {error}; correct it with `mesh config set`")
             return {}
 
     def _read(self) -> dict[str, Any]:

@@ -7,6 +7,7 @@ import platform
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,7 +17,8 @@ from attrs import evolve
 
 from crdt.classes import field, frozen
 from mesh.api import joining
-from mesh.api.embedded import Node, with_services
+from mesh.api.connection_warnings import relay_problems, report_relays, watch_connections
+from mesh.api.embedded import Node, routes_of, with_services
 from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.connection import Unopened
@@ -25,6 +27,7 @@ from mesh.api.sdk.session import Session
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
+from mesh.core.relays import WEB, read_relays
 from mesh.features.cluster.handover import hand_over
 from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import wall_ms
@@ -35,10 +38,15 @@ from mesh.node.ticket_exchange import ticket_for
 from mesh.replica.transient import is_ephemeral
 from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.storage.home import Home, default_home
+from mesh.transport.routes import Routes
 from mesh.worknode.text import iso
 
 _POLL_S: Final = 0.05
 _GITIGNORE: Final = ".gitignore"
+_NO_MEMBER: Final = (
+    "start a member, name one in `peers`, or raise `timeout_s`; then join again. If no member can "
+    "be dialled from here, run `mesh relay` on any server, and invite with its URL"
+)
 
 
 @frozen
@@ -52,6 +60,7 @@ class _Plan:
     listen: Sequence[Address]
     peers: Sequence[Address]
     advertise: Sequence[Address] | None
+    relays: Sequence[str] | None = field(repr=False)
     mdns: bool
     beat_s: float
     timeout_s: float
@@ -147,6 +156,7 @@ def join(
     listen: Sequence[Address] = LISTEN,
     peers: Sequence[Address] = (),
     advertise: Sequence[Address] | None = None,
+    relay: str | Sequence[str] | None = None,
     mdns: bool = True,
     beat_s: float = BEAT_MS / 1000,
     timeout_s: float = 30.0,
@@ -166,6 +176,8 @@ def join(
         listen: As for `open_node`.
         peers: As for `open_node`.
         advertise: As for `open_node`.
+        relay: The URL that `mesh relay` prints, several of them, or "none". By default, those that
+            a command has saved in the home, or else those that the ticket names.
         mdns: As for `open_node`.
         beat_s: As for `open_node`.
         timeout_s: The longest wait for admission, for the sync, and for the hand-over. The
@@ -185,7 +197,7 @@ def join(
         )
     plan = _Plan(
         (ticket or "").lstrip("\ufeff").strip(), _home_path(home), name or _host_name(),
-        region, listen, peers, advertise, mdns, beat_s, timeout_s,
+        region, listen, peers, advertise, _relays(relay), mdns, beat_s, timeout_s,
     )  # fmt: skip
     return Membership(plan, session)
 
@@ -199,6 +211,7 @@ def init(
     listen: Sequence[Address] = LISTEN,
     peers: Sequence[Address] = (),
     advertise: Sequence[Address] | None = None,
+    relay: str | Sequence[str] | None = None,
     mdns: bool = True,
     beat_s: float = BEAT_MS / 1000,
     timeout_s: float = 30.0,
@@ -215,7 +228,7 @@ def init(
     """
     plan = _Plan(
         "", _home_path(home), name or _host_name(),
-        region, listen, peers, advertise, mdns, beat_s, timeout_s,
+        region, listen, peers, advertise, _relays(relay), mdns, beat_s, timeout_s,
     )  # fmt: skip
     return Founding(plan, session)
 
@@ -226,6 +239,20 @@ def _home_path(home: Path | str | None) -> Path:
 
 def _host_name() -> str:
     return platform.node().partition(".")[0] or "node"
+
+
+def _relays(relay: str | Sequence[str] | None) -> tuple[str, ...] | None:
+    if relay is None:
+        return None
+    named = relay if isinstance(relay, list | tuple) else () if relay == "none" else (relay,)
+    hint = "pass the first line of the output of `mesh relay`"
+    try:
+        relays = read_relays(named)
+    except ValueError as error:
+        raise UsageError(str(error), hint=hint) from None
+    if not all(url.startswith(WEB) for url in relays):
+        raise UsageError("a node inside a program cannot use an SSH host as its relay", hint=hint)
+    return relays
 
 
 def _check_address(address: object) -> None:
@@ -261,19 +288,25 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
     home, existing = Home(plan.home), joining.existing_files(plan.home)
     is_new, is_own_folder = not home.exists, not os.path.lexists(plan.home)  # noqa: ASYNC240
     try:
-        await _prepare(plan, ticket)
+        routes = await routes_of(plan.home, plan.relays, plan.peers)
+        await _prepare(plan, ticket, routes)
         if is_own_folder:
             # A relative home is often inside a checkout, and it holds the node's key.
             (plan.home / _GITIGNORE).write_text("*\n")
         opening = open_node(
             plan.home, listen=plan.listen, peers=plan.peers, advertise=plan.advertise,
-            mdns=plan.mdns, region=plan.region, beat_s=plan.beat_s,
+            mdns=plan.mdns, region=plan.region, beat_s=plan.beat_s, routes=routes,
             bootstrap=Bootstrap(silence_s_max=plan.timeout_s), keeps_port=True,
         )  # fmt: skip
         async with with_services(opening, serve=True, housekeeping=True) as node:
             await _sync(node, plan.timeout_s, is_new=is_new and bool(ticket))
             _check_expiry(node, has_ticket=bool(ticket))
             is_new = False
+            if plan.relays:
+                await report_relays(node, plan.timeout_s)
+            node.state.group.start_soon(
+                partial(watch_connections, needs_peer=not plan.on_founded), node
+            )
             yield node
     except (Denied, Precondition):
         if is_new and is_own_folder:
@@ -283,11 +316,11 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
         raise
 
 
-async def _prepare(plan: _Plan, ticket: str) -> None:
+async def _prepare(plan: _Plan, ticket: str, routes: Routes) -> None:
     if ticket:
         ticket = await ticket_for(
             plan.home, ticket, peers=plan.peers, mdns=plan.mdns, listen=plan.listen,
-            timeout_s=plan.timeout_s,
+            routes=routes, timeout_s=plan.timeout_s,
         )  # fmt: skip
         # A program may be given a new ticket at each start.
         with suppress(OtherTicket):
@@ -336,10 +369,12 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
             hint = f"{node.home.path} keeps its first ticket; use a new home and a new ticket"
             raise (error if is_new else Denied(error.message, hint=hint)) from None
         if waited_s >= timeout_s:
-            tried = (f"; {one['address']}: {one['last_error']}" for one in status["dials"][:3])
+            # Those on a relay say the most.
+            dials = sorted(status["dials"], key=lambda one: not one["address"].startswith(WEB))
+            tried = (f"; {one['address']}: {one['last_error']}" for one in dials[:3])
             raise Unavailable(
                 f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
-                hint="start a member, name one in `peers`, or raise `timeout_s`; then join again",
+                hint=next(relay_problems(node), _NO_MEMBER),
             )
         await trio.sleep(_POLL_S)
 

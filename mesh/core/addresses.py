@@ -71,8 +71,10 @@ def is_local(address: tuple[str, int]) -> bool:
 
 
 def text_of(address: tuple[str, int]) -> str:
-    """Format an address as HOST:PORT, with IPv6 hosts in brackets, or as ssh://HOST/PORT."""
+    """Format an address as HOST:PORT, with IPv6 hosts in brackets, or as a URL."""
     host, port = address
+    if is_tunnel(address) and not is_ssh(address):
+        return host
     return f"{host}/{port}" if is_ssh(address) else f"{_bracketed(host)}:{port}"
 
 

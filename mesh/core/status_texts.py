@@ -23,3 +23,5 @@ TICKET_REUSED_REMEDY: Final = (
 )
 #: The goodbye reason of a clean shutdown. Peers of every release recognise it by this text.
 NODE_STOPS: Final = "the node stops"
+#: Why a call through a `mesh relay` has failed.
+NOT_AT_RELAY: Final = "the relay works, but that member is not connected to it"

@@ -99,9 +99,8 @@ class Bootstrap:
         with suppress(*_TRANSFER_ERRORS), trio.move_on_after(TRANSFER_S_MAX):
             if not _is_new(store):
                 return 0
-            ticket_peers = read_addresses(store.meta(META_TICKET_PEERS))
-            addresses = dict.fromkeys((*ticket_peers, *routes.on_relays(ticket_peers), *peers))
-            return await _transfer(home, store, tuple(addresses), self, routes)
+            routes = routes.with_ticket(read_addresses(store.meta(META_TICKET_PEERS)))
+            return await _transfer(home, store, peers, self, routes)
         return 0
 
 
@@ -118,7 +117,7 @@ def _is_new(store: SqliteStore) -> bool:
 async def _transfer(
     home: Home,
     store: SqliteStore,
-    addresses: Sequence[Address],
+    peers: Sequence[Address],
     options: Bootstrap,
     routes: Routes,
 ) -> int:
@@ -126,6 +125,8 @@ async def _transfer(
     mesh_id = store.meta(META_MESH) or b""
     replica = Replica.load(store, signer=signer, now=system_now())
     keys = ChannelKeys.create(signer, mesh_id)
+    members = (key for key in replica.entry_store.ledger.members() if key != signer.public)
+    addresses = tuple(dict.fromkeys((*routes.first_addresses(members), *peers)))
     connection = await _dial_first(addresses, keys, routes, options.silence_s_max)
     if connection is None:
         return 0

@@ -102,7 +102,8 @@ def member_addresses(node: Node) -> list[Address]:
     Return the addresses for a ticket: those of this node and of its permanent peers.
 
     Those at which this node has reached a peer come first, and loopback addresses last. If there
-    are too many, this node keeps its share, and each peer's best ones fill the rest.
+    are too many, this node keeps its share, and each peer's best ones fill the rest. Addresses on
+    a `mesh relay` include its token.
     """
     lasting = set(lasting_members(node.replica.entry_store))
     peers = [view for view in node.known_peers() if view.node in lasting]
@@ -113,8 +114,11 @@ def member_addresses(node: Node) -> list[Address]:
     others = [address for address in dict.fromkeys(ranked) if address not in own]
     # Private addresses abound, and must not displace the one that works from anywhere.
     others.sort(key=lambda address: is_loopback(address[0]) or is_private(text_of(address)))
-    found = [*own[:ADDRESSES_MAX], *others, *own[ADDRESSES_MAX:]][:TICKET_ADDRESSES_MAX]
-    return sorted(found, key=lambda address: (is_loopback(address[0]), address not in reached))
+    listed = (*own[:ADDRESSES_MAX], *others, *own[ADDRESSES_MAX:])
+    found = [address for address in listed if node.routes.for_ticket(address)]
+    del found[TICKET_ADDRESSES_MAX:]
+    found.sort(key=lambda address: (is_loopback(address[0]), address not in reached))
+    return [*filter(None, map(node.routes.for_ticket, found))]
 
 
 @define(eq=False)

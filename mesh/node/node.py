@@ -56,6 +56,7 @@ from mesh.node.parts import Options, Parts, assemble, open_log
 from mesh.node.pruning import Pruner
 from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
+from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
 from mesh.node.tunnels import tunnel_rows
 from mesh.replica.enforcement import Enforcement
@@ -191,7 +192,7 @@ class Node:
             peer["route"] = routes.get(peer["node_id"])
         return {
             **status,
-            "tunnels": tunnel_rows(parts.links.routes),
+            "tunnels": self.tunnel_rows(),
             "name": self.name,
             "running": True,
             "listen": [tcp.text_of(address) for address in self.listen_addresses],
@@ -209,6 +210,14 @@ class Node:
             ],
             "mdns": "off" if parts.discovery is None else parts.discovery.problem or "ok",
         }
+
+    def tunnel_rows(self) -> list[dict[str, object]]:
+        """Describe the state of each relay and SSH login, as the status does."""
+        return tunnel_rows(self.routes)
+
+    @property
+    def routes(self) -> Routes:
+        return self._parts.links.routes
 
     @property
     def busy_s(self) -> float:
@@ -475,13 +484,12 @@ async def open_node(
     However the block ends, buffered writes are appended (within `SEAL_S_MAX`) and peers notified.
     """
     self_test()
-    region_label = region_name(region)
-    options = Options(
-        mdns, name, region_label, record, advertise, is_offline, _beat_ms(beat_s), routes
-    )
+    region_label, beat_ms = region_name(region), _beat_ms(beat_s)
     failure: Exception | None = None
     with ExitStack() as stack:
         opened_home, store, log = _open_home(Path(home), stack)
+        routes = routes.with_ticket(read_addresses(store.meta(META_TICKET_PEERS)))
+        options = Options(mdns, name, region_label, record, advertise, is_offline, beat_ms, routes)
         listeners = await (bind_again(store, listen) if keeps_port else tcp.bind(listen))
         # The links also close these, but may never be created; closing twice is harmless.
         for listener in listeners:

@@ -37,7 +37,6 @@ from mesh.node.links import Links
 from mesh.node.pruning import Pruner
 from mesh.node.recorder import Recorder
 from mesh.node.replay import ReplayResult, replay_with
-from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscriptions
 from mesh.node.tunnels import Tunnels, with_relays
 from mesh.observe.logs import LogLimiter, NodeLog
@@ -91,8 +90,7 @@ class Parts:
     def __attrs_post_init__(self) -> None:
         self.pruner = Pruner(self.store, self.driver, self.log)
         self.driver.after_batch = self.pruner.after_batch
-        ticket = read_addresses(self.store.meta(META_TICKET_PEERS))
-        self.tunnels = Tunnels(self.links, self.driver, ticket)
+        self.tunnels = Tunnels(self.links, self.driver, self.signer)
         self.links.listening = self._listening
 
     def advertised(self, near: str = "") -> tuple[Address, ...]:

@@ -16,6 +16,7 @@ from capability.ticket import Ticket
 from crdt.classes import define, field
 from mesh.channel import HandshakeFailed
 from mesh.channel.pairing import EXCHANGE, EXCHANGED, Exchanged
+from mesh.core.addresses import is_tunnel
 from mesh.core.errors import Denied, Unavailable, UsageError
 from mesh.core.inputs import Address, Found
 from mesh.node.clock import wall_ms
@@ -24,13 +25,17 @@ from mesh.node.pairing import PairingChannel
 from mesh.node.setup import mesh_in, read_ticket, refuse_expired
 from mesh.transport.discovery import FOUND_MAX, Announcement, Discovery
 from mesh.transport.routes import DIAL_ERRORS, TCP_ONLY, Routes
-from mesh.transport.tcp import text_of
+from mesh.transport.tcp import Obstacle, text_of
 
 #: How long the other members may still answer after one has refused, since its clock may be wrong.
 REFUSED_S: Final = 2.0
 #: The mean pause before an address is tried again. It is random, as a fleet starts all at once.
 _RETRY_S: Final = 1.0
 _NAMED_MAX: Final = 3
+_NO_ADMITTER: Final = (
+    "a reusable ticket needs a running member that may invite; name one with --peer, or the URL "
+    "of a `mesh relay` that it uses with --relay"
+)
 
 
 async def ticket_for(
@@ -60,10 +65,11 @@ async def ticket_for(
     if not ticket.is_reusable or mesh_in(home) == ticket.mesh:
         return text
     refuse_expired(facts, wall_ms())
+    routes = routes.with_ticket(ticket.addresses)
     async with trio.open_nursery() as nursery:
         nursery.cancel_scope.deadline = trio.current_time() + timeout_s
         search = _Search(ticket, ChannelKeys.create(ticket.signer(), ticket.mesh), routes, nursery)
-        for address in (*peers, *ticket.addresses, *routes.on_relays(ticket.addresses)):
+        for address in (*peers, *routes.first_addresses([ticket.inviter])):
             search.add(address)
         if mdns:
             silent = Announcement(ticket.mesh, facts.join_key, tuple(listen), is_published=False)
@@ -83,6 +89,7 @@ class _Search:
     _problems: dict[Address, str] = field(factory=dict)
     _reached: set[Address] = field(factory=set)
     _refusal: str = ""
+    _remedy: str = ""
     _exchanged: str = field(default="", repr=False)
 
     def add(self, address: Address) -> None:
@@ -105,6 +112,7 @@ class _Search:
                         await self._ask(PairingChannel.over(stream, channel, member), address)
             except (*DIAL_ERRORS, UsageError) as error:
                 self._problems[address] = str(error) or type(error).__name__
+                self._remedy = error.remedy if isinstance(error, Obstacle) else self._remedy
             if not self._refusal:
                 await trio.sleep(_RETRY_S * random.uniform(0.5, 1.5))  # noqa: S311
 
@@ -122,7 +130,9 @@ class _Search:
             fresh, _ = read_ticket(str(text))
             if fresh.mesh != self.ticket.mesh or fresh.is_reusable:
                 raise HandshakeFailed("it sent no ordinary ticket of this mesh")
-            addresses = tuple(dict.fromkeys((address, *fresh.addresses, *self.ticket.addresses)))
+            first = self.routes.for_ticket(address) or address
+            listed = (first, *fresh.addresses, *self.ticket.addresses)
+            addresses = tuple(dict.fromkeys(listed))
             self._exchanged = evolve(fresh, addresses=addresses[:TICKET_ADDRESSES_MAX]).encode()
             scope.cancel()
         elif outcome == Exchanged.REFUSED:
@@ -136,10 +146,10 @@ class _Search:
             return self._exchanged
         if self._refusal:
             raise Denied(self._refusal, hint="ask a member for a new ticket: mesh invite")
-        named = sorted(self._problems, key=lambda at: at not in self._reached)[:_NAMED_MAX]
-        tried = "; ".join(f"{text_of(at)} ({self._problems[at]})" for at in named)
+        named = sorted(self._problems, key=lambda at: (at not in self._reached, not is_tunnel(at)))
+        tried = "; ".join(f"{text_of(at)} ({self._problems[at]})" for at in named[:_NAMED_MAX])
         raise Unavailable(
             f"no member admitted this machine within {timeout_s:g} s: "
             f"{tried or 'no address is known'}",
-            hint="a reusable ticket needs a running member that may invite; name one with --peer",
+            hint=self._remedy if self._remedy and not self._reached else _NO_ADMITTER,
         )

@@ -1,20 +1,22 @@
 """
 A node's use of tunnels: it accepts connections on its relays, and leaves a tunnel when it can.
 
-The engine treats an SSH address like any other. The extra dials here are silent if they fail. One
-that succeeds replaces the peer's link, by the engine's rule for duplicate links.
+The engine treats a relay's address like any other. The extra dials here are silent if they fail.
+One that succeeds replaces the peer's link, by the engine's rule for duplicate links.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
+from capability.ids import NodeKey
+from capability.keys import Signer
 from crdt.classes import define, field
-from mesh.core.addresses import is_ssh
+from mesh.core.addresses import is_ssh, is_tunnel
 from mesh.core.effects import Log
 from mesh.core.inputs import Address, Found
 from mesh.core.limits import ADDRESSES_MAX
@@ -24,20 +26,26 @@ from mesh.node.links import Links
 from mesh.transport.routes import DIRECT, TCP_ONLY, Routes
 from mesh.transport.ssh import Login, relay_port
 
+if TYPE_CHECKING:
+    from mesh.transport.relay.client import RelayClient
+
 #: How often the direct addresses of a peer behind a tunnel are tried.
 DIRECT_RETRY_S: Final = 20.0
 
 
-def with_relays(direct: Sequence[Address], routes: Routes, node_key: bytes) -> tuple[Address, ...]:
+def with_relays(
+    direct: Sequence[Address], routes: Routes, node_key: NodeKey
+) -> tuple[Address, ...]:
     """Add a node's addresses on its relays to its *direct* ones, within what peers keep."""
     relayed = [(str(login.public), relay_port(node_key)) for login in routes.relays]
+    relayed += [client.address_of(node_key) for client in routes.clients]
     kept = direct[: max(0, ADDRESSES_MAX - len(relayed))] if relayed else direct
     return (*kept, *relayed)
 
 
 def tunnel_rows(routes: Routes) -> list[dict[str, object]]:
-    """Describe each SSH login for the node's status."""
-    return [
+    """Describe each SSH login and each `mesh relay` for the node's status."""
+    rows: list[dict[str, object]] = [
         {
             "host": str(login.host),
             "name": login.public.name,
@@ -45,6 +53,17 @@ def tunnel_rows(routes: Routes) -> list[dict[str, object]]:
             "problem": login.problem or None,
         }
         for login in routes.logins
+    ]
+    return rows + [
+        {
+            "host": str(client.url),
+            "name": client.url.host,
+            "port": None,
+            "problem": client.problem or None,
+            "remedy": client.remedy or None,
+            "needs_restart": client.needs_restart,
+        }
+        for client in routes.clients
     ]
 
 
@@ -54,16 +73,19 @@ class Tunnels:
 
     links: Links
     driver: Driver[Engine]
-    #: The addresses in the ticket with which this node joined.
-    ticket: Sequence[Address]
+    signer: Signer
     _changing: trio.Lock = field(factory=trio.Lock)
+    #: The task that waits at each `mesh relay`.
+    _waiting: dict[RelayClient, trio.CancelScope] = field(factory=dict)
+    _nursery: trio.Nursery = field(init=False)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Open the relay ports, and keep trying the direct addresses of peers behind tunnels."""
-        self._attach()
-        task_status.started()
+        """Accept peers on the relays, and keep trying the direct addresses of tunnelled ones."""
         try:
-            await self._prefer_direct()
+            async with trio.open_nursery() as self._nursery:
+                self._attach()
+                task_status.started()
+                await self._prefer_direct()
         finally:
             # The logins outlast the node by a moment.
             for login in self.links.routes.logins:
@@ -80,17 +102,42 @@ class Tunnels:
 
     async def find_members(self) -> None:
         """Have the engine dial the ticket's addresses, and where members may be on the relays."""
-        has_met_one = any(peer.node for peer in self.driver.engine.membership.peers_view())
-        guesses = () if has_met_one else self.links.routes.on_relays(self.ticket)
-        for address in (*self.ticket, *guesses):
-            await self.links.put(Found(address, "ticket"))
+        engine, routes = self.driver.engine, self.links.routes
+        peers = [peer for peer in engine.membership.peers_view() if peer.node]
+        addresses: Sequence[Address] = routes.ticket
+        if routes.ticket and not peers:
+            members = engine.replica.entry_store.ledger.members()
+            addresses = routes.first_addresses(key for key in members if key != self.signer.public)
+        found = [Found(address, "ticket") for address in addresses]
+        for client in routes.clients:
+            rooms = ((client.address_of(peer.node), peer) for peer in peers)
+            # These come first, so that the engine knows whose the ticket's addresses are.
+            found[:0] = [Found(at, "relay", it.node) for at, it in rooms if at not in it.addresses]
+        for item in found:
+            await self.links.put(item)
 
     def _attach(self) -> None:
-        links = self.links
-        for login in links.routes.logins:
-            login.on_change = partial(self._changed, login)
-        for login in links.routes.relays:
+        links, routes = self.links, self.links.routes
+        for login in routes.logins:
+            login.on_change = partial(self._login_changed, login)
+        for login in routes.relays:
             login.listen(relay_port(links.keys.node_key), partial(self._accept, login))
+        for client in self._waiting.keys() - routes.clients:
+            self._waiting.pop(client).cancel()
+        for client in () if links.is_offline else routes.clients:
+            if client not in self._waiting:
+                client.on_change = partial(self._client_changed, client)
+                self._waiting[client] = scope = trio.CancelScope()
+                self._nursery.start_soon(self._wait_at, client, scope)
+
+    async def _wait_at(self, client: RelayClient, scope: trio.CancelScope) -> None:
+        url = str(client.url)
+
+        def accept(stream: trio.abc.Stream) -> None:
+            self._nursery.start_soon(self.links.serve_stream, stream, (url, client.url.port), url)
+
+        with scope:
+            await client.wait_for_callers(self.signer, accept)
 
     async def _prefer_direct(self) -> None:
         links = self.links
@@ -107,22 +154,30 @@ class Tunnels:
         host = str(login.host)
         await self.links.serve_stream(stream, (host, login.port or 0), route=host)
 
-    def _changed(self, login: Login) -> None:
-        fields = (("host", str(login.host)), ("reason", login.problem))
-        if login.problem:
+    def _login_changed(self, login: Login) -> None:
+        self._changed(str(login.host), login.problem, is_ssh)
+
+    def _client_changed(self, client: RelayClient) -> None:
+        url = str(client.url)
+        self._changed(url, client.problem, lambda address: address[0].startswith(f"{url}/"))
+
+    def _changed(self, host: str, problem: str, leads_there: Callable[[Address], bool]) -> None:
+        fields = (("host", host), ("reason", problem))
+        if problem:
             self.links.log(Log("warning", "tunnel.down", fields))
             return
         self.links.log(Log("info", "tunnel.up", fields[:1]))
         # The engine would first wait for each direct address to time out.
         for peer in self.driver.engine.membership.peers_view():
-            if peer.node and peer.link is None and peer.state != "spare":
-                self.links.try_also([at for at in peer.addresses if is_ssh(at)], peer.node)
+            is_wanted = peer.state == "dialing" or peer.next_ms is not None
+            if peer.node and peer.link is None and is_wanted:
+                self.links.try_also([*filter(leads_there, peer.addresses)], peer.node)
 
     def _dial_direct(self) -> bool:
         """Dial the peers that are connected through a tunnel, and return whether there are any."""
         tunnelled = {peer for peer, route in self.links.peer_routes().items() if route != DIRECT}
         for peer in self.driver.engine.membership.peers_view():
             if peer.node in tunnelled:
-                direct = [at for at in peer.addresses if not is_ssh(at)]
+                direct = [at for at in peer.addresses if not is_tunnel(at)]
                 self.links.try_also(direct, peer.node, routes=TCP_ONLY)
         return bool(tunnelled)

@@ -93,8 +93,8 @@ _FORMATS: Final = (
     r"Bearer (?P<secret>[\w.~+/=-]{20,})",
     r"://[^\s/:@]{0,128}:(?P<secret>[^\s/@\"]{3,256})@",
 )
-#: Data keeps these, since a program may hand a ticket to another in a field or an input.
-_TICKET_FORMATS: Final = (r"wnjoin[a-z2-7]{40,}", r"WNJOIN[A-Z2-7]{40,}")
+#: Data keeps these, since a program may hand a ticket or a relay's URL to another in an input.
+_TICKET_FORMATS: Final = (r"wnjoin[a-z2-7]{40,}", r"WNJOIN[A-Z2-7]{40,}", r"wnrelay[\w-]{8,}")
 
 
 class Masker:

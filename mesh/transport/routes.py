@@ -1,34 +1,42 @@
 """
-The ways to reach an address: TCP, an SSH host, or the user's dial command.
+The ways to reach an address: TCP, a relay, an SSH host, a proxy, or the user's dial command.
 
 Tickets and peers can name any address, so an address alone never starts a program. An SSH address
 only selects among the logins to hosts that the user has named, and the dial command is run only for
-the user's own `peers`.
+the user's own `peers`. A relay or a proxy is used only for what the user or the ticket has named.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 from attrs import evolve
 
-from crdt.classes import frozen
+from capability.ids import NodeKey
+from crdt.classes import field, frozen
 from mesh.channel import ChannelError
-from mesh.core.addresses import SshHost, is_ssh, ssh_host
+from mesh.core.addresses import SshHost, is_private, is_ssh, is_tunnel, ssh_host, text_of
 from mesh.core.errors import Precondition
 from mesh.core.inputs import Address
+from mesh.core.relays import RelayUrl, is_web, relay_url, relays_in, split_address, without_tokens
 from mesh.transport import tcp
+from mesh.transport.pauses import Pauses
 from mesh.transport.program import NothingThere, Program
 from mesh.transport.ssh import PORTS_PER_NODE, RELAY_PORTS, Login
 from mesh.transport.tcp import DialError
 
-#: The names of routes. That of an SSH host is its URL.
+if TYPE_CHECKING:
+    from mesh.transport.relay.client import RelayClient
+
+#: The names of routes. That of a relay is its URL.
 DIRECT: Final = "direct"
+PROXY: Final = "proxy"
 COMMAND: Final = "dial_command"
 #: What a failed dial or handshake raises.
 DIAL_ERRORS: Final = (ChannelError, DialError, OSError, trio.BrokenResourceError)
@@ -47,6 +55,13 @@ class Routes:
     _peers: tuple[Address, ...] = ()
     _dial_command: str = ""
     _nursery: trio.Nursery | None = None
+    #: One for each `mesh relay`.
+    clients: tuple[RelayClient, ...] = ()
+    #: The addresses in the node's ticket, without their tokens.
+    ticket: tuple[Address, ...] = ()
+    #: Whether the user has named no relays, not even none, so that the ticket's apply.
+    _follows_ticket: bool = True
+    _proxy_pauses: Pauses = field(factory=Pauses)
 
     async def connect(self, address: Address, greet: Greet[_T]) -> tuple[trio.abc.Stream, _T, str]:
         """
@@ -58,17 +73,69 @@ class Routes:
         if is_ssh(address):
             login = self._login_for(address[0])
             return *await _through(login, address[1], greet), str(login.host)
+        if is_web(address):
+            client, room = self._client_for(address)
+            return *await _greeted(await client.dial(room), greet), str(client.url)
         try:
             return *await _greeted(await tcp.dial(address), greet), DIRECT
-        except DIAL_ERRORS:
+        except DIAL_ERRORS as error:
             if not (self._dial_command and self._nursery and address in self._peers):
-                raise
+                return *await _greeted(await self._through_proxy(address, error), greet), PROXY
         values = {"%h": address[0], "%p": str(address[1]), "%%": "%"}
         words = [
             re.sub("%[hp%]", lambda found: values[found[0]], word)
             for word in shlex.split(self._dial_command)
         ]
         return *await _greeted(await Program.start(self._nursery, words), greet), COMMAND
+
+    async def _through_proxy(self, address: Address, failure: Exception) -> trio.abc.Stream:
+        """Dial *address* through the proxy if that may help, or raise the direct *failure*."""
+        is_public = address in self.ticket and not is_private(text_of(address))
+        has_proxy = os.environ.get("https_proxy") or os.environ.get("HTTPS_PROXY")
+        if not (has_proxy and isinstance(failure, DialError)):
+            raise failure
+        if not (is_public or address in self._peers):
+            raise failure
+        from mesh.transport.proxy import proxy_for  # noqa: PLC0415 - few nodes need TLS and HTTP
+
+        try:
+            if (proxy := proxy_for(address)) is not None:
+                with self._proxy_pauses.attempt(address):
+                    return await proxy.dial(address)
+        except DialError as error:
+            raise DialError(f"{failure}; {error}") from None
+        raise failure
+
+    def _client_for(self, address: Address) -> tuple[RelayClient, str]:
+        url, room = split_address(address)
+        if url is None:
+            raise DialError("not a valid address on a relay")
+        for client in self.clients:
+            if str(client.url) == str(url):
+                return client, room
+        raise DialError(f"not tried, because it needs --relay with the whole URL of {url}")
+
+    def _clients_for(self, relays: Iterable[str]) -> tuple[RelayClient, ...]:
+        """Return a client for each `mesh relay` among *relays*, keeping those that exist."""
+        kept = {client.url: client for client in self.clients}
+        urls = {str(url): url for url in map(relay_url, relays) if url is not None}
+        return tuple(kept.get(url) or _new_client(url) for url in urls.values())
+
+    def with_ticket(self, addresses: Sequence[Address]) -> Routes:
+        """Return the routes of a node whose ticket has these *addresses*."""
+        clients = self._clients_for(relays_in(addresses)) if self._follows_ticket else self.clients
+        ticket = tuple((without_tokens(host), port) for host, port in addresses)
+        return evolve(self, clients=clients, ticket=ticket, proxy_pauses=Pauses())
+
+    def for_ticket(self, address: Address) -> Address | None:
+        """Return *address* with its relay's token, if any; None if this node does not know that."""
+        if not is_web(address):
+            return address
+        try:
+            client, room = self._client_for(address)
+        except DialError:
+            return None
+        return f"{client.url.whole}/{room}", address[1]
 
     async def changed(
         self, *, relays: Sequence[str] | None = None, peers: Sequence[Address] | None = None
@@ -91,13 +158,16 @@ class Routes:
             if logins.get(login.host) is not login:
                 login.scope.cancel()
         listening = tuple(login for host, login in logins.items() if host in wanted)
-        return evolve(self, logins=tuple(logins.values()), relays=listening, peers=peers)
+        routes = evolve(self, logins=tuple(logins.values()), relays=listening, peers=peers)
+        if relays is None:
+            return routes
+        return evolve(routes, clients=self._clients_for(relays), follows_ticket=False)
 
     async def _log_in(self, host: SshHost) -> Login:
         if self._nursery is None:
             raise Precondition(
                 f"this node runs inside a Python program, and cannot log in to {host}",
-                hint="run the node with `mesh up`, and use mesh.connect in the program",
+                hint="use the URL of a `mesh relay`, or run the node with `mesh up`",
             )
         login = Login(host, self._nursery)
         await login.resolve_alias()
@@ -114,13 +184,27 @@ class Routes:
         # Several hosts may share a name and differ in their ports.
         return min(named, key=lambda login: (login.host != host, login.public.port != host.port))
 
-    def on_relays(self, ticket: Sequence[Address]) -> list[Address]:
-        """Return where the inviter would be if it ran on a relay itself, unless it names one."""
-        ports = () if any(map(is_ssh, ticket)) else sorted({port for _, port in ticket})
-        return [(str(login.public), port) for login in self.relays for port in ports]
+    def first_addresses(self, members: Iterable[NodeKey]) -> list[Address]:
+        """
+        Return where a new node seeks the *members* that its ticket's grants name, and others.
+
+        Beside the ticket's addresses, those are their rooms on each `mesh relay`, and where the
+        inviter would be if it ran on an SSH host itself.
+        """
+        has_ssh = any(map(is_ssh, self.ticket))
+        ports = () if has_ssh else sorted({at[1] for at in self.ticket if not is_tunnel(at)})
+        hosts = [(str(login.public), port) for login in self.relays for port in ports]
+        rooms = [client.address_of(member) for member in members for client in self.clients]
+        return list(dict.fromkeys((*self.ticket, *hosts, *rooms)))
 
 
 TCP_ONLY: Final = Routes()
+
+
+def _new_client(url: RelayUrl) -> RelayClient:
+    from mesh.transport.relay.client import RelayClient  # noqa: PLC0415 - few nodes need WebSocket
+
+    return RelayClient(url)
 
 
 async def _greeted(stream: trio.abc.Stream, greet: Greet[_T]) -> tuple[trio.abc.Stream, _T]:
@@ -148,9 +232,13 @@ async def _through(login: Login, first: int, greet: Greet[_T]) -> tuple[trio.abc
 
 @asynccontextmanager
 async def open_routes(
-    relays: Sequence[str] = (), peers: Sequence[Address] = (), dial_command: str = ""
+    relays: Sequence[str] | None = None, peers: Sequence[Address] = (), dial_command: str = ""
 ) -> AsyncIterator[Routes]:
-    """Keep logins to *relays* and to the SSH hosts of *peers*, all of which the user has named."""
+    """
+    Keep logins to the SSH hosts among *relays* and *peers*, all of which the user has named.
+
+    If *relays* is None, the node uses each `mesh relay` that its ticket names.
+    """
     async with trio.open_nursery() as nursery:
         routes = Routes(dial_command=dial_command, nursery=nursery)
         yield await routes.changed(relays=relays, peers=peers)

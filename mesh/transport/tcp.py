@@ -62,6 +62,22 @@ class DialError(Exception):
     """A TCP connection to a peer could not be opened. The message gives the cause."""
 
 
+class Obstacle(DialError):
+    """
+    A failed connection whose remedy is known.
+
+    Attributes:
+        needs_restart: Whether the remedy changes the node's environment.
+        is_refusal: Whether a server has said no, and may ban a client that keeps asking.
+    """
+
+    def __init__(
+        self, cause: str, remedy: str, *, needs_restart: bool = False, is_refusal: bool = False
+    ) -> None:
+        super().__init__(cause)
+        self.remedy, self.needs_restart, self.is_refusal = remedy, needs_restart, is_refusal
+
+
 def is_loopback(host: str) -> bool:
     """Whether *host* is a loopback address or the name `localhost`."""
     try:

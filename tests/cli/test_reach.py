@@ -109,5 +109,5 @@ def test_join_uses_a_tickets_host_only_if_confirmed(
     monkeypatch.setattr("sys.stdin", stdin)
     app = SimpleNamespace(is_json=False, note=print, home=SimpleNamespace(path=tmp_path))
     options = join._with_confirmed_relay(app, "ticket", Options(str(tmp_path)))
-    relays = ("ssh://u@host",) if is_used else ()
-    assert options.relays == (options.unsaved_settings or {}).get("relays", ()) == relays
+    relays = ("ssh://u@host",) if is_used else None
+    assert options.relays == (options.unsaved_settings or {}).get("relays") == relays

@@ -47,6 +47,8 @@ MODULES: Final = {
     "snapshot": "disks",
     "storage": "disks",
     "beads": "trackers",
+    "relay": "relays",
+    "relay_url": "relays",
 }
 
 

@@ -15,6 +15,7 @@ from crdt.codec import decode
 from mesh.core.addresses import text_of
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
+from mesh.core.relays import read_relays, without_tokens
 from mesh.core.workers import is_job_session
 from mesh.engine.wire import read_address
 from mesh.features.access.reusable_tickets import (
@@ -310,7 +311,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         "tickets": tickets,
         "expires_at": iso(exp_ms),
         "role": role.name,
-        "addresses": [text_of(address) for address in addresses],
+        "addresses": [without_tokens(text_of(address)) for address in addresses],
     }
     grant = decode_ticket(tickets[0]).grant
     if record := Reusable.of(node.replica.entry_store.ledger.links.acts[grant]):
@@ -340,7 +341,11 @@ async def network(context: Context, args: NetworkArgs) -> NetworkResult:
     if not context.is_running:
         raise Precondition("the node is not running", hint="start it: mesh up")
     peers, advertise = _checked(args["peers"]), _checked(args["advertise"])
-    await context.node.change_network(peers=peers, advertise=advertise, relays=args["relays"])
+    try:
+        relays = None if args["relays"] is None else read_relays(args["relays"])
+    except ValueError as error:
+        raise UsageError(str(error), hint="correct the argument relays") from None
+    await context.node.change_network(peers=peers, advertise=advertise, relays=relays)
     return {"advertised": [text_of(address) for address in context.node.advertised]}
 
 

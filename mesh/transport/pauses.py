@@ -1,0 +1,55 @@
+"""A longer backoff than the engine's, for dials that cost a third party: a relay or a proxy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import trio
+
+from crdt.classes import define, field, frozen
+from mesh.core.inputs import Address
+from mesh.core.limits import PEERS_MAX
+from mesh.transport.tcp import DialError, Obstacle
+
+#: The first pause, which doubles with each further failure.
+PAUSE_S_MIN: Final = 0.25
+#: A member that returns dials the others itself, so they need not ask often.
+PAUSE_S_MAX: Final = 30.0
+
+
+@frozen
+class _Pause:
+    length_s: float
+    until_s: float
+    error: DialError
+
+
+@define(eq=False)
+class Pauses:
+    """Repeats the last failure of an address for a while, in place of dialling it."""
+
+    #: At most `PEERS_MAX`, the oldest first.
+    _pauses: dict[Address, _Pause] = field(factory=dict)
+
+    @contextmanager
+    def attempt(self, address: Address) -> Iterator[None]:
+        """Enclose a dial of *address*. Raises its last DialError during a pause."""
+        last = self._pauses.get(address)
+        if last is not None and trio.current_time() < last.until_s:
+            raise last.error.with_traceback(None)
+        try:
+            yield
+        except DialError as error:
+            length_s = min(2 * last.length_s, PAUSE_S_MAX) if last else PAUSE_S_MIN
+            if isinstance(error, Obstacle) and error.is_refusal:
+                length_s = PAUSE_S_MAX
+            self._pauses[address] = _Pause(length_s, trio.current_time() + length_s, error)
+            if len(self._pauses) > PEERS_MAX:
+                del self._pauses[next(iter(self._pauses))]
+            raise
+        self._pauses.pop(address, None)
+
+    def clear(self) -> None:
+        self._pauses.clear()

@@ -1,0 +1,11 @@
+"""
+`mesh relay`: a meeting point for nodes that accept no connections.
+
+Each node keeps one idle WebSocket at the relay, in its *room*. A caller asks for that room, the
+relay joins the two sockets, and the node opens another. The ordinary handshake runs inside, so the
+relay is no member, and sees only addresses, keys, times and sizes. It stores nothing.
+
+WebSocket passes the proxies and TLS front ends that let a web page through.
+
+Source: docs/internals/formats/relay.md.
+"""
