@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from mesh.api.sdk.blocking import Blocking
     from mesh.api.sdk.connection import connect
     from mesh.api.sdk.documents import Event, Worknode
-    from mesh.api.sdk.errors import Stopped, TaskFailed
+    from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.mapping import Outcome
     from mesh.api.sdk.session import Session
-    from mesh.api.sdk.work import BlockingTask, Fail, Snooze, Task
+    from mesh.api.sdk.work import BlockingTask, Task
     from mesh.core.errors import (
         BackPressure,
         Conflict,
@@ -78,14 +78,14 @@ _SDK = {
     "Conflict": "core.errors",
     "Denied": "core.errors",
     "Event": "api.sdk.documents",
-    "Fail": "api.sdk.work",
+    "Fail": "api.sdk.errors",
     "MeshError": "core.errors",
     "Node": "api.embedded",
     "NotFound": "core.errors",
     "Outcome": "api.sdk.mapping",
     "Precondition": "core.errors",
     "Session": "api.sdk.session",
-    "Snooze": "api.sdk.work",
+    "Snooze": "api.sdk.errors",
     "Stopped": "api.sdk.errors",
     "Task": "api.sdk.work",
     "TaskFailed": "api.sdk.errors",

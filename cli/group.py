@@ -49,7 +49,7 @@ HANDWRITTEN: Final[Mapping[str, tuple[str, str]]] = {
         "cli.commands.sandbox:sandbox",
         "Run a command confined, as `mesh work --sandbox` would.",
     ),
-    "drain": ("cli.commands.work:drain", "Let `mesh work` finish its running tasks and exit."),
+    "drain": ("cli.commands.drain:drain", "Let `mesh work` finish its running tasks and exit."),
     "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),
     "setup": ("cli.commands.setup:setup", "Set this repository up for `mesh work`, and try it."),
     "install-hooks": (

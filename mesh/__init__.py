@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from mesh.api.sdk.blocking import Blocking
     from mesh.api.sdk.connection import connect
     from mesh.api.sdk.documents import Event, Worknode
-    from mesh.api.sdk.errors import Stopped, TaskFailed
+    from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.mapping import Outcome
     from mesh.api.sdk.session import Session
-    from mesh.api.sdk.work import BlockingTask, Fail, Snooze, Task
+    from mesh.api.sdk.work import BlockingTask, Task
     from mesh.core.errors import (
         BackPressure,
         Conflict,
@@ -68,7 +68,7 @@ _MODULES: Final = {
     "Conflict": "mesh.core.errors",
     "Denied": "mesh.core.errors",
     "Event": "mesh.api.sdk.documents",
-    "Fail": "mesh.api.sdk.work",
+    "Fail": "mesh.api.sdk.errors",
     "MeshError": "mesh.core.errors",
     "Node": "mesh.api.embedded",
     "NotFound": "mesh.core.errors",
@@ -76,7 +76,7 @@ _MODULES: Final = {
     "Precondition": "mesh.core.errors",
     "Pruned": "mesh.core.errors",
     "Session": "mesh.api.sdk.session",
-    "Snooze": "mesh.api.sdk.work",
+    "Snooze": "mesh.api.sdk.errors",
     "Stopped": "mesh.api.sdk.errors",
     "Task": "mesh.api.sdk.work",
     "TaskFailed": "mesh.api.sdk.errors",

@@ -19,7 +19,7 @@ from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.connection import Connection
 from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
-from mesh.features.tasks.claim_reaper import release_claims_of
+from mesh.features.runs.claim_reaper import release_claims_of
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import init_mesh, prepare_join

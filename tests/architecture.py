@@ -20,6 +20,7 @@ PURE_PACKAGES = (
     "crdt",
     "capability",
     "mesh.core",
+    "mesh.runs",
     "mesh.worker.queue",
     "mesh.worknode",
     "mesh.channel",

@@ -83,7 +83,7 @@ def test_a_node_starts_without_the_http_server() -> None:
     for name in (
         "mesh.api.socket.server",
         "mesh.features.automation.runner",
-        "mesh.features.tasks.claim_reaper",
+        "mesh.features.runs.claim_reaper",
         "mesh.node.node",
     ):
         loaded = rules.heavy_at_import(name, modules(), rules.SERVERS)

@@ -1,4 +1,4 @@
-"""`mesh work` and `mesh drain`."""
+"""`mesh work`."""
 
 from __future__ import annotations
 
@@ -30,9 +30,8 @@ from cli.worker.setting_options import SectionedCommand, section, setting_option
 from cli.worker.shown_settings import settings_text, shown_settings
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
-from mesh.observe.processes import identity, is_running
-from mesh.storage.worker_registry import registrations
-from mesh.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
+from mesh.observe.processes import identity
+from mesh.runs.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from mesh.worker.clock import SYSTEM
 from mesh.worker.connection import Connection, NodeDown, is_transient
 from mesh.worker.execution import Toolkit
@@ -291,25 +290,3 @@ def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
     finally:
         for number, handler in previous.items():
             signal.signal(number, handler)
-
-
-@command("drain")
-@click.option("--wait", is_flag=True, help="Wait until the workers have exited.")
-def drain(app: App, *, wait: bool) -> int:
-    """
-    Let this machine's `mesh work` processes finish their running tasks and exit.
-
-    Workers that are started later are not affected. The node need not be running.
-    """
-    home = app.home.open(app.home.path)
-    workers = [worker for worker in registrations(home.path) if is_running(worker.process)]
-    for worker in workers:
-        worker.drain()
-    while wait and (remaining := sum(is_running(worker.process) for worker in workers)):
-        app.progress(f"waiting for {remaining} of {len(workers)} workers")
-        time.sleep(0.2)
-    subject = f"{len(workers)} worker{'' if len(workers) == 1 else 's'}"
-    text = f"{subject} exited" if wait else f"{subject} will exit after the running tasks"
-    data = {"workers": [worker.process.pid for worker in workers]}
-    app.done(data, text if workers else "no worker is running")
-    return 0

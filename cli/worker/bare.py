@@ -9,7 +9,7 @@ from attrs import evolve
 
 from cli.worker.setting_options import clone_settings
 from mesh.core.errors import Conflict, Denied, MeshError
-from mesh.worker.breaker import Breaker
+from mesh.runs.breaker import Breaker
 from mesh.worker.connection import Connection
 from mesh.worker.git import preflight
 from mesh.worker.git.bundles import BundleRemote

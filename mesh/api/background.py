@@ -41,7 +41,8 @@ def services(
     from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
-    from mesh.features.tasks import claim_reaper, delegation, metering, reconciler  # noqa: PLC0415
+    from mesh.features.runs import claim_reaper, metering  # noqa: PLC0415
+    from mesh.features.tasks import delegation, reconciler  # noqa: PLC0415
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
     def setting(name: str, default: Any = "") -> Any:

@@ -18,7 +18,8 @@ from crdt.classes import frozen
 from mesh.api.background import run_with_restart, services
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import BackgroundTasks
-from mesh.api.sdk.session import Caller, Session
+from mesh.api.sdk.link import Caller
+from mesh.api.sdk.session import Session
 from mesh.api.sdk.state import SessionState
 from mesh.core.addresses import is_ssh
 from mesh.core.errors import NotFound, Precondition, UsageError
@@ -26,7 +27,7 @@ from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
 from mesh.core.relays import WEB
 from mesh.features.events.watch import EventStream
-from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.node import node as plain
 from mesh.operations.args import WatchArgs
 from mesh.operations.arguments import check
@@ -60,7 +61,7 @@ _TYPES: Final = {
 class Node(plain.Node, Session):
     """A mesh node that runs in this process and has the SDK's methods; see `open_node`."""
 
-    def __init__(self, parts: Parts, group: TaskGroup) -> None:
+    def __init__(self, parts: Parts, group: BackgroundTasks) -> None:
         plain.Node.__init__(self, parts)
         self.caller = Caller.of("")
         self.state = SessionState(self, group, self.home.path)
@@ -181,7 +182,7 @@ async def open_node(
         opening, serve=serve, housekeeping=housekeeping, programs=programs, alerts=not is_offline
     ) as node:
         if not is_offline:
-            node.state.group.start_soon(_warn_if_blocked, node, time.monotonic())
+            node.state.link.start(_warn_if_blocked, node, time.monotonic())
         yield node
 
 
@@ -235,7 +236,7 @@ async def _warn_if_blocked(node: Node, ran_s: float) -> None:
 async def _embedded(running: plain.Node) -> AsyncIterator[tuple[Node, TaskGroup]]:
     """Add the SDK's methods to *running*, and yield it with a group for its background tasks."""
     background = BackgroundTasks()
-    node = Node(running._parts, background.group)  # noqa: SLF001 - it is the same node
+    node = Node(running._parts, background)  # noqa: SLF001 - it is the same node
     running.services.on_close(node.services.close)
     try:
         async with background:

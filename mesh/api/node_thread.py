@@ -7,16 +7,14 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import trio
 
 from mesh.api.embedded import Node
 from mesh.api.sdk.connection import Connection, Request, SocketSession
+from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.core.errors import Unavailable
-
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
 
 _T = TypeVar("_T")
 
@@ -84,8 +82,8 @@ class NodeThread:
 class _ThreadSession(SocketSession):
     """A session that ends with its node, instead of waiting for a restart."""
 
-    def __init__(self, thread: NodeThread, session: str, group: TaskGroup) -> None:
-        super().__init__(thread.started.result().home, session, group)
+    def __init__(self, thread: NodeThread, session: str, background: BackgroundTasks) -> None:
+        super().__init__(thread.started.result().home, session, background)
         self._thread = thread
 
     def request(self, operation: str, arguments: dict[str, Any]) -> Request:

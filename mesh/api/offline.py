@@ -9,7 +9,7 @@ from typing import Any
 import trio
 
 from mesh.features.index.service import index_of
-from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.features.tasks.reconciler import reconcile
 from mesh.node.node import open_node
 from mesh.operations.context import Context

@@ -35,6 +35,7 @@ from mesh.node.first_sync import CONTACT_S_MAX, catch_up, receive_log
 from mesh.node.node import LISTEN, open_node
 from mesh.node.setup import OtherTicket, init_mesh, mesh_in, prepare_join
 from mesh.node.ticket_exchange import ticket_for
+from mesh.observe.limits import raise_open_files_limit
 from mesh.replica.transient import is_ephemeral
 from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.storage.home import Home, default_home
@@ -265,6 +266,7 @@ def _check_address(address: object) -> None:
 
 @asynccontextmanager
 async def _running(plan: _Plan) -> AsyncIterator[Node]:
+    raise_open_files_limit()
     tickets = joining.split_tickets(plan.tickets)
     async with AsyncExitStack() as stack:
         while True:

@@ -862,6 +862,19 @@ class LogsArgs(TypedDict):
     after: int | None
 
 
+class LoopOutlookArgs(TypedDict):
+    node: str
+    under: str | None
+    skills: str | None
+    owner: str | None
+    loop: int | None
+
+
+class LoopRecallArgs(TypedDict):
+    owner: str | None
+    loop: int | None
+
+
 class LoopReportArgs(TypedDict):
     runs: tuple[tuple[str, Any], ...]
 
@@ -879,8 +892,10 @@ class LoopTakeArgs(TypedDict):
     until_empty: bool
     handler: bool
     request: str | None
+    probe: float | None
     seconds: float
     owner: str | None
+    loop: int | None
 
 
 class LoopWatchArgs(TypedDict):
@@ -1416,6 +1431,10 @@ class ValuesResultsArgs(TypedDict):
     nodes: tuple[str, ...]
     watch: str | None
     seconds: float
+
+
+class ValuesWaitsArgs(TypedDict):
+    nodes: tuple[str, ...]
 
 
 class ViewListArgs(TypedDict):

@@ -22,8 +22,9 @@ from mesh.api.socket.download import download
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError, NotFound
 from mesh.core.file_names import safe_file_name
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.plain import brief_of
-from mesh.worker.protocols import Abort, Assignment, Command, Outcome, Report
+from mesh.worker.protocols import Abort, Assignment, Command
 
 if TYPE_CHECKING:
     from mesh.features.coding_agents.attachments import Attachment

@@ -14,9 +14,9 @@ from mesh.core.errors import MeshError, NotFound, StorageError, Unavailable, Usa
 from mesh.core.sessions import Process
 from mesh.core.workers import HANDOVER_S
 from mesh.operations.specs import OPERATIONS
+from mesh.runs.backoff import Backoff
 from mesh.storage.home import Home
 from mesh.worker import legacy_node
-from mesh.worker.backoff import Backoff
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.results import Caller
 from mesh.worker.uploads import Outbox, Upload

@@ -1,5 +1,5 @@
 """
-Executing one attempt: the I/O around the state machine in `mesh.worker.attempt`.
+Executing one attempt: the I/O around the state machine in `mesh.runs.attempt`.
 
 The calling thread reads the command's output, and meanwhile calls the node only to fetch a message
 that interrupts it. Helper threads watch the claim, report progress and make checkpoints.
@@ -21,11 +21,12 @@ from attrs import define, evolve, field, frozen
 from mesh.core.errors import MeshError, NotFound
 from mesh.core.workers import ClaimState
 from mesh.observe.masking import TRACKED_VARIABLE, MaskedStream, Masker, tracked_digests
+from mesh.runs.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
+from mesh.runs.backoff import Backoff
+from mesh.runs.outcomes import Fault, Message, Outcome, Report
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worker import confinement, machine
 from mesh.worker.attachments import Copies, input_file
-from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
-from mesh.worker.backoff import Backoff
 from mesh.worker.confinement import Cell, Seat
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.plain import PlainDriver, Tail
@@ -36,10 +37,6 @@ from mesh.worker.protocols import (
     Checkout,
     Command,
     Driver,
-    Fault,
-    Message,
-    Outcome,
-    Report,
     Run,
     Stream,
     Workspace,

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from mesh.core.errors import Unavailable
-from mesh.worker.protocols import Fault, Outcome, Report
+from mesh.runs.outcomes import Fault, Outcome, Report
 
 #: A disk with less free space counts as full. A guess.
 _FREE_BYTES_MIN: Final = 1024 * 1024

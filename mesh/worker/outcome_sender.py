@@ -11,13 +11,14 @@ from attrs import define, evolve
 
 from mesh.core.errors import Conflict, MeshError, Precondition
 from mesh.core.workers import ClaimState
+from mesh.runs.attempt import final_call
+from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.storage import spool
-from mesh.worker.attempt import final_call
 from mesh.worker.connection import Connection, is_transient
-from mesh.worker.protocols import Assignment, Call, Outcome, Report
+from mesh.worker.protocols import Assignment
 
 if TYPE_CHECKING:
-    from mesh.features.tasks.worker_queue import WorkerClaim
+    from mesh.features.runs.worker_queue import WorkerClaim
 
 #: As `worker_note` allows, at four bytes each.
 NOTE_CHARACTERS_MAX: Final = 8_000

@@ -10,7 +10,8 @@ from attrs import define, field, frozen
 
 from mesh.core.errors import MeshError, NotFound, UsageError
 from mesh.core.excerpts import last_lines, without_first_word
-from mesh.worker.protocols import Assignment, Checkout, Command, Outcome, Report, Stream
+from mesh.runs.outcomes import Outcome, Report
+from mesh.worker.protocols import Assignment, Checkout, Command, Stream
 
 #: The exit code by which a command defers its task: EX_TEMPFAIL of sysexits.h.
 LATER: Final = 75

@@ -21,11 +21,12 @@ and the `Checkout`. To end an attempt early, raise `Abort`; any other exception 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from enum import Enum, auto
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from attrs import field, frozen
+
+from mesh.runs.outcomes import Report
 
 if TYPE_CHECKING:
     from mesh.features.agents.claim_views import WorkView
@@ -36,105 +37,6 @@ if TYPE_CHECKING:
     from mesh.worker.services import Services
 
 Stream = Literal["stdout", "stderr"]
-
-
-class Outcome(Enum):
-    """The outcome of one attempt at a task."""
-
-    DONE = auto()
-    #: The task is at fault. This uses one of its attempts.
-    TASK_FAILED = auto()
-    #: The worker is at fault. The task is released and the worker pauses.
-    WORKER_FAILED = auto()
-    #: The worker was stopped before the command had finished.
-    INTERRUPTED = auto()
-    #: A hard budget or the brake has stopped the command. No limit on reruns counts this.
-    STOPPED = auto()
-    #: The task was cancelled, archived or taken over.
-    LOST = auto()
-    #: The task is released, and offered again after `Report.retry_after_s`.
-    DEFERRED = auto()
-    NEEDS_ANSWER = auto()
-
-
-class Fault(Enum):
-    """
-    A problem that cannot be the task's fault, such as an exhausted quota or a full disk.
-
-    It never uses an attempt, and makes `mesh work --until-empty` exit with code 7.
-    """
-
-    QUOTA = auto()
-    LOGIN = auto()
-    #: The provider is overloaded.
-    CAPACITY = auto()
-    #: The provider does not know the model.
-    MODEL = auto()
-    #: The agent cannot connect to its provider.
-    NETWORK = auto()
-    #: The provider refuses even a minimal request, for a reason that is none of these.
-    PROVIDER = auto()
-    #: The machine could not start the command, or not keep its work.
-    MACHINE = auto()
-
-    @property
-    def is_often_brief(self) -> bool:
-        return self in {Fault.CAPACITY, Fault.NETWORK, Fault.MACHINE}
-
-
-@frozen
-class Call:
-    """A request to send to the node: an operation's name and its JSON arguments."""
-
-    operation: str
-    arguments: Mapping[str, Any]
-
-
-def as_pairs(arguments: Mapping[str, Any]) -> list[list[Any]]:
-    """Return one operation's *arguments* in the form in which another operation takes them."""
-    return [[name, value] for name, value in arguments.items()]
-
-
-@frozen
-class Message:
-    """A run's whole final message. It *is_summary* if the run said that the task was done."""
-
-    text: str
-    is_summary: bool
-
-
-@frozen
-class Report:
-    """
-    The outcome of one attempt at a task, with everything to send to the node about it.
-
-    Attributes:
-        text: The result if the task is done, otherwise the reason. The worker masks secrets in it.
-        reset_at_s: When the coding agent's quota resets, in Unix seconds, if known.
-        skip_s: How long this worker alone skips the task. With DEFERRED and a `retry_after_s` of 0,
-            other workers are offered it at once.
-        done_arguments: Further arguments for the `done` operation.
-        records: Operations to perform first, whatever the outcome, such as recording token usage.
-            They are saved to disk with the result and may be sent twice, so they must be
-            idempotent. One that the node refuses is reported and dropped.
-        remark: What the worker prints after a task that is done. It is not masked.
-        message: Goes into the work log if the task is not done. It is masked like *text*.
-        is_judged: The run has finished, and a check has then failed through the task's own fault.
-        is_agents_fault: The coding agent or its provider could not work, while another might.
-    """
-
-    outcome: Outcome
-    text: str = ""
-    fault: Fault | None = None
-    reset_at_s: float | None = None
-    retry_after_s: int = 300
-    skip_s: float = 0.0
-    done_arguments: Mapping[str, Any] = field(factory=dict)
-    records: tuple[Call, ...] = ()
-    remark: str = ""
-    message: Message | None = None
-    is_judged: bool = False
-    is_agents_fault: bool = False
 
 
 class Abort(Exception):

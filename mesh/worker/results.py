@@ -21,11 +21,12 @@ if TYPE_CHECKING:
     from mesh.features.landing.role import Advanced, EarlierLanding, RoleView
     from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
-    from mesh.features.tasks.attempt_end import Finished
-    from mesh.features.tasks.metering import Allowance
+    from mesh.features.runs.attempt_end import Finished
+    from mesh.features.runs.claim_status import WorkerStatus
+    from mesh.features.runs.metering import Allowance
+    from mesh.features.runs.worker_queue import WorkerClaim
     from mesh.features.tasks.ready import BacklogCounts
     from mesh.features.tasks.steering import Instructions
-    from mesh.features.tasks.worker_queue import WorkerClaim, WorkerStatus
     from mesh.worknode.names import WorknodeRef
 
 Args = Mapping[str, Any]

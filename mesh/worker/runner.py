@@ -27,17 +27,18 @@ from mesh.core.sessions import of_process
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.limits import raise_open_files_limit
 from mesh.observe.process_tree import WORKER_MARKER
+from mesh.runs.breaker import Breaker
+from mesh.runs.outcomes import Fault, Outcome, Report, as_pairs
 from mesh.storage.worker_registry import Registration, clear_stop, record_stop
-from mesh.worker.breaker import Breaker
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
 from mesh.worker.landing.job import Host, LandingJob
 from mesh.worker.outcome_sender import OutcomeSender
-from mesh.worker.protocols import Assignment, Fault, Outcome, Report, as_pairs
+from mesh.worker.protocols import Assignment
 
 if TYPE_CHECKING:
-    from mesh.features.tasks.worker_queue import WorkerClaim
+    from mesh.features.runs.worker_queue import WorkerClaim
 
 #: How long one call waits in the node.
 _WAIT_S: Final = 300.0

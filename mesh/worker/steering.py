@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from attrs import define, evolve, field
 
 from mesh.core.errors import MeshError, NotFound
+from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.worker.attachments import prompt_lines
 from mesh.worker.outcome_sender import note_call
 from mesh.worker.plain import brief_of
-from mesh.worker.protocols import Assignment, Call, Outcome, Report
+from mesh.worker.protocols import Assignment
 
 if TYPE_CHECKING:
     from mesh.features.agents.claim_views import WorkView

@@ -8,7 +8,8 @@ from typing import Any
 
 from attrs import field, frozen
 
-from mesh.worker.protocols import Assignment, Client, Report
+from mesh.runs.outcomes import Report
+from mesh.worker.protocols import Assignment, Client
 from mesh.worker.services import Services
 
 

@@ -11,6 +11,8 @@ from typing import Final
 #: Of `mesh.worknode.stops`.
 STOPS: Final = "_stops"
 STOP_MARKS: Final = "_stop_marks"
+#: Of `mesh.worknode.cancelled_swarms`.
+KEPT_CAPACITY: Final = "_kept_capacity"
 #: Of `mesh.features.reporting.responses`.
 RESPONSES: Final = "_responses"
 #: Of `mesh.worknode.withdrawals`.
@@ -18,5 +20,5 @@ ARCHIVED_UNFINISHED: Final = "_archived_unfinished"
 CANCELLED_UNFINISHED: Final = "_cancelled_unfinished"
 
 BOOKKEEPING: Final = frozenset(
-    {STOPS, STOP_MARKS, RESPONSES, ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED}
+    {STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES, ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED}
 )

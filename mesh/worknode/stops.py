@@ -29,6 +29,7 @@ from capability.values import Value
 from crdt.cells import LOG, REGISTER, SET, CellKey, DotCell, RegisterCell, dot_entry, dot_index
 from crdt.classes import frozen
 from mesh.core.writes import AddToSet, Append, RemoveFromSet, SetRegister, Write
+from mesh.worknode import cancelled_swarms
 from mesh.worknode.bookkeeping import STOP_MARKS, STOPS
 from mesh.worknode.delivery import QUESTION
 from mesh.worknode.goals import is_goal
@@ -88,7 +89,14 @@ class CancelledGoal:
     """The cancellation of a goal, which is derived from its history."""
 
 
-Stop: TypeAlias = Braked | Paused | Proposed | FollowUp | Asked | Cancelled | CancelledGoal
+@frozen
+class CancelledSwarm:
+    """The cancellation of a swarm; see `mesh.worknode.cancelled_swarms`."""
+
+
+Stop: TypeAlias = (
+    Braked | Paused | Proposed | FollowUp | Asked | Cancelled | CancelledGoal | CancelledSwarm
+)
 
 
 class Activity(Flag):
@@ -113,18 +121,23 @@ class Rule(NamedTuple):
 
 #: Of several stops on one item, people are told of the first.
 RULES: Final[Mapping[type[Stop], Rule]] = {
-    #                   stage               bars                   inherited  lifted by
-    Asked:         Rule(Stage.NEEDS_ANSWER, OFFER | LANDING,       False,     "answer"),
-    Braked:        Rule(Stage.PAUSED,       OFFER | LANDING | RUN, True,      "resume"),
-    Paused:        Rule(Stage.PAUSED,       OFFER | LANDING,       True,      "resume"),
-    FollowUp:      Rule(Stage.REVIEW,       OFFER | LANDING,       True,      "review"),
-    Proposed:      Rule(Stage.PAUSED,       OFFER | LANDING,       True,      "review"),
-    Cancelled:     Rule(Stage.CANCELLED,    OFFER | LANDING,       True,      "reopen"),
-    CancelledGoal: Rule(Stage.CANCELLED,    OFFER | LANDING | RUN, True,      "reopen"),
+    #                    stage               bars                   inherited  lifted by
+    CancelledSwarm: Rule(Stage.CANCELLED,    OFFER | LANDING | RUN, True,      "reopen"),
+    Asked:          Rule(Stage.NEEDS_ANSWER, OFFER | LANDING,       False,     "answer"),
+    Braked:         Rule(Stage.PAUSED,       OFFER | LANDING | RUN, True,      "resume"),
+    Paused:         Rule(Stage.PAUSED,       OFFER | LANDING,       True,      "resume"),
+    FollowUp:       Rule(Stage.REVIEW,       OFFER | LANDING,       True,      "review"),
+    Proposed:       Rule(Stage.PAUSED,       OFFER | LANDING,       True,      "review"),
+    Cancelled:      Rule(Stage.CANCELLED,    OFFER | LANDING,       True,      "reopen"),
+    CancelledGoal:  Rule(Stage.CANCELLED,    OFFER | LANDING | RUN, True,      "reopen"),
 }  # fmt: skip
 
 #: The stops that older nodes and the released JSON call a pause.
 PAUSES: Final = (Braked, Paused, FollowUp, Proposed)
+#: The cancellations that end the runs below them.
+CALLING_OFF: Final = tuple(
+    kind for kind, rule in RULES.items() if rule.stage is Stage.CANCELLED and RUN in rule.bars
+)
 
 
 class Barrier(NamedTuple):
@@ -145,7 +158,7 @@ _PAUSE: Final[CellKey] = (NS_PLAIN, "_pause", REGISTER)
 _QUESTION: Final[CellKey] = (NS_PLAIN, QUESTION, REGISTER)
 _STATUS: Final[CellKey] = (*STATUS, REGISTER)
 _LIMIT: Final[CellKey] = (NS_PLAIN, "agents_max", REGISTER)
-_TRACES: Final = frozenset({_MARKS, _PAUSE, _QUESTION})
+_TRACES: Final = frozenset({_STOPS, _MARKS, _PAUSE, _QUESTION})
 #: How the set stores a stop. A question is stored as `{"asked": TEXT}`.
 _NAMES: Final[Mapping[Stop, str]] = {
     Braked(): "braked",
@@ -174,6 +187,8 @@ def standing(store: Store, item: WorknodeId, status: str | None = None) -> tuple
     others = _other_stops(store, item, status)
     if status == CANCELLED:
         others.add(CancelledGoal() if is_goal(record) else Cancelled())
+    if cancelled_swarms.is_cancelled(record):
+        others.add(CancelledSwarm())
     stops = [*_questions(store, item, status), *others]
     return tuple(stop for kind in RULES for stop in stops if isinstance(stop, kind))
 
@@ -338,7 +353,10 @@ def explain_status(writer: HistoryWriter, batch: Collection[Write]) -> list[Writ
         kept, added = _other_stops(store, item, _status(store, item)) - {Cancelled()}, [Paused()]
     elif statuses[-1].value == CANCELLED:
         added = [Cancelled()]
-    return [*_set_writes(writer, (*PAUSES, Cancelled), kept, added), *_mark(writer)]
+    writes = _set_writes(writer, (*PAUSES, Cancelled), kept, added)
+    if statuses[-1].value not in {"paused", "closed"} and writer.may_append:
+        writes += cancelled_swarms.lift(_record(store, item), item)
+    return [*writes, *_mark(writer)]
 
 
 def _set_writes(
@@ -406,7 +424,11 @@ def mirror_writes(writer: HistoryWriter) -> list[Write]:
     """Return the writes after which older nodes read the stops that stand. They lift nothing."""
     if not writer.may_append:
         return []
-    return _mirror_questions(writer) or _mirror_pauses(writer)
+    return (
+        _mirror_questions(writer)
+        or _mirror_pauses(writer)
+        or cancelled_swarms.mirror_writes(_record(writer.store, writer.task), writer.task)
+    )
 
 
 def _mirror_questions(writer: HistoryWriter) -> list[Write]:

@@ -25,6 +25,7 @@ from crdt.classes import frozen
 from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
+from mesh.worknode.cancelled_swarms import real_capacity
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.gates import checked_task, gate_cells
@@ -227,7 +228,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         has_time_limit=_number(cells, "max_duration") is not None,
         ended_ms=ended_ms,
         claims_max=claims_max(record),
-        capacity=_number(cells, "capacity") if kind == "swarm" else None,
+        capacity=real_capacity(record) if kind == "swarm" else None,
         task_lifetime_s=_duration(cells, "expires_after") if kind == "swarm" else None,
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),
         not_before_ms=not_before_ms,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from capability.ids import WorknodeId
@@ -31,9 +32,21 @@ def task_messages(store: Store, task: WorknodeId) -> list[WorknodeId]:
         store.told[0].update(family)
     changed, by_recipient = store.told
     for message in [item for item in changed if item in family]:
-        cell = store.cell(message, (NS_PLAIN, RECIPIENTS, SET))
-        for _, address in cell.dots.values() if isinstance(cell, DotCell) else ():
-            if isinstance(address, str) and (recipient := id_bytes(address)):
-                by_recipient.setdefault(recipient, set()).add(message)
+        for recipient in _recipients(store, message):
+            by_recipient.setdefault(recipient, set()).add(message)
     changed.clear()
     return [message for message in by_recipient.get(task, ()) if message in family]
+
+
+def addressed_by(store: Store, items: Iterable[WorknodeId]) -> set[WorknodeId]:
+    """Return the tasks to which any messages among *items* are addressed."""
+    folder = folder_named(store, FOLDER)
+    family = store.tree.family(folder) if store.exists(folder) else ()
+    return {task for item in items if item in family for task in _recipients(store, item)}
+
+
+def _recipients(store: Store, message: WorknodeId) -> Iterator[WorknodeId]:
+    cell = store.cell(message, (NS_PLAIN, RECIPIENTS, SET))
+    for _, address in cell.dots.values() if isinstance(cell, DotCell) else ():
+        if isinstance(address, str) and (recipient := id_bytes(address)):
+            yield recipient

@@ -29,6 +29,8 @@ CANCELLED: Final = CANCELLED_UNFINISHED
 #: The items that a note covers. For further ones, only a later landing is flagged.
 NOTED_MAX: Final = 2_000
 _ID_BYTES: Final = 6
+#: The stops that come with the note `CANCELLED`.
+CANCELLATIONS: Final = frozenset({stops.Cancelled(), stops.CancelledSwarm()})
 
 
 def noted_tasks(store: Store, item: WorknodeId) -> list[WorknodeId]:
@@ -64,14 +66,14 @@ def missed_archivings(store: Store, task: WorknodeId) -> list[int]:
 
 
 def missed_cancellations(store: Store, task: WorknodeId) -> list[int]:
-    """Like `missed_archivings`, for the cancellations of the task's projects that still stand."""
+    """Like `missed_archivings`, for the standing cancellations of its projects and swarms."""
     if not _is_work(store, task):
         return []
     return [
         hlc
         for item in lineage(store, task)[1:]
         for hlc in _noted(store, item, CANCELLED, task)
-        if stops.Cancelled() in stops.standing(store, item)
+        if not CANCELLATIONS.isdisjoint(stops.standing(store, item))
     ]
 
 

@@ -470,7 +470,7 @@ BREAKS: Final = (
     Break(
         "landing",
         "a machine's trouble uses attempts",
-        "mesh/worker/breaker.py",
+        "mesh/runs/breaker.py",
         "is_excused = report.fault or report.is_agents_fault or releases",
         "is_excused = releases",
         _nights("full_disk"),

@@ -159,7 +159,7 @@ class Network:
     def parts(self, one, other):
         return bool(self.partitions or self.cut_off[one.name] or self.cut_off[other.name])
 
-    async def start(self, nursery, homes, regions):
+    async def start(self, nursery, homes, regions=None):
         """Found a mesh in the first of *homes*, and let the others join."""
         for name, home in homes.items():
             if self.hosts:
@@ -167,7 +167,7 @@ class Network:
                 prepare_join(home, ticket, name, wall_ms())
             else:
                 init_mesh(home, "acme", wall_ms(), node_name=name)
-            self.hosts[name] = Host(name, home, self, regions[name])
+            self.hosts[name] = Host(name, home, self, regions[name] if regions else "")
             await nursery.start(self.hosts[name].run)
         await self.agreement()
 

@@ -41,7 +41,9 @@ def _statements(path):
     found = set()
     for node in ast.parse(path.read_text() if path.exists() else "").body:
         if isinstance(node, ast.ImportFrom):
-            found |= {("", f"{node.module} {ast.dump(name)}") for name in node.names}
+            # A test is the same after one of the product's names has moved to another module.
+            source = "" if node.module.startswith("mesh.") else node.module
+            found |= {("", f"{source} {ast.dump(name)}") for name in node.names}
         else:
             found.add((getattr(node, "name", ""), ast.dump(node)))
     # A marker that is added to a whole file can take its tests out of the tiers.

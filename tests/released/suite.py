@@ -35,6 +35,9 @@ def apply_differences(folder, accepted, changelog):
     notes = changelog.partition("### Upgrading")[2].partition("\n#")[0]
     for kind, entries in tomllib.loads(accepted).items():
         for entry in entries:
+            if kind == "moved":
+                _offer_at_old_place(folder, entry["old"], entry["new"], entry["names"])
+                continue
             if kind not in KINDS or not entry.keys() >= {"why", "file", "old", "new"}:
                 raise ValueError(f"{entry} needs why, file, old, new, and a kind among {KINDS}")
             if kind == "correction" and not (entry.get("note") and entry["note"] in notes):
@@ -43,6 +46,18 @@ def apply_differences(folder, accepted, changelog):
             if not path.is_file() or entry["old"] not in path.read_text():
                 raise ValueError(f"the release's {entry['file']} lacks {entry['old']!r}")
             path.write_text(path.read_text().replace(entry["old"], entry["new"]))
+
+
+def _offer_at_old_place(folder, old, new, names):
+    """Let the tests import modules of the package *new*, or names of that module, from *old*."""
+    place = folder / old.replace(".", "/")
+    for name in names:
+        if place.is_dir():
+            alias = f"import sys\nfrom {new} import {name}\nsys.modules[__name__] = {name}\n"
+            (place / f"{name}.py").write_text(alias)
+        else:
+            with place.with_suffix(".py").open("a") as module:
+                module.write(f"from {new} import {name}\n")
 
 
 def _git(*arguments):

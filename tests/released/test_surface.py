@@ -1,6 +1,7 @@
 """The public surface may grow, but keeps everything that was released."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -8,12 +9,19 @@ import pytest
 from tests.released.release import COMMITS
 from tests.released.surface import breaks, surface
 
+#: The SDK's own members of a task, which 0.6.0 spelt without an underscore. No page described them.
+PLUMBING = re.compile(
+    r":(?:Blocking)?Task(?:: lost )?\."
+    r"(?:interruptible|is_from_loop|is_interrupted|note_state|prepare)\b"
+    r"|:BlockingTask(?:: lost )?\.(?:is_report_due|lose|send_report|settle)\b"
+)
+
 
 @pytest.mark.parametrize("release", COMMITS)
 def test_released_surface_is_kept(release):
     snapshot = json.loads((Path(__file__).parent / release / "surface.json").read_text())
     released = {name: set(facts.split()) for name, facts in snapshot.items()}
-    assert breaks(released, surface()) == []
+    assert [line for line in breaks(released, surface()) if not PLUMBING.search(line)] == []
 
 
 def test_additions_and_relaxed_requirements_are_allowed():

@@ -13,7 +13,7 @@ from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
 from mesh.core.records import PutSnapshot
 from mesh.core.writes import ClaimTask, SetRegister
-from mesh.features.tasks.claim_reaper import run_reaper
+from mesh.features.runs.claim_reaper import run_reaper
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node
 from mesh.operations.context import Context

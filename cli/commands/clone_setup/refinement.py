@@ -18,11 +18,11 @@ from cli.commands.clone_setup.questions import confirm
 from cli.commands.clone_setup.trial import Trial, ask_agent, run_trial
 from cli.output.diagnostics import Finding, as_text
 from mesh.core.errors import LocalError, MeshError
+from mesh.runs.outcomes import Outcome
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH, InvalidFile, Values, decode, render, split_off_ci
 from mesh.worker.project.setting import as_git
 from mesh.worker.project.table import SETTINGS
-from mesh.worker.protocols import Outcome
 from mesh.worker.setup import by_products, draft, dropped, omissions
 from mesh.worker.setup.omissions import Reason
 from mesh.worker.setup.survey import Addition

@@ -24,6 +24,7 @@ from cli.output.diagnostics import Finding
 from mesh.core.errors import LocalError, MeshError
 from mesh.core.excerpts import last_lines
 from mesh.observe.masking import MaskedStream, Masker
+from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.payers import who_pays
 from mesh.worker.agents.transcript import Launch
@@ -41,7 +42,6 @@ from mesh.worker.landing.merge import Merger
 from mesh.worker.programs import find_program
 from mesh.worker.project.clone import CloneSettings
 from mesh.worker.project.file import PATH
-from mesh.worker.protocols import Fault, Outcome, Report
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.srt import Srt
 from mesh.worker.sandbox.toolchains import TOOLCHAINS

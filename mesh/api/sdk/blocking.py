@@ -11,17 +11,18 @@ from typing import TYPE_CHECKING, Any, Never, Self, TypeVar
 
 from mesh.api.sdk.blocking_verbs import BlockingAliases
 from mesh.api.sdk.documents import Event, Named, name_of
+from mesh.api.sdk.errors import session_closed
 from mesh.api.sdk.helpers import require_process
 from mesh.api.sdk.mapping import Batch, Outcome, refuse_extra
-from mesh.api.sdk.serving import TERMINATION
-from mesh.api.sdk.work import BlockingTask, Origin
+from mesh.api.sdk.termination import TERMINATION
+from mesh.api.sdk.values import Duration
+from mesh.api.sdk.work import BlockingTask
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
 
     from mesh.api.sdk.events import Events
     from mesh.api.sdk.session import Session
-    from mesh.api.sdk.work import Work
 
 _T = TypeVar("_T")
 
@@ -37,13 +38,15 @@ class Blocking(BlockingAliases):
         """
         Run an async *function* on the client's event loop thread, and wait for its result.
 
-        An interrupt, such as Ctrl-C, cancels it.
+        An interrupt, such as Ctrl-C, cancels it. So does the end of the session.
         """
         require_process(self._pid)
         future: Future[_T] = self._portal.start_task_soon(partial(function, *args, **more))
         try:
             return future.result()
         except BaseException:
+            if future.cancelled():
+                raise session_closed() from None
             future.cancel()
             raise
 
@@ -52,9 +55,11 @@ class Blocking(BlockingAliases):
 
     def claim(self, node: Named) -> BlockingTask:
         """Claim a task. Raises Conflict if another agent has it, or Precondition if not ready."""
-        self.session.state.has_claimed = True
-        task = BlockingTask(self.ask("claim", node=name_of(node)), self.session, self.call)
-        return self.call(task.prepare, Origin.CLAIM)
+        task: BlockingTask = self.call(self.session._claim, node, self._new_task)  # noqa: SLF001 - its twin
+        return task
+
+    def _new_task(self, view: dict[str, Any]) -> BlockingTask:
+        return BlockingTask(view, self.session, self.call)
 
     def work(
         self,
@@ -65,7 +70,7 @@ class Blocking(BlockingAliases):
     ) -> BlockingWork:
         """Claim and yield tasks, most urgent first; the synchronous form of `Session.work`."""
         work = self.session.work(under=under, skills=skills, until_empty=until_empty)
-        return BlockingWork(self, work)
+        return BlockingWork(partial(self.call, work.take, self._new_task))
 
     def serve(
         self,
@@ -75,6 +80,7 @@ class Blocking(BlockingAliases):
         skills: Iterable[str] | None = None,
         jobs: int = 1,
         until_empty: bool = False,
+        grace: Duration = 0,
     ) -> None:
         """Call *handler* for each task; the synchronous form of `Session.serve`."""
         with TERMINATION.handled():
@@ -85,6 +91,7 @@ class Blocking(BlockingAliases):
                 skills=skills,
                 jobs=jobs,
                 until_empty=until_empty,
+                grace=grace,
             )
 
     def map(
@@ -96,7 +103,9 @@ class Blocking(BlockingAliases):
     ) -> Iterator[Outcome]:
         """Create a task for each input, and yield each as it ends; see `Session.map`."""
         refuse_extra(extra)
-        return self._outcomes(Batch(self.session, inputs, name_of(under), key), iter(inputs))
+        state = self.session.state
+        batch = Batch(state.waits, state.link, inputs, name_of(under), key)
+        return self._outcomes(batch, iter(inputs))
 
     def _outcomes(self, batch: Batch, inputs: Iterator[Any]) -> Iterator[Outcome]:
         while not batch.is_over:
@@ -109,9 +118,20 @@ class Blocking(BlockingAliases):
             while batch.outcomes:
                 yield batch.outcomes.popleft()
 
-    def result(self, task: Named, timeout_s: float | None = None) -> Any:
+    def result(
+        self, task: Named, timeout_s: float | None = None, *, raise_if_stuck: bool = False
+    ) -> Any:
         """Wait until a task is done, and return its whole result; see `Session.result`."""
-        return self.call(self.session.result, task, timeout_s)
+        return self.call(self.session.result, task, timeout_s, raise_if_stuck=raise_if_stuck)
+
+    def logs(self, task: Named, *, follow: bool = False) -> Iterator[str]:
+        """Iterate over the lines of a task's latest log; see `Session.logs`."""
+        logs = self.session.logs(task, follow=follow)
+
+        async def next_line() -> str | None:
+            return await anext(logs, None)
+
+        return iter(partial(self.call, next_line), None)
 
     def events(
         self,
@@ -131,24 +151,16 @@ class Blocking(BlockingAliases):
 class BlockingWork:
     """An iterator that claims each task before yielding it."""
 
-    def __init__(self, mesh: Blocking, work: Work) -> None:
-        self._mesh = mesh
-        self._work = work
+    def __init__(self, take: Callable[[], BlockingTask | None]) -> None:
+        self._take = take
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> BlockingTask:
-        task = self._mesh.call(self._take)
-        if task is None:
+        if (task := self._take()) is None:
             raise StopIteration
         return task
-
-    async def _take(self) -> BlockingTask | None:
-        for claim in await self._work.take(1):
-            task = BlockingTask(claim.view, self._mesh.session, self._mesh.call)
-            return await task.prepare(Origin.WORK, claim.input)
-        return None
 
 
 class BlockingEvents:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import socket
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -21,19 +22,22 @@ from crdt.classes import define
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.errors import error_of, log_warning
 from mesh.api.sdk.helpers import BackgroundTasks, masked
-from mesh.api.sdk.session import Caller, ConnectedSession, Session
+from mesh.api.sdk.link import Caller
+from mesh.api.sdk.session import ConnectedSession, Session
 from mesh.api.sdk.state import SessionState
 from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home, default_home
 
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
-
 #: How long to wait for a node that is restarting.
 RECONNECT_S_MAX: Final = 60.0
 _RETRY_S: Final = 0.2
 _READ_BYTES: Final = 256 * 1024
+#: The calls that a session has under way, apart from those that wait in the node. Each takes a
+#: descriptor, or two in a program with its own node, and macOS allows 256.
+_CALLS_MAX: Final = 32
+#: These wait for peers or files, and must not keep other calls waiting. Runs end by `loop_report`.
+_UNCOUNTED: Final = frozenset({"sync", "file_get", "artifacts", "loop_report"})
 
 
 class NotListening(Exception):
@@ -132,22 +136,24 @@ class Request:
 class SocketSession(ConnectedSession):
     """An SDK client that acts as one agent, over the Unix socket of a running node."""
 
-    def __init__(self, home: Home, session: str, group: TaskGroup) -> None:
+    def __init__(self, home: Home, session: str, background: BackgroundTasks) -> None:
         self.caller = Caller.of(session)
-        self.state = SessionState(self, group, home.path)
+        self.state = SessionState(self, background, home.path)
         self._home = home
+        self._room = anyio.Semaphore(_CALLS_MAX, fast_acquire=True)
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         spec = OPERATIONS.get(operation)
         # A read changes nothing, so it is safe to retry.
         is_read = spec is not None and spec.is_repeatable(arguments)
-        retry = RetryTimer()
+        is_counted = not (spec is None or spec.is_long_poll or operation in _UNCOUNTED)
+        room, retry = self._room if is_counted else nullcontext(), RetryTimer()
         while True:
             try:
-                async with self.request(operation, arguments) as request:
+                async with room, self.request(operation, arguments) as request:
                     return await _response(request)
-            except NotListening:
-                await retry.wait()
+            except NotListening as error:
+                await retry.wait(error.__cause__)
             except ConnectionLost:
                 if not is_read:
                     raise Unknown(
@@ -196,10 +202,16 @@ class RetryTimer:
     def __init__(self) -> None:
         self._until_s = anyio.current_time() + RECONNECT_S_MAX
 
-    async def wait(self) -> None:
-        if anyio.current_time() > self._until_s:
+    async def wait(self, cause: BaseException | None = None) -> None:
+        if anyio.current_time() <= self._until_s:
+            await anyio.sleep(_RETRY_S)
+        elif isinstance(cause, OSError) and cause.errno in {errno.EMFILE, errno.ENFILE}:
+            raise Unavailable(
+                f"this program cannot connect to its node: {cause.strerror}",
+                hint="close some files or connections, or raise the limit: ulimit -n 4096",
+            )
+        else:
             raise Unavailable("the node has stopped", hint="start it again: mesh up")
-        await anyio.sleep(_RETRY_S)
 
 
 @define(eq=False)
@@ -268,16 +280,17 @@ class Connection(Unopened):
     (`Blocking`) under `with`.
     """
 
-    def __init__(self, open_: Callable[[TaskGroup], ConnectedSession]) -> None:
+    def __init__(self, open_: Callable[[BackgroundTasks], ConnectedSession]) -> None:
         self._open = open_
         self._background: BackgroundTasks
         self._session: ConnectedSession
         self._portal: AbstractContextManager[BlockingPortal]
+        self._calls: BlockingPortal
         self._context: AbstractContextManager[Session]
 
     async def __aenter__(self) -> Session:
         self._background = BackgroundTasks()
-        self._session = self._open(self._background.group)
+        self._session = self._open(self._background)
         await self._session.check_available()
         await self._background.__aenter__()
         return self._session
@@ -295,7 +308,7 @@ class Connection(Unopened):
 
     def __enter__(self) -> Blocking:
         self._portal = start_blocking_portal()
-        portal = self._portal.__enter__()
+        portal = self._calls = self._portal.__enter__()
         try:
             self._context = portal.wrap_async_context_manager(self)
             return Blocking(self._context.__enter__(), portal)
@@ -307,6 +320,9 @@ class Connection(Unopened):
         try:
             self._context.__exit__(None, None, None)
         finally:
+            # Other threads may still be waiting in calls, which nothing else would end.
+            with suppress(RuntimeError):
+                self._calls.call(self._calls.stop, True)
             self._portal.__exit__(None, None, None)
 
 

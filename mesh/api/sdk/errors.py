@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -55,6 +56,42 @@ class Stopped(Conflict):
     """
 
 
+class Halted(BaseException):
+    """Ends the handler or block of *task* for certain, since `except Exception` lets it pass."""
+
+    def __init__(self, task: str, message: str) -> None:
+        super().__init__(message)
+        self.task = task
+
+
+class Snooze(Exception):
+    """
+    Raise this in a task's `with` block to release the task and defer it by *seconds*.
+
+    *note* is left on the task for the next agent.
+    """
+
+    def __init__(self, seconds: float = 300, note: str | None = None) -> None:
+        if not math.isfinite(seconds):
+            raise ValueError(f"cannot snooze for {seconds} s")
+        super().__init__(f"later, in {seconds:g} s")
+        self.seconds = seconds
+        self.note = note
+
+
+class Fail(Exception):
+    """
+    Raise this in a task's block or handler to fail the task with *reason*.
+
+    Unlike any other exception, it fails the task without a retry, unless you pass *retry*.
+    """
+
+    def __init__(self, reason: str, *, retry: bool = False) -> None:
+        super().__init__(reason)
+        self.reason = str(reason)
+        self.retry = retry
+
+
 class TaskFailed(Precondition):
     """
     A task has ended without a result.
@@ -62,20 +99,42 @@ class TaskFailed(Precondition):
     Attributes:
         stage: `failed` or `cancelled`.
         reason: What its last attempt reported, if anything.
+        traceback: That of its Python handler, if its log is within reach. Python prints it below
+            this exception's own.
     """
 
     stage: str
     reason: str | None
+    traceback: str | None = None
 
     @classmethod
-    def of(cls, task: str, stage: str, reason: str | None) -> TaskFailed:
+    def of(
+        cls,
+        task: str,
+        stage: str,
+        reason: str | None,
+        traceback: str | None = None,
+        *,
+        swarm: str | None = None,
+    ) -> TaskFailed:
+        """*swarm* is the cancelled one that the task is below."""
         short = task[:8]
         what, command = (
             ("has failed", "redrive") if stage == "failed" else ("was cancelled", "reopen")
         )
-        message = f"task {short} {what}" + (f": {reason}" if reason else "")
-        error = cls(message, hint=f"to run it again: mesh {command} {short}")
-        error.stage, error.reason = str(stage), reason
+        cause = "its swarm is cancelled" if swarm else reason
+        message = f"task {short} {what}" + (f": {cause}" if cause else "")
+        error = cls(message, hint=f"to run it again: mesh {command} {(swarm or task)[:8]}")
+        error.stage, error.reason, error.traceback = str(stage), reason, traceback
+        if traceback:
+            error.add_note(f"\nIn the worker (mesh logs {short}):\n{traceback.rstrip()}")
+        return error
+
+    @classmethod
+    def behind(cls, stage: str, cause: str, hint: str) -> TaskFailed:
+        """Return the error for a task that waits for a failed one, or is below a cancelled item."""
+        error = cls(f"the task cannot start: {cause}", hint=hint)
+        error.stage, error.reason = str(stage), cause
         return error
 
 
@@ -88,6 +147,13 @@ class Unsupported(Precondition):
             f"{feature} needs a node of version 0.6.0 or later",
             hint="restart an older node: mesh down, mesh up; for a SQLite file: mesh migrate FILE",
         )
+
+
+def session_closed() -> Unavailable:
+    return Unavailable(
+        "the session was closed during this call",
+        hint="the tasks go on; end your calls before the session's block, or open another",
+    )
 
 
 def log_warning(text: str) -> None:

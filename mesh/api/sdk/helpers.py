@@ -1,23 +1,20 @@
-"""What the parts of the SDK share: background tasks, and how calls are masked and repeated."""
+"""What the parts of the SDK share: background tasks, and how calls are masked."""
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, Self
+from collections.abc import Callable, Coroutine, Mapping
+from typing import Any, Final, Self
 
 import anyio
 
 from mesh.api.sdk.errors import log_warning
-from mesh.core.errors import BackPressure, Precondition, Unknown
+from mesh.core.errors import Precondition
 from mesh.observe.prose import masked_arguments
-
-if TYPE_CHECKING:
-    from mesh.api.sdk.session import Session
 
 #: The pause after a call that has failed for the moment.
 RETRY_S: Final = 0.5
-_REPEATS_MAX: Final = 120
 
 
 def masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
@@ -36,14 +33,10 @@ def require_process(pid: int) -> None:
         )
 
 
-async def repeated(session: Session, operation: str, **arguments: Any) -> Any:
-    """Perform an operation that is safe to repeat, also if the node is busy or restarts."""
-    for _ in range(_REPEATS_MAX):
-        try:
-            return await session.ask(operation, **arguments)
-        except (Unknown, BackPressure):
-            await anyio.sleep(RETRY_S)
-    return await session.ask(operation, **arguments)
+def asyncio_task() -> asyncio.Task[Any] | None:
+    """Return the calling task under asyncio, and None under trio."""
+    is_asyncio = anyio.get_cancelled_exc_class() is asyncio.CancelledError
+    return asyncio.current_task() if is_asyncio else None
 
 
 class BackgroundTasks:
@@ -51,16 +44,46 @@ class BackgroundTasks:
     A task group that is cancelled when the block ends.
 
     A plain task group would wrap the block's exception in an exception group, which the caller's
-    `except Conflict` would not catch.
+    `except Conflict` would not catch. It must also end in the task that began it, while asyncio
+    lets any task leave a block. So under asyncio, a task of its own holds the group.
     """
 
     def __init__(self) -> None:
         self.group = anyio.create_task_group()
+        self._holder: asyncio.Task[None] | None = None
+
+    def start(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> bool:
+        """Start a task; return False if the block is ending."""
+        if self.group.cancel_scope.cancel_called:
+            return False
+        self.group.start_soon(function, *args)
+        return True
 
     async def __aenter__(self) -> Self:
-        await self.group.__aenter__()
+        if asyncio_task() is None:
+            await self.group.__aenter__()
+            return self
+        is_open = asyncio.Event()
+        self._holder = asyncio.create_task(self._hold(is_open), name="mesh session")
+        try:
+            await is_open.wait()
+        except BaseException:
+            self._holder.cancel()
+            raise
         return self
+
+    async def _hold(self, is_open: asyncio.Event) -> None:
+        async with self.group:
+            is_open.set()
+            await anyio.sleep_forever()
 
     async def __aexit__(self, *_: object) -> None:
         self.group.cancel_scope.cancel()
-        await self.group.__aexit__(None, None, None)
+        if self._holder is None:
+            await self.group.__aexit__(None, None, None)
+            return
+        with anyio.CancelScope(shield=True):
+            await asyncio.wait([self._holder])
+        # At its end, `asyncio.run` cancels each task directly.
+        if not self._holder.cancelled():
+            self._holder.result()

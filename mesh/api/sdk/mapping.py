@@ -13,19 +13,17 @@ import sys
 import time
 from collections import deque
 from collections.abc import AsyncIterable, Iterable, Mapping, Sized
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
+from typing import Any, Final, NamedTuple, Self
 
 import anyio
 
 from crdt.classes import field, frozen
 from mesh.api.sdk.errors import Unsupported, error_of, log_warning
-from mesh.api.sdk.helpers import RETRY_S, masked, repeated
-from mesh.api.sdk.results import WAIT_S, Awaited, value_of
+from mesh.api.sdk.helpers import RETRY_S, masked
+from mesh.api.sdk.link import Link
+from mesh.api.sdk.results import WAIT_S, Awaited, ResultWaits, value_of
 from mesh.api.sdk.values import json_text
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
-
-if TYPE_CHECKING:
-    from mesh.api.sdk.session import Session
 
 #: The open tasks of one map, and the size of their inputs, which every node keeps in memory.
 OPEN_MAX: Final = 1_000
@@ -72,8 +70,11 @@ class _Input(NamedTuple):
 class Batch:
     """The tasks of one map. Its owner reads the inputs, on the thread that made them."""
 
-    def __init__(self, session: Session, inputs: object, under: str | None, key: object) -> None:
+    def __init__(
+        self, waits: ResultWaits, link: Link, inputs: object, under: str | None, key: object
+    ) -> None:
         self._is_unused = False
+        self._awaited = Awaited(waits, _warn)
         is_iterable = isinstance(inputs, Iterable | AsyncIterable)
         if not is_iterable or isinstance(inputs, str | bytes):
             raise UsageError(
@@ -86,19 +87,20 @@ class Batch:
             )
         self.outcomes: deque[Outcome] = deque()
         self.is_read = False
-        self._session, self._under = session, under
+        self._link, self._under = link, under
         self._name = str(key or "")
         self._key = self._name or os.urandom(12).hex()
         self._total = len(inputs) if isinstance(inputs, Sized) else None
         self._unsent: list[_Input] = []
         self._open: dict[str, _Input] = {}
-        self._awaited = Awaited(session, _warn)
         self._read = self._ended = self._failed = self._open_characters = 0
         self._unsent_characters = 0
         self._began_s = self._stepped_s = time.monotonic()
         self._is_unused = self._total != 0
 
     def __del__(self) -> None:
+        if self._awaited.open:
+            self._awaited.waits.abandoned.append(self._awaited)
         if self._is_unused:
             log_warning("a map was never iterated, so it has created no tasks; loop over it")
 
@@ -146,10 +148,10 @@ class Batch:
                 _draw("")
 
     async def _create(self) -> None:
-        if not await self._session.state.has_values():
+        if not await self._link.has_values():
             raise Unsupported.of("map")
         tasks = [self._creation(it) for it in self._unsent]
-        response = await repeated(self._session, "values_create", tasks=tasks, answer="short")
+        response = await self._link.repeated("values_create", tasks=tasks, answer="short")
         created = response["created"]
         if any(task["kind"] == "pruned_task" for task in created):
             raise Pruned(
@@ -186,6 +188,9 @@ class Batch:
         ]
 
     def _collect(self, ended: list[dict[str, Any]]) -> None:
+        if not self.is_read and any("swarm" in end for end in ended):
+            _warn(f"the swarm is cancelled, so this map ends after {self._read:,} of its inputs")
+            self.end_inputs()
         for end in sorted(ended, key=lambda end: self._open[end["id"]].position):
             sent = self._open.pop(end["id"])
             self._open_characters -= len(sent.text)

@@ -13,21 +13,19 @@ import random
 from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, NamedTuple
 
 import anyio
 import anyio.lowlevel
 
 from crdt.classes import define, field, frozen
 from mesh.api.sdk.errors import Unsupported, error_of
-from mesh.api.sdk.helpers import RETRY_S, masked, repeated
+from mesh.api.sdk.helpers import RETRY_S, masked
+from mesh.api.sdk.link import Link
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition, Unknown
 from mesh.core.workers import ClaimState
 from mesh.operations.specs.programs import TAKEN_MAX
-
-if TYPE_CHECKING:
-    from mesh.api.sdk.session import Session
-    from mesh.api.sdk.work import ClaimedTask
+from mesh.runs.outcomes import Call
 
 #: How long one call waits in the node.
 _WAIT_S: Final = 300.0
@@ -62,45 +60,75 @@ class Claim:
     input: str | None = None
 
 
+class Watched(NamedTuple):
+    """A claim to watch. Only a loop's run *can_be_stopped* by a budget or the brake."""
+
+    id: str
+    attempt: int
+    can_be_stopped: bool
+
+
+class News(NamedTuple):
+    """The state of a claim, and why its run must stop although the claim holds."""
+
+    state: ClaimState
+    stop: str | None = None
+
+    @classmethod
+    def of(cls, run: Mapping[str, Any]) -> News:
+        return cls(ClaimState(run["state"]), run["stop"])
+
+
 @define(eq=False)
 class PolledQueue:
     """Asks again after each event. It knows nothing of budgets or the brake."""
 
-    session: Session
+    link: Link
     _changed: anyio.Event = field(factory=anyio.Event)
+    #: Without it, two loops of one session could claim the same task from an older node.
+    _claiming: anyio.Lock = field(factory=anyio.Lock)
     _is_listening: bool = False
     _seekers: int = 0
 
-    async def take(self, wanted: Wanted, _most: int) -> list[Claim]:
-        """Wait for tasks and claim them; with `until_empty`, return none if none remain."""
+    async def take(self, wanted: Wanted, _most: int, **_: object) -> list[Claim] | None:
+        """Claim a task; none if none remain with `until_empty`. Else wait a while, for None."""
         self._seekers += 1
         try:
-            while True:
-                changed = self._changed
-                if (claims := await self.take_now(wanted)) is not None:
-                    return claims
-                was_listening, self._is_listening = self._is_listening, True
-                if not was_listening:
-                    self.session.state.start(self._listen)
-                with anyio.move_on_after(POLL_S if was_listening else _FIRST_POLL_S):
-                    await changed.wait()
-                await anyio.sleep(random.uniform(0, _JITTER_S))  # noqa: S311 - no secret
+            changed = self._changed
+            if (claims := await self.take_now(wanted)) is not None:
+                return claims
+            was_listening, self._is_listening = self._is_listening, True
+            if not was_listening:
+                self.link.start(self._listen)
+            with anyio.move_on_after(POLL_S if was_listening else _FIRST_POLL_S):
+                await changed.wait()
+            await anyio.sleep(random.uniform(0, _JITTER_S))  # noqa: S311 - no secret
+            return None
         finally:
             self._seekers -= 1
 
+    async def claim_best(self, **chosen: Any) -> dict[str, Any] | None:
+        async with self._claiming:
+            view: dict[str, Any] | None = await self.link.ask("ready", claim=True, **chosen)
+        return view
+
     async def take_now(self, wanted: Wanted) -> list[Claim] | None:
-        """Like `take`, but return None instead of waiting."""
-        if (view := await self.session.claim_best(**wanted.filters, waits=True)) is not None:
+        """Like `take`, but without waiting."""
+        if (view := await self.claim_best(**wanted.filters, waits=True)) is not None:
             return [Claim(view)]
+        return [] if await self.has_ended(wanted) else None
+
+    async def has_ended(self, wanted: Wanted) -> bool:
+        """Whether a loop with `until_empty` has no tasks left."""
         if not wanted.until_empty:
-            return None
-        counts = await self.session.ask("backlog", **wanted.filters)
-        return None if counts["ready"] or counts["claimed"] or counts["later"] else []
+            return False
+        counts = await self.link.ask("backlog", **wanted.filters)
+        return not (counts["ready"] or counts["claimed"] or counts["later"])
 
     async def _listen(self) -> None:
         while True:
             with suppress(MeshError):
-                async with self.session.events(types=[*_NODE_EVENTS, *_TASK_EVENTS]) as events:
+                async with self.link.client.events(types=[*_NODE_EVENTS, *_TASK_EVENTS]) as events:
                     async for _ in events:
                         self._changed.set()
                         self._changed = anyio.Event()
@@ -109,45 +137,51 @@ class PolledQueue:
                             return
             await anyio.sleep(RETRY_S)
 
-    async def watch(self, tasks: Sequence[ClaimedTask]) -> None:
-        for task in tasks:
+    async def watch(self, claims: Sequence[Watched]) -> dict[tuple[str, int], News]:
+        news = {}
+        for task, attempt, _ in claims:
             try:
-                await self.session.ask("renew", node=task.id, answer="short")
+                await self.link.ask("renew", node=task, answer="short")
             except (Conflict, NotFound):
-                task.note_state(ClaimState.SUPERSEDED)
-        await anyio.sleep(_FIRST_POLL_S)
+                news[task, attempt] = News(ClaimState.SUPERSEDED)
+        if not news:
+            await anyio.sleep(_FIRST_POLL_S)
+        return news
 
-    async def spend(self, _task: ClaimedTask, _spent: list[list[Any]]) -> None:
+    async def spend(self, _task: str, _attempt: int, _spent: list[list[Any]]) -> News:
         raise Unsupported.of("task.spend")
 
-    async def end(self, task: ClaimedTask, operation: str, arguments: dict[str, Any]) -> None:
-        """End a loop's run. If the claim is lost, only a result is reported."""
+    async def end(self, call: Call, _attempt: int) -> ClaimState | None:
+        """End a loop's run; return the claim's state if it was lost. Then only a result counts."""
+        task = call.arguments["node"]
         try:
-            status = (await self.session.show(task)).status if operation == "done" else None
-            if operation == "worker_abandon" or status in {"cancelled", "blocked"}:
-                operation, arguments = "release", {}
-            await self.end_directly(task, operation, arguments)
+            is_done = call.operation == "done"
+            status = (await self.link.ask("show", node=task))["status"] if is_done else None
+            if call.operation == "worker_abandon" or status in {"cancelled", "blocked"}:
+                call = Call("release", {"node": task})
+            await self.end_directly(call)
         except Conflict:
-            task.is_lost = True
+            return ClaimState.SUPERSEDED
         except Precondition:
-            if operation != "release":
+            if call.operation != "release":
                 raise
-            task.is_lost = True
+            return ClaimState.WITHDRAWN
+        return None
 
-    async def end_directly(self, task: ClaimedTask, operation: str, more: dict[str, Any]) -> None:
+    async def end_directly(self, call: Call) -> None:
         """End a claim with an ordinary operation, and raise any refusal."""
-        session, arguments, is_final = self.session, {**more, "node": task.id}, False
-        if not await session.state.has_values():
+        link, arguments, is_final = self.link, dict(call.arguments), False
+        if not await link.has_values():
             arguments.pop("result_type", None)
             is_final = arguments.pop("final", False)
         try:
-            await session.ask(operation, **arguments)
+            await link.ask(call.operation, **arguments)
         except Unknown:
             # The retry is refused if the first call took effect.
             with suppress(Conflict, Precondition):
-                await session.ask(operation, **arguments)
+                await link.ask(call.operation, **arguments)
         if is_final:
-            await session.set_status(task, "failed")
+            await link.ask("update", node=arguments["node"], set=[["status", "failed"]])
 
 
 @define(eq=False)
@@ -160,86 +194,89 @@ class _Report:
 class NodeQueue:
     """Waits in the node, and sends together the reports that are ready together."""
 
-    session: Session
+    link: Link
+    _polled: PolledQueue
+    #: The ids of the tasks that the program was given, and has not ended.
+    _claimed: set[str]
     _unsent: deque[_Report] = field(factory=deque)
     _sending: anyio.Event | None = None
     #: The filters for which the tasks of an earlier process have been looked for.
     _recovered: set[str] = field(factory=set)
 
-    async def take(self, wanted: Wanted, most: int) -> list[Claim]:
-        """Wait for tasks and claim up to *most*; with `until_empty`, none if none remain."""
-        state = self.session.state
-        state.begin_work()
-        if self.session.caller.named and repr(wanted) not in self._recovered:
-            self._recovered.add(repr(wanted))
-            state.start(self._release_strays, wanted, None)
-        while True:
-            try:
-                claims = await self._take(wanted, min(most, TAKEN_MAX))
-            except Unknown:
-                await anyio.sleep(_JITTER_S)
-                continue
-            except BackPressure:
-                claims = None
-                with suppress(BackPressure):
-                    claims = await state.polled.take_now(wanted)
-                if claims is None:
-                    await anyio.sleep(POLL_S)
-            if claims is not None:
-                return claims
+    async def take(self, wanted: Wanted, most: int, **more: object) -> list[Claim] | None:
+        """
+        Wait a while for tasks, and claim up to *most*; *more* has arguments of `loop_take`.
 
-    async def _take(self, wanted: Wanted, most: int) -> list[Claim] | None:
-        session, request = self.session, os.urandom(8).hex()
+        Return None after a wait in vain, and with `until_empty` no claim if no task remains.
+        """
+        if self.link.caller.named and repr(wanted) not in self._recovered:
+            self._recovered.add(repr(wanted))
+            self.link.start(self._release_strays, wanted, None)
         try:
-            taken = await session.ask(
+            return await self._take(wanted, min(most, TAKEN_MAX), more)
+        except Unknown:
+            await anyio.sleep(_JITTER_S)
+        except BackPressure:
+            with suppress(BackPressure):
+                if (claims := await self._polled.take_now(wanted)) is not None:
+                    return claims
+            await anyio.sleep(POLL_S)
+        return None
+
+    async def _take(
+        self, wanted: Wanted, most: int, more: Mapping[str, object]
+    ) -> list[Claim] | None:
+        link, request = self.link, os.urandom(8).hex()
+        try:
+            taken = await link.ask(
                 "loop_take", **wanted.filters, count=most, until_empty=wanted.until_empty,
                 handler=wanted.is_served, seconds=_WAIT_S, request=request,
-                owner=session.caller.owner,
+                owner=link.caller.owner, **more,
             )  # fmt: skip
         except (Unknown, anyio.get_cancelled_exc_class()):
             # The node may have claimed tasks of which this program will never hear.
-            session.state.start(self._release_strays, wanted, request)
+            link.start(self._release_strays, wanted, request)
             raise
-        session.state.claimed.update(view["id"] for view in taken["tasks"])
+        self._claimed.update(view["id"] for view in taken["tasks"])
         claims = [Claim(view, taken["inputs"].get(view["id"])) for view in taken["tasks"]]
         return claims if claims or taken["empty"] else None
 
     async def _release_strays(self, wanted: Wanted, request: str | None) -> None:
-        session = self.session
+        link = self.link
         with suppress(MeshError):
-            for stray in await repeated(session, "loop_strays", **wanted.filters, request=request):
-                if stray["id"] not in session.state.claimed:
+            for stray in await link.repeated("loop_strays", **wanted.filters, request=request):
+                if stray["id"] not in self._claimed:
                     with suppress(Conflict, Precondition):
                         operation = "worker_abandon" if stray["has_run"] else "release"
-                        await repeated(session, operation, node=stray["id"])
+                        await link.repeated(operation, node=stray["id"])
 
-    async def watch(self, tasks: Sequence[ClaimedTask]) -> None:
-        """Wait until there is news for some of the *tasks*, and tell them."""
-        runs = [[task.id, task.attempt] for task in tasks if task.is_from_loop]
-        claims = [[task.id, task.attempt] for task in tasks if not task.is_from_loop]
-        ask, owner = self.session.ask, self.session.caller.owner
+    async def watch(self, watched: Sequence[Watched]) -> dict[tuple[str, int], News]:
+        """Wait until there is news for some of the claims, and return it by task and attempt."""
+        runs = [[it.id, it.attempt] for it in watched if it.can_be_stopped]
+        claims = [[it.id, it.attempt] for it in watched if not it.can_be_stopped]
+        ask, owner, polled = self.link.ask, self.link.caller.owner, {}
         try:
             news = await ask("loop_watch", runs=runs, claims=claims, seconds=_WAIT_S, owner=owner)
         except BackPressure:
+            polled = await self._polled.watch([it for it in watched if not it.can_be_stopped])
             news = await ask("loop_report", runs=[[it, {"attempt": n}] for it, n in runs])
-            await self.session.state.polled.watch([it for it in tasks if not it.is_from_loop])
-        by_run = {(run["id"], run["attempt"]): run for run in news}
-        for task in tasks:
-            if run := by_run.get((task.id, task.attempt)):
-                task.note_state(ClaimState(run["state"]), run["stop"])
+        return polled | {(run["id"], run["attempt"]): News.of(run) for run in news}
 
-    async def spend(self, task: ClaimedTask, spent: list[list[Any]]) -> None:
-        run = await self._report(task, spent=spent)
-        task.note_state(ClaimState(run["state"]), run["stop"] if task.is_from_loop else None)
+    async def spend(self, task: str, attempt: int, spent: list[list[Any]]) -> News:
+        return News.of(await self._report(task, attempt=attempt, spent=spent))
 
-    async def end(self, task: ClaimedTask, operation: str, arguments: dict[str, Any]) -> None:
+    async def end(self, call: Call, attempt: int) -> ClaimState | None:
         """End a loop's run. The node decides whether a lost claim may still report."""
-        run = await self._report(task, end=operation, arguments=masked(arguments))
-        task.is_lost |= ClaimState(run["state"]).is_lost
+        arguments = {name: it for name, it in call.arguments.items() if it is not None}
+        task = arguments.pop("node")
+        run = await self._report(
+            task, attempt=attempt, end=call.operation, arguments=masked(arguments)
+        )
+        return state if (state := ClaimState(run["state"])).is_lost else None
 
-    async def _report(self, task: ClaimedTask, **facts: Any) -> dict[str, Any]:
+    async def _report(self, task: str, **facts: Any) -> dict[str, Any]:
         """Have a report sent. One of the callers sends for all, so none needs a background task."""
-        report = _Report([task.id, {"attempt": task.attempt, **facts}])
+        report = _Report([task, facts])
         self._unsent.append(report)
         while report.response is None:
             await (self._send() if self._sending is None else self._sending.wait())
@@ -260,7 +297,7 @@ class NodeQueue:
                 batch.append(self._unsent.popleft())
                 room -= len(json.dumps(batch[-1].run))
             try:
-                runs = await repeated(self.session, "loop_report", runs=[it.run for it in batch])
+                runs = await self.link.repeated("loop_report", runs=[it.run for it in batch])
             except MeshError as error:
                 runs = [error] * len(batch)
             for report, run in zip(batch, runs, strict=True):

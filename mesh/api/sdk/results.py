@@ -1,26 +1,39 @@
-"""Waiting for tasks to end, and reading their results back as values."""
+"""
+Waiting for tasks to end, and reading their results back as values.
+
+All waits of a connection share one call to the node, however many `result` and `map` there are.
+"""
 
 from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+import re
+from collections.abc import Callable, Collection, Mapping
+from contextlib import closing, suppress
 from itertools import count, takewhile
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 
-from mesh.api.sdk.errors import TaskFailed, log_warning
+from mesh.api.sdk.documents import Worknode
+from mesh.api.sdk.errors import TaskFailed, log_warning, session_closed
 from mesh.api.sdk.helpers import RETRY_S
-from mesh.core.errors import BackPressure, Precondition, Unavailable, UsageError
+from mesh.api.sdk.link import Link
+from mesh.api.sdk.trace import traceback_of
+from mesh.core.errors import BackPressure, MeshError, Precondition, Unavailable, UsageError
+from mesh.operations.arguments import ITEMS_MAX
 
-if TYPE_CHECKING:
-    from mesh.api.sdk.session import Session
-
-#: How long one call waits. The node then says why, and reads all the tasks again.
+#: A wait without progress is explained after this long, and its tasks are all read again.
 WAIT_S: Final = 5.0
 _POLL_S: Final = 0.2
+#: A call that is cut short for a new task makes the node read all the others again. So it first
+#: gets this long for each of them, which is about ten times the cost.
+_CALL_S_PER_TASK: Final = 0.0002
+#: The longest that outcomes wait for their tracebacks.
+_TRACEBACKS_S_MAX: Final = 3.0
+_LOGGED_AT_ONCE_MAX: Final = 5
+_FULL_ID: Final = re.compile(r"[a-z2-7]{26}")
 _END_STAGES: Final = {
     "completed": "done",
     "cancelled": "cancelled",
@@ -32,7 +45,9 @@ _END_STAGES: Final = {
 def value_of(end: Mapping[str, Any]) -> Any:
     """Return the result of a task that has ended. Raises TaskFailed unless it is done."""
     if end["stage"] != "done":
-        raise TaskFailed.of(end["id"], end["stage"], end["text"])
+        raise TaskFailed.of(
+            end["id"], end["stage"], end["text"], end.get("traceback"), swarm=end.get("swarm")
+        )
     if end["is_json"]:
         # A redaction may have broken it.
         with suppress(ValueError):
@@ -41,68 +56,271 @@ def value_of(end: Mapping[str, Any]) -> Any:
 
 
 class Awaited:
-    """Tasks whose ends are awaited; `why` explains the last wait in vain."""
+    """
+    The tasks for which one `result` or `map` waits, until it is closed.
 
-    def __init__(self, session: Session, warn: Callable[[str], None] = log_warning) -> None:
-        self.why = ""
-        self._session, self._warn = session, warn
+    Attributes:
+        why: Explains the last wait in vain.
+        raises_if_stuck: Whether a failed prerequisite or a cancelled ancestor ends the wait.
+    """
+
+    def __init__(self, waits: ResultWaits, warn: Callable[[str], None] = log_warning) -> None:
+        self.why, self.raises_if_stuck = "", False
+        self.waits, self.warn = waits, warn
+        self.open: set[str] = set()
         #: Each lasting cause is logged once.
-        self._hints: set[str] = set()
-        self._open: set[str] = set()
-        #: The node's name for the tasks that it has been told, and those added since.
-        self._watch: str | None = None
-        self._added: list[str] = []
+        self.hints: set[str] = set()
+        self.deadline_s, self.quiet_since_s = math.inf, math.inf
+        self.woken = anyio.Event()
+        self.error: MeshError | None = None
+        self.ends: list[dict[str, Any]] = []
+        self._has_failed = False
 
     def add(self, task: str) -> None:
-        self._open.add(task)
-        self._added.append(task)
+        self.open.add(task)
+        self.waits.add(self, task)
+
+    def close(self) -> None:
+        self.waits.remove(self)
 
     async def ended(self, wait_s: float) -> list[dict[str, Any]]:
         """Return those that have ended since the last call, waiting at most *wait_s* for one."""
-        watch, self._watch = self._watch, None
-        nodes, self._added = self._added if watch else list(self._open), []
+        if not self.ends and self.error is None:
+            # An error has taken the tasks off the connection's list.
+            for task in self.open if self._has_failed else ():
+                self.waits.add(self, task)
+            self._has_failed = False
+            now_s = anyio.current_time()
+            self.deadline_s, self.quiet_since_s = now_s + wait_s, min(self.quiet_since_s, now_s)
+            await self.waits.block(self)
+        if not self.ends and self.error is not None:
+            error, self.error, self._has_failed = self.error, None, True
+            raise error
+        await self._fetch_tracebacks()
+        ends, self.ends = self.ends, []
+        if ends:
+            self.why, self.quiet_since_s = "", math.inf
+        return ends
+
+    async def _fetch_tracebacks(self) -> None:
+        link = self.waits.link
+        failed = [end for end in self.ends if end["stage"] == "failed" and end["text"]]
+        if failed and link.home is not None:
+            with anyio.move_on_after(_TRACEBACKS_S_MAX):
+                for end in failed:
+                    end["traceback"] = await traceback_of(link, end["id"], end["text"])
+
+
+class ResultWaits:
+    """
+    One connection's waits. A background task calls the node while any of them is blocked.
+
+    Attributes:
+        abandoned: The waits of maps that were garbage collected, in any thread.
+        serve_error: What has ended the session's latest `serve`, unless another has begun since.
+    """
+
+    def __init__(self, link: Link) -> None:
+        self.link, self.serve_error = link, ""
+        self.abandoned: list[Awaited] = []
+        self._by_task: dict[str, list[Awaited]] = {}
+        self._blocked: set[Awaited] = set()
+        #: The node's name for the tasks that it has been told, and those added since.
+        self._watch: str | None = None
+        self._untold: list[str] = []
+        self._is_polling = False
+        self._call: anyio.CancelScope | None = None
+        self._call_began_s = self._explained_s = -math.inf
+        #: The hints of the last explanation, so that a thousand waits log a cause once.
+        self._hints: set[str] = set()
+
+    def add(self, awaited: Awaited, task: str) -> None:
+        self._by_task.setdefault(task, []).append(awaited)
+        self._untold.append(task)
+
+    def remove(self, awaited: Awaited) -> None:
+        for task in awaited.open:
+            if others := [it for it in self._by_task.pop(task, ()) if it is not awaited]:
+                self._by_task[task] = others
+        if not self._by_task:
+            self._hints.clear()
+
+    async def block(self, awaited: Awaited) -> None:
+        """Return when *awaited* has an end or an error, or was looked at after its deadline."""
+        awaited.woken = anyio.Event()
+        self._blocked.add(awaited)
         try:
-            found = await self._session.ask(
-                "values_results", nodes=nodes, watch=watch, seconds=wait_s
-            )
-        except BackPressure:
-            await anyio.sleep(min(wait_s, RETRY_S))
-            return []
-        ended: list[dict[str, Any]] = found["ended"]
-        why = found["why"] or {"text": "", "hint": None}
-        self._watch, self.why = found["watch"], why["text"]
-        if wait_s >= WAIT_S and why["hint"] and why["hint"] not in self._hints:
-            self._hints.add(why["hint"])
-            self._warn(f"no result yet: {self.why}; {why['hint']}")
-        self._open.difference_update(end["id"] for end in ended)
-        if not ended and self._session.state.place is None:
+            if not self._is_polling:
+                if not self.link.start(self._poll):
+                    raise session_closed()
+                self._is_polling = True
+            elif self._call is not None and (self._untold or awaited.deadline_s < math.inf):
+                due_s = self._call_began_s + _CALL_S_PER_TASK * len(self._by_task)
+                due_s = due_s if self._untold else max(due_s, awaited.deadline_s)
+                self._call.deadline = min(self._call.deadline, due_s)
+            await awaited.woken.wait()
+        finally:
+            self._blocked.discard(awaited)
+            if not self._blocked and self._call is not None:
+                self._call.cancel()
+
+    def _wake(self, awaited: Awaited, error: MeshError | None = None) -> None:
+        awaited.error = awaited.error or error
+        self._blocked.discard(awaited)
+        awaited.woken.set()
+
+    async def _poll(self) -> None:
+        try:
+            while self._blocked:
+                try:
+                    await self._ask_once()
+                except BackPressure:
+                    await anyio.sleep(RETRY_S)
+                    self._wake_overdue(self._blocked)
+                except MeshError as error:
+                    await self._blame(error)
+        finally:
+            self._is_polling = False
+            for awaited in list(self._blocked):
+                self._wake(awaited, session_closed())
+
+    async def _ask_once(self) -> None:
+        while self.abandoned:
+            self.remove(self.abandoned.pop())
+        now_s = anyio.current_time()
+        if now_s >= self._explained_s + WAIT_S:
+            await self._explain_quiet_waits()
+            # A task also ends without a change of its own, as when an ancestor is archived.
+            self._watch, now_s = None, anyio.current_time()
+        if self._watch is None:
+            self._untold = list(self._by_task)
+        watch, self._watch = self._watch, None
+        nodes, self._untold = self._untold[:ITEMS_MAX], self._untold[ITEMS_MAX:]
+        timed = [it for it in self._blocked if it.deadline_s < math.inf]
+        until_s = min([self._explained_s + WAIT_S, *(it.deadline_s for it in timed)])
+        wait_s = 0 if self._untold else min(max(0.0, until_s - now_s), WAIT_S)
+        has_all = not self._untold
+        # A call that does not wait is never cut short, so that all tasks get told.
+        with anyio.CancelScope() as call:
+            self._call, self._call_began_s = call if wait_s else None, now_s
+            try:
+                found = await self.link.ask(
+                    "values_results", nodes=nodes, watch=watch, seconds=wait_s
+                )
+            finally:
+                self._call = None
+            await self._take(found, wait_s)
+            is_lost = watch is not None and not (found["watch"] or found["ended"] or found["why"])
+            self._wake_overdue(timed if has_all and not is_lost else ())
+
+    async def _take(self, found: Mapping[str, Any], wait_s: float) -> None:
+        self._watch = found["watch"]
+        for end in found["ended"]:
+            for awaited in self._by_task.pop(end["id"], ()):
+                awaited.open.discard(end["id"])
+                awaited.ends.append(dict(end))
+                self._wake(awaited)
+        if found["why"]:
+            for awaited in self._blocked:
+                awaited.why = awaited.why or found["why"]["text"]
+            if not await self.link.has_runs():
+                self._tell([{**found["why"], "tasks": list(self._by_task), "stuck": None}])
+        if self.link.home is None and not found["ended"]:
+            # A task file answers at once.
             await anyio.sleep(min(wait_s, _POLL_S))
-        return ended
+
+    def _wake_overdue(self, waits: Collection[Awaited]) -> None:
+        now_s = anyio.current_time()
+        for awaited in [it for it in waits if it.deadline_s <= now_s and it in self._blocked]:
+            self._wake(awaited)
+
+    async def _blame(self, error: MeshError) -> None:
+        """End the waits whose tasks have caused *error*; all, if none has."""
+        waits = {awaited for group in self._by_task.values() for awaited in group}
+        failed: dict[Awaited, MeshError] = {}
+        for awaited in waits if len(waits) > 1 and not error.retryable else ():
+            try:
+                await self.link.ask("values_results", nodes=list(awaited.open)[:ITEMS_MAX])
+            except MeshError as own:
+                failed[awaited] = own
+        for awaited, cause in (failed or dict.fromkeys({*waits, *self._blocked}, error)).items():
+            self.remove(awaited)
+            self._wake(awaited, cause)
+
+    # -- explanations ---------------------------------------------------------------------------
+
+    def _is_quiet(self, awaited: Awaited) -> bool:
+        return anyio.current_time() >= awaited.quiet_since_s + WAIT_S - _POLL_S
+
+    async def _explain_quiet_waits(self) -> None:
+        self._explained_s = anyio.current_time()
+        quiet = [it for it in self._blocked if self._is_quiet(it) or it.raises_if_stuck]
+        await self.explain([task for awaited in quiet for task in awaited.open])
+
+    async def explain(self, tasks: list[str]) -> None:
+        """Ask the node why *tasks* have not ended, and tell those who wait for them."""
+        if not tasks or not await self.link.has_runs():
+            return
+        causes = []
+        for at in range(0, len(tasks), ITEMS_MAX):
+            causes += await self.link.ask("values_waits", nodes=tasks[at : at + ITEMS_MAX])
+        self._tell(causes)
+
+    def _tell(self, causes: list[dict[str, Any]]) -> None:
+        logged, self._hints, room = self._hints, set(), _LOGGED_AT_ONCE_MAX
+        # The cause with a next step comes last, so that it is what `why` keeps.
+        for cause in sorted(causes, key=lambda it: bool(it["hint"])):
+            text, hint = cause["text"], cause["hint"]
+            if hint and self.serve_error and "m.serve" in hint:
+                hint = f"this session's serve has stopped: {self.serve_error}"
+            for awaited in {it for task in cause["tasks"] for it in self._by_task.get(task, ())}:
+                awaited.why = text
+                if cause["stuck"] and awaited.raises_if_stuck:
+                    self._wake(awaited, TaskFailed.behind(cause["stuck"], text, hint))
+                elif hint and self._is_quiet(awaited):
+                    if room and not (
+                        hint in logged or hint in self._hints or hint in awaited.hints
+                    ):
+                        awaited.warn(f"no result yet: {text}; {hint}")
+                        room -= 1
+                    awaited.hints.add(hint)
+                    self._hints.add(hint)
 
 
-async def result_of(session: Session, task: str, timeout_s: Any) -> Any:
+async def result_of(waits: ResultWaits, name: str, timeout_s: Any, *, raise_if_stuck: bool) -> Any:
     if timeout_s is not None and not (isinstance(timeout_s, int | float) and timeout_s >= 0):
         raise UsageError(f"invalid timeout_s: {timeout_s!r:.40}", hint="pass seconds, or None")
-    deadline_s = anyio.current_time() + (math.inf if timeout_s is None else timeout_s)
-    awaited = Awaited(session)
-    awaited.add(task)
-    while True:
-        wait_s = max(0.001, min(WAIT_S, deadline_s - anyio.current_time()))
-        if await session.state.has_values():
-            ended = await awaited.ended(wait_s)
-        elif not (ended := await _ended_on_older_node(session, task)):
-            await anyio.sleep(min(wait_s, RETRY_S))
+    link, wait_s = waits.link, math.inf if timeout_s is None else timeout_s
+    with closing(Awaited(waits)) as awaited:
+        if await link.has_values():
+            task = name if _FULL_ID.fullmatch(name) else (await link.ask("show", node=name))["id"]
+            awaited.raises_if_stuck = raise_if_stuck
+            awaited.add(task)
+            if raise_if_stuck:
+                await waits.explain([task])
+            if not (ended := await awaited.ended(wait_s)):
+                await waits.explain([task])
+        else:
+            ended = await _wait_on_older_node(link, name, wait_s)
         if ended:
             return value_of(ended[0])
+        raise awaited.error or Unavailable(
+            f"no result after {timeout_s:g} s: {awaited.why or 'the task has not ended'}",
+            hint="the task goes on; call result() again, or raise `timeout_s`",
+        )
+
+
+async def _wait_on_older_node(link: Link, name: str, wait_s: float) -> list[dict[str, Any]]:
+    deadline_s = anyio.current_time() + wait_s
+    while not (ended := await _ended_on_older_node(link, name)):
         if anyio.current_time() >= deadline_s:
-            raise Unavailable(
-                f"no result after {timeout_s:g} s: {awaited.why or 'the task has not ended'}",
-                hint="the task goes on; call result() again, or raise `timeout_s`",
-            )
+            break
+        await anyio.sleep(min(deadline_s - anyio.current_time(), RETRY_S))
+    return ended
 
 
-async def _ended_on_older_node(session: Session, name: str) -> list[dict[str, Any]]:
-    task = await session.show(name)
+async def _ended_on_older_node(link: Link, name: str) -> list[dict[str, Any]]:
+    task = Worknode(await link.ask("show", node=name))
     if "result" not in task:
         raise Precondition(
             f"{task.short} is a {task.kind}, which has no result", hint="name a task"
@@ -113,7 +331,7 @@ async def _ended_on_older_node(session: Session, name: str) -> list[dict[str, An
     result = task["result"] or {}
     text = result.get("text")
     if result.get("document"):
-        fields = (await session.show(result["document"])).fields
+        fields = (await link.ask("show", node=result["document"]))["fields"]
         further = takewhile(fields.__contains__, (f"body_{number}" for number in count(2)))
         text = "".join(fields[name] for name in ("body", *further))
     return [{"id": task.id, "stage": stage, "text": text, "is_json": False}]

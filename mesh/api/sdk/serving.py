@@ -2,117 +2,93 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextvars
 import inspect
 import math
-import os
-import signal
-import threading
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import anyio
+import anyio.lowlevel
+from anyio.abc import TaskGroup
 from anyio.from_thread import BlockingPortal
 
-from mesh.api.sdk.errors import log_warning
-from mesh.api.sdk.work import BlockingTask, ClaimedTask, Origin, Task, Work
+from mesh.api.sdk.errors import Halted, Unsupported, log_warning
+from mesh.api.sdk.failures import members
+from mesh.api.sdk.helpers import asyncio_task
+from mesh.api.sdk.interruption import CLEAN_UP_S
+from mesh.api.sdk.loop import Loop
+from mesh.api.sdk.queues import Claim, Wanted
+from mesh.api.sdk.run import CURRENT, Origin, Run
+from mesh.api.sdk.termination import TERMINATION
 from mesh.core.errors import MeshError, UsageError
-
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
-
-    from mesh.api.sdk.queues import Claim
-    from mesh.api.sdk.session import Session
 
 #: A plain handler takes a thread for each job. A guess.
 JOBS_MAX: Final = 10_000
+#: A job counts as held once its handler has gone on for this long after it was told to end.
+HELD_S: Final = CLEAN_UP_S + 2
 #: Requests for tasks in progress, so that a free job need not wait until peers have confirmed the
 #: claims for others. More would make the batches smaller.
 _REQUESTS_MAX: Final = 3
 _SIGNAL_POLL_S: Final = 0.2
 
 
-class _Termination:
-    """Turns SIGTERM into an orderly end of every `serve`, unless the program handles it itself."""
+class Served(Protocol):
+    """The task object that a handler gets."""
 
-    def __init__(self) -> None:
-        self.is_requested = False
-        self._users = 0
-        # A process pool ends its workers with SIGTERM.
-        os.register_at_fork(after_in_child=self._restore)
+    result: Any
+    _run: Run
 
-    def _request(self, *_: object) -> None:
-        self.is_requested = True
-        self._restore()
-
-    def _restore(self) -> None:
-        if signal.getsignal(signal.SIGTERM) == self._request:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-
-    @contextmanager
-    def handled(self) -> Iterator[None]:
-        """After the signal, the block raises SystemExit, so that the enclosing ones end too."""
-        if threading.current_thread() is not threading.main_thread():
-            yield
-            return
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            signal.signal(signal.SIGTERM, self._request)
-        self._users += 1
-        must_exit = False
-        try:
-            yield
-        finally:
-            self._users -= 1
-            if not self._users:
-                self._restore()
-                must_exit, self.is_requested = self.is_requested, False
-        if must_exit:
-            # asyncio would log the exit as an error that nobody has retrieved.
-            with suppress(RuntimeError):
-                if task := asyncio.current_task():
-                    task.add_done_callback(lambda it: it.cancelled() or it.exception())
-            raise SystemExit(128 + signal.SIGTERM)
+    async def _prepare(self, origin: Origin, loop: Loop | None, text: str | None) -> object: ...
 
 
-TERMINATION: Final = _Termination()
+#: Makes a handler's task from its view. A plain one gets the function that calls the event loop.
+TaskFactory = Callable[[dict[str, Any], Callable[..., Any] | None], Served]
 
 
 class Server:
     """One call of `serve`."""
 
     def __init__(
-        self, session: Session, work: Work, handler: Callable[[Any], Any], jobs: int
+        self,
+        loop: Loop,
+        wanted: Wanted,
+        handler: Callable[[Any], Any],
+        new_task: TaskFactory,
+        *,
+        jobs: int,
+        grace_s: float,
     ) -> None:
-        _check(handler, jobs)
-        self._session, self._work, self._handler = session, work, handler
+        self._loop, self._wanted, self._handler, self._new_task = loop, wanted, handler, new_task
         self._is_async = any(map(inspect.iscoroutinefunction, (handler, type(handler).__call__)))
-        self._free, self._freed = jobs, anyio.Event()
-        self._scope, self._ended = anyio.CancelScope(), anyio.Event()
-        self._loop_thread = threading.current_thread()
+        self._jobs, self._free, self._grace_s = jobs, jobs, grace_s
+        self._freed, self._finished, self._ended = anyio.Event(), anyio.Event(), anyio.Event()
+        self._scope = anyio.CancelScope()
+        self._takers = {anyio.CancelScope() for _ in range(min(jobs, _REQUESTS_MAX))}
+        self._runs: set[Run] = set()
+        #: When each run that was told to end begins to count as holding its job.
+        self._held_at_s: dict[Run, float] = {}
+        self._held: set[Run] = set()
+        self._host, self._is_ending = asyncio_task(), False
+        self._host_cancellations = self._host.cancelling() if self._host else 0
         self._error: BaseException | None = None
         self._portal: BlockingPortal
 
     async def run(self) -> None:
-        self._session.state.servers.add(self)
         try:
             with self._scope:
-                async with BlockingPortal() as self._portal, anyio.create_task_group() as signals:
-                    signals.start_soon(self._await_signal)
-                    async with anyio.create_task_group() as group:
-                        for _ in range(min(self._free, _REQUESTS_MAX)):
-                            group.start_soon(self._guarded, self._take, group)
-                    signals.cancel_scope.cancel()
+                async with BlockingPortal() as self._portal, anyio.create_task_group() as group:
+                    for scope in list(self._takers):
+                        group.start_soon(self._guarded, partial(self._take, group, scope))
+                    await self._supervise()
         except* KeyboardInterrupt:
             self._error = KeyboardInterrupt()
         finally:
-            self._session.state.servers.discard(self)
+            self._loop.close()
             self._ended.set()
-        if isinstance(self._error, MeshError):
-            # Nobody may be awaiting a `serve` that runs in the background.
-            log_warning(f"serve has stopped: {self._error.message}")
         if self._error is not None:
             raise self._error
 
@@ -121,63 +97,114 @@ class Server:
         self._scope.cancel()
         await self._ended.wait()
 
-    async def _await_signal(self) -> None:
-        while not TERMINATION.is_requested:  # noqa: ASYNC110 - a signal handler sets it
-            await anyio.sleep(_SIGNAL_POLL_S)
-        self._scope.cancel()
+    async def _supervise(self) -> None:
+        """Return when all work has ended. However this ends, tell the remaining runs to stop."""
+        try:
+            while not self._finished.is_set():
+                # A signal handler cannot wake a task.
+                with anyio.move_on_after(_SIGNAL_POLL_S):
+                    await self._finished.wait()
+                if TERMINATION.is_requested and self._scope.deadline == math.inf:
+                    self._begin_grace()
+                self._note_held_jobs()
+        finally:
+            self._is_ending = True
+            for run in self._runs:
+                run.stop()
 
-    async def _guarded(self, function: Callable[[Any], Awaitable[None]], argument: object) -> None:
+    def _begin_grace(self) -> None:
+        if self._grace_s and self._runs:
+            log_warning(
+                f"SIGTERM: no new task is taken, and the {len(self._runs)} that are running get "
+                f"{self._grace_s:g} s to finish"
+            )
+        self._scope.deadline = anyio.current_time() + self._grace_s
+        for scope in self._takers:
+            scope.cancel()
+
+    def _note_held_jobs(self) -> None:
+        now_s = anyio.current_time()
+        overdue = (run for run, at_s in self._held_at_s.items() if at_s <= now_s)
+        # Plain code that has not met a brake or budget goes on to finish its task, as it should.
+        held = {
+            run
+            for run in overdue
+            if self._is_async or run.has_met_stop or run.attempt.claim.is_lost
+        }
+        for run in held - self._held:
+            log_warning(
+                f"the handler of task {run.short} has not returned {HELD_S:g} s after it was "
+                f"stopped, so {len(held)} of {self._jobs} jobs take no tasks; give its calls a "
+                "timeout"
+            )
+        if held != self._held:
+            self._held = held
+            self._loop.show_held_jobs(len(held), self._jobs)
+
+    def _note_termination(self, run: Run) -> None:
+        self._held_at_s[run] = anyio.current_time() + HELD_S
+
+    async def _guarded(self, function: Callable[[], Awaitable[None]]) -> None:
         """Have `run` raise an error as it is, where a task group would wrap it."""
         try:
-            await function(argument)
+            await function()
         except (MeshError, KeyboardInterrupt) as error:
             self._error = self._error or error
             self._scope.cancel()
+        if not (self._takers or self._runs):
+            self._finished.set()
 
-    async def _take(self, group: TaskGroup) -> None:
-        while True:
-            while not self._free:
-                await self._freed.wait()
-            reserved, self._free = self._free, 0
-            claims = await self._work.take(reserved)
-            self._give_back(reserved - len(claims))
-            if not claims:
-                return
-            for claim in claims:
-                group.start_soon(self._guarded, self._run_job, claim)
+    async def _take(self, group: TaskGroup, scope: anyio.CancelScope) -> None:
+        with scope:
+            while True:
+                while not self._free:
+                    await self._freed.wait()
+                reserved, self._free = self._free, 0
+                claims = await self._loop.take(self._wanted, reserved)
+                self._give_back(reserved - len(claims))
+                if not claims:
+                    break
+                for claim in claims:
+                    task = self._new_task(claim.view, None if self._is_async else self._call)
+                    self._runs.add(task._run)  # noqa: SLF001 - hidden only from handlers
+                    group.start_soon(self._guarded, partial(self._run_job, task, claim))
+        self._takers.discard(scope)
 
     def _give_back(self, jobs: int) -> None:
         self._free += jobs
         self._freed.set()
         self._freed = anyio.Event()
 
-    async def _run_job(self, claim: Claim) -> None:
-        session = self._session
-        task = (
-            Task(claim.view, session)
-            if self._is_async
-            else BlockingTask(claim.view, session, self._call)
-        )
+    async def _run_job(self, task: Served, claim: Claim) -> None:
+        """Run the handler in this task of the event loop, which is the job's own."""
+        run = task._run  # noqa: SLF001 - hidden only from handlers
+        run.on_termination = partial(self._note_termination, run)
         try:
-            await task.prepare(Origin.SERVE, claim.input)
-            session.state.begin(task)
-            await self._handle(task)
+            await task._prepare(Origin.SERVE, self._loop, claim.input)  # noqa: SLF001 - likewise
+            await anyio.lowlevel.checkpoint_if_cancelled()
+            run.begin()
+            await self._handle(task, run)
         except BaseException as error:
-            if not await task.settle(_as_failure(error)):
+            if not await run.settle(self._as_failure(error), None):
                 raise
         else:
-            await task.settle(None)
+            await run.settle(None, task.result)
+        finally:
+            self._runs.discard(run)
+            self._held_at_s.pop(run, None)
         self._give_back(1)
 
-    async def _handle(self, task: ClaimedTask) -> None:
+    async def _handle(self, task: Served, run: Run) -> None:
+        CURRENT.set(run)
         result = self._handler(task) if self._is_async else await self._in_thread(task)
         if inspect.isawaitable(result):
-            with task.interruptible():
-                result = await result
-        if result is not None and not task.is_interrupted:
+            awaitable, result = result, None
+            with run.interruptible():
+                result = await awaitable
+        if result is not None:
             task.result = result
 
-    async def _in_thread(self, task: ClaimedTask) -> Any:
+    async def _in_thread(self, task: Served) -> Any:
         # Trio's cache of daemon threads works under any event loop. Under asyncio, those of anyio
         # would keep the program from exiting until the handler has returned.
         from trio.lowlevel import start_thread_soon  # noqa: PLC0415 - slow to import
@@ -190,42 +217,47 @@ class Server:
             with suppress(RuntimeError):  # `serve` has ended.
                 self._portal.start_task_soon(returned.set)
 
-        start_thread_soon(
-            partial(contextvars.Context().run, self._handler, task), deliver, "mesh job"
-        )
+        start_thread_soon(partial(_thread_context().run, self._handler, task), deliver, "mesh job")
         await returned.wait()
         return outcomes[0].unwrap()
 
     def _call(self, function: Callable[..., Awaitable[Any]], *args: Any, **more: Any) -> Any:
-        # A plain handler, such as a lambda, may have passed its task on to a coroutine.
-        if threading.current_thread() is self._loop_thread:
-            return function(*args, **more)
         return self._portal.call(partial(function, *args, **more))
 
-
-def _as_failure(error: BaseException) -> BaseException:
-    """Count a handler's `sys.exit`, or a cancellation that leaks from within it, as its failure."""
-    is_cancelled = isinstance(error, anyio.get_cancelled_exc_class())
-    if isinstance(error, SystemExit) or (is_cancelled and not _is_cancelled_from_outside()):
+    def _as_failure(self, error: BaseException) -> BaseException:
+        """Count any exception of a handler as its failure, apart from those that end `serve`."""
+        cancelled = anyio.get_cancelled_exc_class()
+        ending: tuple[type[BaseException], ...] = (KeyboardInterrupt, GeneratorExit, Unsupported)
+        if self._is_cancelled():
+            ending += (cancelled,)
+        found = list(members(error))
+        if any(isinstance(it, ending) for it in found):
+            return error
+        if all(isinstance(it, Exception | Halted) for it in found):
+            return error
+        # The handler has called `sys.exit`, a library has panicked, or a cancellation has leaked.
+        while (task := asyncio_task()) and task.uncancel():
+            continue
         failure = RuntimeError(f"the handler raised {error!r}")
         failure.__cause__ = error
-        return failure
-    return error
+        return failure.with_traceback(error.__traceback__)
+
+    def _is_cancelled(self) -> bool:
+        if self._host is None or self._is_ending or anyio.current_effective_deadline() == -math.inf:
+            return True
+        # At its end, `asyncio.run` cancels each task directly.
+        return self._host.cancelling() > self._host_cancellations
 
 
-def _is_cancelled_from_outside() -> bool:
-    if anyio.current_effective_deadline() == -math.inf:
-        return True
-    # At its end, `asyncio.run` cancels each task directly.
-    task = (
-        asyncio.current_task()
-        if anyio.get_cancelled_exc_class() is asyncio.CancelledError
-        else None
-    )
-    return task is None or task.cancelling() > 0
+def _thread_context() -> contextvars.Context:
+    """Return a copy of the caller's context variables, without the mark of its event loop."""
+    context = contextvars.copy_context()
+    if sniffio := sys.modules.get("sniffio"):
+        context.run(sniffio.current_async_library_cvar.set, None)
+    return context
 
 
-def _check(handler: Callable[[Any], Any], jobs: object) -> None:
+def check_handler(handler: Callable[[Any], Any], jobs: object) -> None:
     """Refuse what would otherwise fail every task."""
     if type(jobs) is not int or not 1 <= jobs <= JOBS_MAX:
         raise UsageError(f"invalid jobs: {jobs!r:.40}", hint=f"pass a number from 1 to {JOBS_MAX}")

@@ -5,65 +5,36 @@ from __future__ import annotations
 import os
 from abc import abstractmethod
 from collections.abc import AsyncIterable, Callable, Iterable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from difflib import get_close_matches
-from itertools import count
 from pathlib import Path
-from typing import Any, Final, Never
+from typing import Any, Final, Never, TypeVar
 
 import anyio
 
-from crdt.classes import define, frozen
+from crdt.classes import define
 from mesh.api.sdk.documents import Named, name_of
+from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.events import Checkpoint, Events, Stream
+from mesh.api.sdk.interruption import CLEAN_UP_S
+from mesh.api.sdk.link import Caller
 from mesh.api.sdk.mapping import Batch, Map, refuse_extra
+from mesh.api.sdk.queues import Wanted
 from mesh.api.sdk.results import result_of
-from mesh.api.sdk.serving import TERMINATION, Server
+from mesh.api.sdk.run import CURRENT, RELEASE_S_MAX, Origin, Run
+from mesh.api.sdk.serving import Server, check_handler
 from mesh.api.sdk.state import SessionState
+from mesh.api.sdk.termination import TERMINATION
+from mesh.api.sdk.trace import Logs
+from mesh.api.sdk.values import Duration, seconds_of
 from mesh.api.sdk.verbs import Aliases
-from mesh.api.sdk.work import RELEASE_S_MAX, Origin, Task, Work
-from mesh.core import sessions
+from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task, Work, task_filters
 from mesh.core.errors import Denied, MeshError, NotFound, Unavailable
-from mesh.observe.processes import inspect_process
 from mesh.operations.specs import OPERATIONS
 
-#: Operations that end this session's claim on a task.
-_ENDING_OPERATIONS: Final = frozenset({"ask", "done", "fail", "release"})
-#: Those that can return a task that they have claimed.
+#: The operations that can return a task that they have claimed.
 _CLAIMING_OPERATIONS: Final = frozenset({"claim", "ready", "steal", "done"})
-_numbers: Final = count(1)
-
-
-@frozen
-class Caller:
-    """The identity of an SDK agent: a persistent name, or one tied to this OS process."""
-
-    named: str
-    anonymous: str
-    process: str
-    #: This process, also for a named agent, whose claims outlast it.
-    owner: str
-
-    @classmethod
-    def of(cls, session: str) -> Caller:
-        """Return the agent identity named *session*, or a new anonymous one if that is empty."""
-        info = inspect_process(os.getpid())
-        if session or info is None:
-            return cls(session, "", "", info.process.text() if info else "")
-        name = sessions.of_process(f"{info.program}-{next(_numbers)}", info.process)
-        return cls("", name, info.process.text(), info.process.text())
-
-    def arguments(self, operation: str, args: dict[str, Any]) -> dict[str, Any]:
-        """Return *args* without None values, and with the agent's identity where it is needed."""
-        spec = OPERATIONS.get(operation)
-        present = {name: value for name, value in args.items() if value is not None}
-        if self.named:
-            return {"session": self.named, **present}
-        if spec is None or not spec.acts:
-            return present
-        takes_process = any(argument.name == "process" for argument in spec.arguments)
-        process = {"process": self.process} if takes_process and self.process else {}
-        return {"session": self.anonymous, **process, **present}
+_Task = TypeVar("_Task", bound=ClaimedTask)
 
 
 class Session(Aliases):
@@ -86,14 +57,24 @@ class Session(Aliases):
             return await self._ask_unknown(operation, args)
         if operation == "prune" and "MESH_TASK_ID" in os.environ:
             raise Denied("a task's program may not prune", hint="a person can run `mesh prune`")
-        is_ending = operation in _ENDING_OPERATIONS
-        with self.state.ending(str(args.get("node"))) if is_ending else nullcontext():
+        if operation == "archive" and (run := CURRENT.get()) is not None:
+            return await self._archive_during(run, args)
+        with self.state.claims.performing(operation, str(args.get("node"))):
             result = await self.perform(operation, args)
         if operation in _CLAIMING_OPERATIONS:
             for view in result if isinstance(result, list) else [result]:
                 match view:
-                    case {"next": {"id": task}} | {"id": task, "claim": {"won": True}}:
-                        self.state.claimed.add(task)
+                    case {"next": {"id": _} as task} | ({"id": _, "claim": {"won": True}} as task):
+                        await self.state.claims.note_claimed(task)
+        return result
+
+    async def _archive_during(self, run: Run, args: dict[str, Any]) -> Any:
+        """A block may tidy its own task away, and still completes it."""
+        with run.holding_news():
+            result = await self.perform("archive", args)
+            archived = result if isinstance(result, list) else [result]
+            if any(view["id"] == run.id for view in archived):
+                run.note_archived()
         return result
 
     async def _ask_unknown(self, operation: str, args: dict[str, Any]) -> Any:
@@ -128,17 +109,18 @@ class Session(Aliases):
 
     async def claim(self, node: Named) -> Task:
         """Claim a task. Raises Conflict if another agent has it, or Precondition if not ready."""
-        self.state.has_claimed = True
-        await self.state.queue()
-        return await Task(await self.ask("claim", node=name_of(node)), self).prepare(Origin.CLAIM)
+        return await self._claim(node, lambda view: Task(view, self))
+
+    async def _claim(self, node: Named, new_task: Callable[[dict[str, Any]], _Task]) -> _Task:
+        self.state.claims.has_claimed = True
+        await self.state.link.has_loops()
+        task = new_task(await self.ask("claim", node=name_of(node)))
+        return await task._prepare(Origin.CLAIM)  # noqa: SLF001 - hidden only from programs
 
     async def claim_best(self, **chosen: Any) -> dict[str, Any] | None:
         """Claim the most urgent available task, if there is one."""
-        self.state.has_claimed = True
-        # Without the lock, two loops in one session could claim the same task.
-        async with self.state.claim_lock:
-            task: dict[str, Any] | None = await self.ask("ready", claim=True, **chosen)
-        return task
+        self.state.claims.has_claimed = True
+        return await self.state.claims.polled.claim_best(**chosen)
 
     def work(
         self,
@@ -155,7 +137,7 @@ class Session(Aliases):
             skills: Only tasks that require no skills beyond these.
             until_empty: Stop when no task is ready, claimed or deferred.
         """
-        return Work(self, under=under, skills=skills, until_empty=until_empty)
+        return Work(self, task_filters(under, skills), until_empty=until_empty)
 
     async def serve(
         self,
@@ -165,6 +147,7 @@ class Session(Aliases):
         skills: Iterable[str] | None = None,
         jobs: int = 1,
         until_empty: bool = False,
+        grace: Duration = 0,
     ) -> None:
         """
         Call *handler* for each task, and complete the task with what it returns.
@@ -179,10 +162,33 @@ class Session(Aliases):
             skills: As for `work`.
             jobs: How many tasks run at once.
             until_empty: As for `work`.
+            grace: How long running tasks may go on after SIGTERM, such as `"25s"`.
         """
-        work = Work(self, under=under, skills=skills, until_empty=until_empty, is_served=True)
-        with TERMINATION.handled():
-            await Server(self, work, handler, jobs).run()
+        state, filters = self.state, task_filters(under, skills)
+        state.waits.serve_error = ""
+        try:
+            check_handler(handler, jobs)
+            grace_s, wanted = (
+                seconds_of(grace, "grace"),
+                Wanted(filters, until_empty, is_served=True),
+            )
+            server = Server(
+                state.new_loop(filters), wanted, handler, self._new_task, jobs=jobs, grace_s=grace_s
+            )
+            state.servers.add(server)
+            try:
+                with TERMINATION.handled():
+                    await server.run()
+            finally:
+                state.servers.discard(server)
+        except Exception as error:
+            # Nobody may be awaiting a `serve` that runs in the background.
+            state.waits.serve_error = error.message if isinstance(error, MeshError) else repr(error)
+            log_warning(f"serve has stopped: {state.waits.serve_error}")
+            raise
+
+    def _new_task(self, view: dict[str, Any], call: Callable[..., Any] | None) -> ClaimedTask:
+        return Task(view, self) if call is None else BlockingTask(view, self, call)
 
     def map(
         self,
@@ -204,17 +210,31 @@ class Session(Aliases):
                 and yields all their outcomes. It raises Conflict at an input that differs.
         """
         refuse_extra(extra)
-        return Map(Batch(self, inputs, name_of(under), key), inputs)
+        return Map(Batch(self.state.waits, self.state.link, inputs, name_of(under), key), inputs)
 
-    async def result(self, task: Named, timeout_s: float | None = None) -> Any:
+    async def result(
+        self, task: Named, timeout_s: float | None = None, *, raise_if_stuck: bool = False
+    ) -> Any:
         """
         Wait until a task is done, and return its whole result.
 
+        A wait that only a person can end is logged once, with its cause.
+
         Raises:
-            TaskFailed: Its stage is `failed` or `cancelled`.
-            Unavailable: It has not ended within *timeout_s*.
+            TaskFailed: It has failed or is cancelled. With *raise_if_stuck*, also if it waits for
+                a failed task or is below a cancelled item.
+            Unavailable: It has not ended within *timeout_s*, or the session has closed.
         """
-        return await result_of(self, str(name_of(task)), timeout_s)
+        name = str(name_of(task))
+        return await result_of(self.state.waits, name, timeout_s, raise_if_stuck=raise_if_stuck)
+
+    def logs(self, task: Named, *, follow: bool = False) -> Logs:
+        """
+        Iterate over the lines of a task's latest log, from whichever machine ran it.
+
+        With *follow*, wait for further lines and attempts until the task has ended.
+        """
+        return Logs(self.state.link, str(name_of(task)), follow=follow)
 
     async def wait_synced(self, timeout_s: float = 30.0) -> None:
         """Wait until all connected peers are in sync. Raises Unavailable after the timeout."""
@@ -247,9 +267,11 @@ class Session(Aliases):
         A client that was opened without a session name also releases the tasks that it has claimed.
         A named one keeps them, so that it can continue after reconnecting.
         """
-        with anyio.move_on_after(2 * RELEASE_S_MAX, shield=True):
-            for server in list(self.state.servers):
-                await server.stop()
+        with anyio.move_on_after(CLEAN_UP_S + 2 * RELEASE_S_MAX, shield=True):
+            async with anyio.create_task_group() as group:
+                for server in self.state.servers:
+                    group.start_soon(server.stop)
+        self.state.close_loops()
         for other in list(self.state.others):
             await other.leave()
         self.state.abandoned += self.state.streams
@@ -259,7 +281,7 @@ class Session(Aliases):
             await self.state.end_work()
 
     async def _release_claims(self) -> None:
-        if not self.state.has_claimed or not self.caller.anonymous:
+        if not self.state.claims.has_claimed or not self.caller.anonymous:
             return
         for claim in await self.agents():
             if claim["session"] == self.caller.anonymous:
@@ -272,7 +294,8 @@ class Agent(Session):
     def __init__(self, parent: Session, session: str) -> None:
         self._parent = parent
         self.caller = Caller.of(session)
-        self.state = SessionState(self, parent.state.group, parent.state.place, parent.state.root)
+        link = parent.state.link
+        self.state = SessionState(self, link.background, link.home, parent.state.root)
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         return await self._parent.perform(operation, arguments)

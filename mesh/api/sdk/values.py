@@ -7,10 +7,10 @@ import json
 import math
 import sys
 from collections.abc import Mapping
-from datetime import date, time
+from datetime import date, time, timedelta
 from decimal import Decimal
 from pathlib import PurePath
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 import attrs
@@ -19,6 +19,8 @@ from mesh.api.sdk.errors import log_warning
 from mesh.core.errors import UsageError
 from mesh.core.json_values import JSON, NESTING_MAX, TEXT, VALUE_BYTES_MAX
 
+#: Seconds, or text such as `"30s"`.
+Duration: TypeAlias = str | float | timedelta
 #: `str()` loses nothing of these.
 _TEXTUAL: Final = (date, time, PurePath, UUID, Decimal)
 _HINT: Final = (
@@ -119,3 +121,22 @@ def _refusal(path: tuple[object, ...], problem: str) -> UsageError:
     name, *keys = path
     place = " at " + "".join(f"[{key!r:.40}]" for key in keys) if keys else ""
     return UsageError(f"{name}{place} {problem}", hint=_HINT)
+
+
+def seconds_of(duration: object, name: str) -> float:
+    """Return a `Duration` in seconds. Raises UsageError, which calls it *name*."""
+    if isinstance(duration, str):
+        from mesh.worknode.text import parse_duration  # noqa: PLC0415 - slow to import
+
+        return parse_duration(duration)
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if (
+        isinstance(seconds, bool)
+        or not isinstance(seconds, int | float)
+        or not 0 <= seconds < math.inf
+    ):
+        raise UsageError(
+            f"invalid {name}: {duration!r:.40}",
+            hint='pass seconds, a timedelta, or text like "30s"',
+        )
+    return seconds

@@ -182,7 +182,7 @@ async def read_log(context: Context, task: WorknodeId, args: TaskLogArgs | LogsA
         f"there is no log of {f'attempt {attempt} of ' if attempt else ''}{short}",
         hint=f"choose --attempt from {known}"
         if known
-        else "logs exist only for tasks that `mesh work` ran",
+        else "a run has a log if `mesh work` ran it, or in Python after task.log or a failure",
     )
 
 

@@ -45,7 +45,7 @@ from mesh.features.landing.records import (
 )
 from mesh.features.landing.repair import is_repair
 from mesh.features.landing.waits import lander_claim, wait_of
-from mesh.features.tasks.attempt_end import perform_all
+from mesh.features.runs.attempt_end import perform_all
 from mesh.features.tasks.claims import require_claim_not_lost
 from mesh.features.tasks.returns import is_free, return_write
 from mesh.features.tasks.review import (

@@ -31,8 +31,8 @@ from mesh.features.monitoring.peer_down import (
     stale_alert_writes,
 )
 from mesh.features.monitoring.senders import is_sender, publish_channels
-from mesh.features.reporting import paused_workers, setup_needed
-from mesh.features.tasks import takers
+from mesh.features.reporting import setup_needed
+from mesh.features.runs import paused_workers, takers
 from mesh.node.node import Node
 from mesh.node.polling import poll
 

@@ -6,5 +6,5 @@ refused login are one line and one alert. `survey` finds which tasks hold up whi
 counts them. `outcomes` says what is known of a landing. `handlers` adds all this to `show`, `why`,
 `report`, `inbox` and `audit`, whose other parts are in lower features.
 
-Everything is derived on read, except which workers have paused (`paused_workers`).
+Everything is derived on read.
 """

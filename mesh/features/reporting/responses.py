@@ -14,11 +14,11 @@ from typing import Final
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_COMMENT
 from capability.permissions import ARCHIVE, COMMENT, WRITE
-from mesh.core.writes import Append, Move, SetRegister, Write
+from mesh.core.writes import AddToSet, Append, Move, SetRegister, Write
 from mesh.features.agents.authority import is_person, is_restricted_to_fields, permission_filter
 from mesh.features.policy.edits import speaks_for_person
 from mesh.operations.context import Context
-from mesh.worknode import stops, withdrawals
+from mesh.worknode import cancelled_swarms, stops, withdrawals
 from mesh.worknode.bookkeeping import RESPONSES
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.record import CLAIMABLE
@@ -53,12 +53,14 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
             case SetRegister(node=item) if (write.ns, write.name) == STATUS:
                 if write.value == CANCELLED and stops.shows_in_status(store, item):
                     records += _cancellation(context, item)
+            case AddToSet(node=item) if cancelled_swarms.is_cancellation(write):
+                records += _cancellation(context, item)
     return () if records and is_restricted_to_fields(context) else list(dict.fromkeys(records))
 
 
 def _cancellation(context: Context, project: WorknodeId) -> list[Write]:
     # The resume of a cancelled project writes that status again, and decides nothing by it.
-    is_news = stops.Cancelled() not in context.node.tasks.stops(project)
+    is_news = withdrawals.CANCELLATIONS.isdisjoint(context.node.tasks.stops(project))
     if not is_news or not permission_filter(context, WRITE)(project):
         return []
     return withdrawals.note_writes(context.node.replica.store, project, withdrawals.CANCELLED)

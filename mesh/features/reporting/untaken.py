@@ -9,8 +9,8 @@ from capability.ops import NS_PLAIN
 from mesh.features.agents.assignment import assignees
 from mesh.features.files.reach import out_of_reach
 from mesh.features.landing.waits import LASTING_MS
+from mesh.features.runs.takers import Takers
 from mesh.features.tasks.eligibility import REPOSITORY
-from mesh.features.tasks.takers import Takers
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import checked_task, lineage

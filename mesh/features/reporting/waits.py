@@ -24,8 +24,13 @@ from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
 from mesh.features.reporting.late_writes import LATE, stub_wait
-from mesh.features.reporting.paused_workers import paused_machines, stopped_workers
 from mesh.features.reporting.untaken import UNTAKEN, file_away, untaken
+from mesh.features.runs.paused_workers import (
+    machines_with_held_jobs,
+    paused_machines,
+    stopped_workers,
+)
+from mesh.features.runs.takers import Takers
 from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
@@ -35,7 +40,6 @@ from mesh.features.tasks.pacing import ReachedRates
 from mesh.features.tasks.precedence import work_ahead
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
-from mesh.features.tasks.takers import Takers
 from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.backlog import landing_obstacle
@@ -199,8 +203,13 @@ class Waits:
             who = f"{len(reasons)} workers on {machine} have"
             who = f"a worker on {machine} has" if len(reasons) == 1 else who
             message = f"{who} paused: {'; '.join(dict.fromkeys(reasons))}"
-            hint = "fix its command, login or quota; it resumes by itself"
+            hint = "fix its handler, command, login or quota; it resumes by itself"
             yield Found({**new_wait("worker_paused", message, hint), "by": machine}, node_id)
+        for node_id, machine, reasons in machines_with_held_jobs(self._context):
+            message = f"a worker on {machine} is stuck: {'; '.join(dict.fromkeys(reasons))}"
+            hint = "restart its program, and give the handler's calls a timeout"
+            wait = new_wait("worker_paused", message, hint)
+            yield Found({**wait, "by": machine}, f"{node_id} held")
         for node_id, machine, stop in stopped_workers(self._context):
             message = f"a worker on {machine} has stopped: {stop.reason}"
             wait = new_wait("worker_paused", message, stop.hint, since=iso(stop.at_ms))

@@ -54,9 +54,9 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
 
 
 def is_called_off(node: Node, task: WorknodeId) -> bool:
-    """Whether a run is to stop, since a goal above it is cancelled. Exclusive tasks finish."""
+    """Whether a run is to stop, since a goal or swarm is cancelled. Exclusive tasks finish."""
     store = node.replica.store
-    if not node.tasks.barrier(task, stops.RUN, stops.CancelledGoal):
+    if not node.tasks.barrier(task, stops.RUN, *stops.CALLING_OFF):
         return False
     return not store.worknodes[task].is_exclusive and not current_delivery(node.replica, task)
 

@@ -14,6 +14,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
 from mesh.worknode.store import Store
+from mesh.worknode.task_messages import addressed_by
 
 
 @define(eq=False)
@@ -26,6 +27,8 @@ class _Watches:
         if not store.feeds(self._changed):
             self._changed = store.follow_rarely()
             self._changed.update(self.by_item)
+        if self._changed and self.by_item:
+            self._changed |= addressed_by(store, self._changed)
         for item in self._changed:
             for watch in self.by_item.get(item, ()):
                 watch.note(item)
@@ -34,7 +37,7 @@ class _Watches:
 
 class ItemWatch:
     """
-    Collects the changes of `items` until it is closed.
+    Collects the changes of `items`, including messages to them, until it is closed.
 
     It can miss a task that is finished and evicted while no call waits. So a caller that keeps it
     between calls must also read its items again from time to time.

@@ -97,7 +97,7 @@ async def settle(node: Node, task: WorknodeId) -> None:
         row = node.tasks.row(task)
     if row is None:
         return
-    if row.is_goal and row.status == CANCELLED:
+    if any(isinstance(stop, stops.CALLING_OFF) for stop in row.stops):
         await _stop_runs(node, node.tasks.claimed([node.node_key]))
     elif node.tasks.claims.get(node.node_key, task):
         await _stop_runs(node, [task])
@@ -174,7 +174,7 @@ def _check_writes(context: Context, task: WorknodeId) -> list[Write]:
 
 
 async def _stop_runs(node: Node, tasks: Sequence[WorknodeId]) -> None:
-    """Release the claims of this node's workers below a cancelled goal, without a failure."""
+    """Release the claims of this node's workers below a cancelled goal or swarm."""
     for task in tasks:
         if is_called_off(node, task) and (claim := node.tasks.claims.get(node.node_key, task)):
             session = local_agent(node, claim.session).session

@@ -31,6 +31,7 @@ from mesh.operations.arguments import defaults
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs import OPERATIONS
+from mesh.worknode import cancelled_swarms, stops
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
@@ -53,6 +54,8 @@ _CLOSED: Final = ("closed", "completed", "resolved", "final", "over", "inactive"
 _CANCELLED: Final = ("cancelled", "wont_fix", "rejected", "obsolete", "closed")
 _OPEN: Final = ("pending", "open", "active", "draft", "proposed", "raised")
 _REASON: Final = "close_reason"
+#: A swarm may have hundreds of running tasks when it is cancelled.
+_CLAIMS_NAMED_MAX: Final = 5
 
 
 class Cause(WorknodeRef):
@@ -135,13 +138,18 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
             f"{short} is already completed",
             hint=f"reopen it first: mesh reopen {short}; or add --revert if it has landed",
         )
-    await context.submit(_decision_writes(context, item, _CANCELLED, args["reason"]))
+    writes = _decision_writes(context, item, _CANCELLED, args["reason"])
+    if kind_of(replica.store, item) == "swarm":
+        writes += cancelled_swarms.put(replica.store.worknodes[item], item)
+    await context.submit(writes)
     backlog = context.node.tasks
-    for task in backlog.claimed():
-        if item in ancestors_of(replica.store, task):
-            is_stopped = is_called_off(context.node, task)
-            outlook = "a worker stops once it hears of this" if is_stopped else "that work goes on"
-            context.warn(f"{short_id(replica, task)} below it is claimed; {outlook}")
+    claimed = [task for task in backlog.claimed() if item in ancestors_of(replica.store, task)]
+    for task in claimed[:_CLAIMS_NAMED_MAX]:
+        is_stopped = is_called_off(context.node, task)
+        outlook = "a worker stops once it hears of this" if is_stopped else "that work goes on"
+        context.warn(f"{short_id(replica, task)} below it is claimed; {outlook}")
+    if others := claimed[_CLAIMS_NAMED_MAX:]:
+        context.warn(f"so are {len(others)} more; see: mesh agents")
     if dependants := backlog.needed_by(item):
         context.warn(f"tasks that depended on {short} no longer wait for it: {len(dependants)}")
     return context.response(item)
@@ -153,6 +161,7 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
     fields, short = read_fields(replica, item), short_id(replica, item)
     writes = reopen_writes(context, item, args["reason"])
     is_cancelled = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.CANCELLED
+    is_cancelled |= stops.CancelledSwarm() in context.node.tasks.stops(item)
     status = "cancelled" if is_cancelled else fields.register(*STATUS)
     if status not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
         if fields.register(NS_PLAIN, "not_before") is None:

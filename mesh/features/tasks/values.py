@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from typing import Any, Final, TypedDict
+from collections.abc import Callable
+from typing import Any, Final, NotRequired, TypedDict
 
 import trio
 
@@ -11,19 +12,18 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.errors import MeshError, Precondition
 from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
-from mesh.features.agents.claim_views import describe_obstacle, standing_failure
-from mesh.features.tasks.eligibility import over_budget
+from mesh.features.agents.claim_views import standing_failure
+from mesh.features.tasks.claim_outcomes import is_called_off
 from mesh.features.tasks.item_watch import ItemWatch
-from mesh.features.tasks.pacing import ReachedRates
 from mesh.features.tasks.results import whole_result
 from mesh.operations.args import ValuesCreateArgs, ValuesInputArgs, ValuesResultsArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import failure, status_of
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode import stops
 from mesh.worknode.inputs import input_of
-from mesh.worknode.names import short_id, title_of
-from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.names import short_id
 from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.record import STUB
 from mesh.worknode.resolve import resolve
@@ -35,12 +35,6 @@ from mesh.worknode.view import kind_of
 _KEPT_MAX: Final = 64
 #: Results in one response, so that reading them does not hold up the node.
 _ENDED_MAX: Final = 200
-_HINTS: Final = {
-    WaitReason.BUDGET: "`mesh report` has the amounts; raise it with m.set_budget, or wait",
-    WaitReason.NEEDS_ANSWER: "see m.questions(), or: mesh questions",
-    WaitReason.PRUNED: "to do without it: mesh dep waive TASK OTHER",
-    WaitReason.PAUSED: "to go on: mesh resume ITEM",
-}
 
 
 class CreatedMany(TypedDict):
@@ -52,12 +46,17 @@ class CreatedMany(TypedDict):
 
 
 class Ended(TypedDict):
-    """A task that has ended; `text` is its whole result, or the reason for its failure."""
+    """
+    A task that has ended; `text` is its whole result, or the reason for its failure.
+
+    A task below a cancelled `swarm` counts as cancelled.
+    """
 
     id: str
     stage: Stage
     text: str | None
     is_json: bool
+    swarm: NotRequired[str]
 
 
 class Why(TypedDict):
@@ -118,7 +117,9 @@ async def input_(context: Context, args: ValuesInputArgs) -> str | None:
     return text
 
 
-async def results(context: Context, args: ValuesResultsArgs) -> Results:
+async def results(
+    context: Context, args: ValuesResultsArgs, explain: Callable[[set[WorknodeId]], Why]
+) -> Results:
     """Wait until some of the tasks have ended. Cost: O(tasks that are new or have changed)."""
     node, kept = context.node, context.services.get(_Kept)
     await refresh_backlog(node, TimeSlices(node))
@@ -140,7 +141,7 @@ async def results(context: Context, args: ValuesResultsArgs) -> Results:
         if watch.items and (ended or not args["seconds"]):
             name = kept.keep(watch)
         elif watch.items:
-            why = _why_open(context, watch.items)
+            why = explain(watch.items)
     finally:
         if name is None:
             watch.close()
@@ -170,7 +171,7 @@ def _end_of(context: Context, task: WorknodeId) -> Ended | None:
             hint="name a task",
         )
     if stage not in END_STAGES.values():
-        return None
+        return _end_with_swarm(context, task, stage)
     text, is_json = None, False
     if stage is Stage.DONE:
         text, is_json = whole_result(replica, task)
@@ -179,25 +180,10 @@ def _end_of(context: Context, task: WorknodeId) -> Ended | None:
     return {"id": id_text(task), "stage": stage, "text": text, "is_json": is_json}
 
 
-def _why_open(context: Context, tasks: set[WorknodeId]) -> Why:
-    """Describe the task that best explains a wait: a running one, else a ready one, else any."""
-    node, replica, now_ms = context.node, context.node.replica, context.node.now().wall_ms
-    by_stage = {node.tasks.stage(task, now_ms): task for task in tasks}
-    if running := by_stage.get(Stage.RUNNING):
-        return {"text": f"{short_id(replica, running)} is running", "hint": None}
-    task = by_stage.get(Stage.READY) or min(tasks)
-    short = short_id(replica, task)
-    obstacle = (
-        node.tasks.obstacle(task, now_ms)
-        or over_budget(context, task)
-        or ReachedRates(context).obstacle(task)
+def _end_with_swarm(context: Context, task: WorknodeId, stage: Stage) -> Ended | None:
+    stop = context.node.tasks.barrier(task, stops.RUN, stops.CancelledSwarm)
+    if stop is None or (stage is Stage.RUNNING and not is_called_off(context.node, task)):
+        return None
+    return Ended(
+        id=id_text(task), stage=Stage.CANCELLED, text=None, is_json=False, swarm=id_text(stop.item)
     )
-    if obstacle is None:
-        hint = "unless all are busy, start one: m.serve(handler), or mesh work"
-        return {"text": f"{short} waits for a worker", "hint": hint}
-    text = f"{short} {describe_obstacle(replica, obstacle)}"
-    if obstacle.reason is WaitReason.BUDGET:
-        text += f" ({title_of(replica, obstacle.on[0])})"
-    elif reason := standing_failure(replica, task):
-        text += f"; it last failed with {reason}"
-    return {"text": text, "hint": _HINTS.get(obstacle.reason)}

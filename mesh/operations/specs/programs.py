@@ -18,6 +18,9 @@ _SECONDS: Final = Argument(
     "seconds", "number", default=0.0, least=0, most=300, help="How long a streamed call waits."
 )
 _OWNER: Final = Argument("owner", bytes_max=64, help="The calling process, as PID:START.")
+_LOOP: Final = Argument(
+    "loop", "int", least=0, help="The number under which the `owner` has registered this loop."
+)
 
 #: What `loop_report` takes for each run.
 REPORT: Final = (
@@ -33,7 +36,7 @@ FAMILY: Final = Family(
     (
         Operation(
             "loop_take",
-            "mesh.features.tasks.loops:take",
+            "mesh.features.runs.loops:take",
             (
                 *_FILTERS,
                 Argument(
@@ -42,8 +45,16 @@ FAMILY: Final = Family(
                 Argument("until_empty", "flag", default=False, help="As for `worker_claim`."),
                 Argument("handler", "flag", default=False, help="Choose tasks as `serve` does."),
                 Argument("request", bytes_max=64, help="A name for this call; see `loop_strays`."),
+                Argument(
+                    "probe",
+                    "number",
+                    least=0,
+                    most=1,
+                    help="Prefer the task at this fraction of the queue, as a paused loop does.",
+                ),
                 _SECONDS,
                 _OWNER,
+                _LOOP,
                 _PROCESS,
             ),
             effect="write",
@@ -57,7 +68,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "loop_watch",
-            "mesh.features.tasks.loops:watch",
+            "mesh.features.runs.loops:watch",
             (
                 Argument("runs", "pairs", default=(), help="Tasks of a loop, with their attempts."),
                 Argument("claims", "pairs", default=(), help="Likewise, tasks from `claim`."),
@@ -74,7 +85,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "loop_report",
-            "mesh.features.tasks.loops:report",
+            "mesh.features.runs.loops:report",
             (
                 Argument(
                     "runs",
@@ -95,7 +106,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "loop_strays",
-            "mesh.features.tasks.loops:strays",
+            "mesh.features.runs.loops:strays",
             (
                 *_FILTERS,
                 Argument("request", bytes_max=64, help="A `loop_take` whose response was lost."),
@@ -106,6 +117,42 @@ FAMILY: Final = Family(
             is_command=False,
             help="List the caller's claims on which no running program is known to work.",
             answer="a list of `id, has_run`",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "loop_outlook",
+            "mesh.features.runs.loops:outlook",
+            (
+                Argument("node", required=True, help="The task that has failed in the loop."),
+                *_FILTERS,
+                _OWNER,
+                _LOOP,
+            ),
+            effect="read",
+            acts=True,
+            is_command=False,
+            help="Say what a failing loop's pause would be good for.",
+            answer="`others`, which says whether another worker could do the task: `healthy`, "
+            "`unknown` or `none`; the number of `open` tasks, up to 100; and the task's earlier "
+            "`failures`, each a reason and its age in seconds",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "loop_recall",
+            "mesh.features.runs.loops:recall",
+            (_OWNER, _LOOP),
+            is_command=False,
+            help="End the waits for a task of one loop, or else of all loops.",
+            answer="`recalled`, their number",
+        ),
+        Operation(
+            "values_waits",
+            "mesh.features.reporting.result_waits:waits",
+            (Argument("nodes", "texts", default=(), help="The tasks whose results are awaited."),),
+            effect="read",
+            is_command=False,
+            help="Say why tasks have not ended.",
+            answer="a list of causes, each with its `tasks`, `text`, `hint` and `stuck`",
             errors=(MISSING,),
         ),
         Operation(
@@ -141,7 +188,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "values_results",
-            "mesh.features.tasks.values:results",
+            "mesh.features.reporting.result_waits:results",
             (
                 Argument("nodes", "texts", default=(), help="The tasks to wait for."),
                 Argument("watch", bytes_max=64, help="From the last response, to add its tasks."),

@@ -27,7 +27,7 @@ FAMILY: Final = Family(
     (
         Operation(
             "worker_claim",
-            "mesh.features.tasks.worker_queue:claim",
+            "mesh.features.runs.worker_queue:claim",
             (
                 *(_UNUSED_LIMIT if spec.name == "limit" else spec for spec in _READY.arguments),
                 Argument(
@@ -63,7 +63,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_recall",
-            "mesh.features.tasks.worker_queue:recall",
+            "mesh.features.runs.worker_queue:recall",
             (_PROCESS,),
             is_command=False,
             help=(
@@ -73,7 +73,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_status",
-            "mesh.features.tasks.worker_queue:status",
+            "mesh.features.runs.claim_status:status",
             (
                 _TASK,
                 _ATTEMPT,
@@ -96,7 +96,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_meter",
-            "mesh.features.tasks.metering:meter",
+            "mesh.features.runs.metering:meter",
             tuple(it for it in policy.RECORD.arguments if it.name not in {"session", "answer"}),
             effect="write",
             acts=True,
@@ -107,7 +107,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_leave",
-            "mesh.features.tasks.metering:leave",
+            "mesh.features.runs.metering:leave",
             (),
             effect="write",
             acts=True,
@@ -117,7 +117,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_watch",
-            "mesh.features.tasks.worker_queue:watch",
+            "mesh.features.runs.claim_status:watch",
             (
                 _TASK,
                 _ATTEMPT,
@@ -137,7 +137,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_finish",
-            "mesh.features.tasks.attempt_end:finish",
+            "mesh.features.runs.attempt_end:finish",
             (
                 _TASK,
                 _ATTEMPT,
@@ -175,7 +175,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_note",
-            "mesh.features.tasks.attempt_end:note",
+            "mesh.features.runs.attempt_end:note",
             (
                 _TASK,
                 Argument("attempt", "int", required=True, help="The caller's attempt."),

@@ -19,8 +19,8 @@ from typing import Final
 
 from attrs import define, field, frozen
 
+from mesh.runs.backoff import Backoff
 from mesh.worker.agents.requests import ReadRequest, Request, Requests
-from mesh.worker.backoff import Backoff
 from mesh.worker.clock import Clock
 
 #: A larger conversation is not kept. Guesses, far above what a model can read.

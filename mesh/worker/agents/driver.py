@@ -16,6 +16,7 @@ from attrs import evolve, field, frozen
 from mesh.core.errors import MeshError
 from mesh.core.workers import ClaimState
 from mesh.observe.masking import COPIED_FILE, COPIED_VARIABLE
+from mesh.runs.outcomes import Report
 from mesh.worker import confinement
 from mesh.worker.agents import claude, codex, custom, gemini, opencode, payers
 from mesh.worker.agents.jobs import Job, Work
@@ -28,7 +29,7 @@ from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch, Profile, Transcript
 from mesh.worker.confinement import Resident
 from mesh.worker.plain import brief_of
-from mesh.worker.protocols import Assignment, Checkout, Command, Report
+from mesh.worker.protocols import Assignment, Checkout, Command
 from mesh.worker.sandbox.layout import Layout
 
 #: The agents whose programs are known, by name.

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from attrs import evolve, frozen
 
 from mesh.core.errors import Unavailable
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.agents.judging import Judge, judging_prompt
 from mesh.worker.agents.models import Purpose, Role
 from mesh.worker.agents.planning import Breakdown, planning_prompt
@@ -28,7 +29,7 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.plain import brief_of
-from mesh.worker.protocols import Abort, Assignment, Checkout, Client, Outcome, Report, Workspace
+from mesh.worker.protocols import Abort, Assignment, Checkout, Client, Workspace
 from mesh.worker.services import Services
 from mesh.worker.shell import mask
 

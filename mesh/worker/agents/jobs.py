@@ -7,9 +7,9 @@ from typing import Final, Protocol
 
 from attrs import frozen
 
+from mesh.runs.outcomes import Message, Outcome, Report
 from mesh.worker.agents.verdict import Verdict, find_verdict
 from mesh.worker.plain import REASON_CHARACTERS_MAX
-from mesh.worker.protocols import Message, Outcome, Report
 from mesh.worker.shell import mask
 
 #: As `mesh ask` allows, at four bytes each.

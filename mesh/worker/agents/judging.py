@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import evolve, frozen
 
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.agents.jobs import WORK_WORDS, Incomplete, given_up, no_verdict
 from mesh.worker.agents.planning import Breakdown, breakdown_format, rejected_section, split_answer
 from mesh.worker.agents.prompt import render, section
 from mesh.worker.agents.sizing import item
 from mesh.worker.agents.verdict import JUDGE_WORDS, find_verdict
-from mesh.worker.protocols import Outcome, Report
 
 if TYPE_CHECKING:
     from mesh.features.tasks.judgement import Judging

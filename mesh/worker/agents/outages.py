@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from attrs import define, evolve, field
 
+from mesh.runs.backoff import Backoff
+from mesh.runs.breaker import RESET_S_MAX
+from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.models import Choice
-from mesh.worker.backoff import Backoff
-from mesh.worker.breaker import RESET_S_MAX
-from mesh.worker.protocols import Fault, Outcome, Report
 
 #: The pause before a choice is tried again. It doubles with each failed try. Guesses.
 PAUSE_S_MIN: Final = 60.0

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 from attrs import frozen
 
 from mesh.observe.prose import masked_json
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.agents.jobs import WORK_WORDS, Incomplete, given_up
 from mesh.worker.agents.prompt import choosing, fenced, render, section
 from mesh.worker.agents.verdict import CODE_BLOCK, find_verdict
-from mesh.worker.protocols import Outcome, Report
 from mesh.worker.shell import mask
 
 if TYPE_CHECKING:

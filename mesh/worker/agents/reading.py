@@ -11,6 +11,7 @@ from typing import Final
 from attrs import evolve, field, frozen
 
 from mesh.core.errors import LocalError
+from mesh.runs.outcomes import Report
 from mesh.worker.agents.jobs import Job
 from mesh.worker.agents.models import Purpose
 from mesh.worker.clock import SYSTEM, Clock
@@ -19,7 +20,6 @@ from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, temporary_folder, throwaway
 from mesh.worker.git.repository import Repository
 from mesh.worker.landing.settings import GitSettings
-from mesh.worker.protocols import Report
 from mesh.worker.services import Services
 from mesh.worker.shell import mask
 

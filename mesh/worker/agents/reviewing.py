@@ -14,6 +14,7 @@ from attrs import evolve, frozen
 
 from mesh.core.errors import MeshError, Unavailable
 from mesh.operations.arguments import ITEMS_MAX
+from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.worker.agents.jobs import Incomplete, no_verdict
 from mesh.worker.agents.models import Purpose, Role
 from mesh.worker.agents.prompt import fenced, render, section
@@ -40,7 +41,7 @@ from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.old_tests import CheckFinding, Finding, Findings
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.plain import brief_of
-from mesh.worker.protocols import Abort, Assignment, Call, Client, Outcome, Report
+from mesh.worker.protocols import Abort, Assignment, Client
 from mesh.worker.shell import mask
 
 if TYPE_CHECKING:

@@ -11,6 +11,7 @@ from typing import Any, Final
 from attrs import define, evolve, field
 
 from mesh.core.tariffs import zero_cost_warning
+from mesh.runs.outcomes import Call, Fault, Outcome, Report
 from mesh.worker.agents.bill import Bill
 from mesh.worker.agents.jobs import Incomplete, Job, Work
 from mesh.worker.agents.metering import Meter
@@ -20,7 +21,7 @@ from mesh.worker.agents.transcript import AgentError, Profile, Transcript
 from mesh.worker.agents.verdict import without_empty_heading
 from mesh.worker.clock import SYSTEM
 from mesh.worker.plain import LATER, REASON_CHARACTERS_MAX, OutputEnds
-from mesh.worker.protocols import Abort, Call, Command, Fault, Outcome, Report, Stream
+from mesh.worker.protocols import Abort, Command, Stream
 
 #: Longer lines are skipped. They are the output of tools, not the events that matter here.
 LINE_CHARACTERS_MAX: Final = 4_000_000

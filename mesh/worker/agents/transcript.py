@@ -9,11 +9,11 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
+from mesh.runs.outcomes import Fault
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import NOTHING, Counts
 from mesh.worker.agents.requests import Request
 from mesh.worker.confinement import STATE_FOLDER
-from mesh.worker.protocols import Fault
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.logins import Login
 

@@ -20,7 +20,7 @@ from urllib.request import HTTPErrorProcessor, Request, build_opener
 from attrs import define, field, frozen
 
 from mesh.core.errors import MeshError
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.protocol import (
     CertificateRefused,

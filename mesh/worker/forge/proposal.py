@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Self
 from attrs import define, evolve
 
 from mesh.core.errors import Conflict, Unavailable
+from mesh.runs.outcomes import as_pairs
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.decisions import SETTLING
@@ -23,7 +24,6 @@ from mesh.worker.landing import vetting
 from mesh.worker.landing.route import Candidate, Proposed
 from mesh.worker.landing.target import TargetJudge
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
-from mesh.worker.protocols import as_pairs
 from mesh.worker.queue.turn import Raced
 from mesh.worker.shell import command_of
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from attrs import define, field, frozen
 
 from mesh.core.errors import Conflict
+from mesh.runs.outcomes import as_pairs
 from mesh.worker.forge import text
 from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.proposal import Overtaken, Proposal
@@ -26,7 +27,6 @@ from mesh.worker.landing import vetting
 from mesh.worker.landing.route import Candidate, Proposed
 from mesh.worker.landing.turn_runner import PrerequisitePending
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
-from mesh.worker.protocols import as_pairs
 from mesh.worker.queue.turn import Raced
 
 if TYPE_CHECKING:

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 from attrs import define, evolve, field
 
 from mesh.core.branches import is_stack_branch
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
+from mesh.runs.outcomes import as_pairs
 from mesh.worker.forge import issues
 from mesh.worker.forge.branches import branch_for, task_of
 from mesh.worker.forge.decisions import Leave
@@ -23,7 +24,7 @@ from mesh.worker.git.change import bases_of
 from mesh.worker.git.pull_branch import merged_as
 from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
-from mesh.worker.protocols import Client, as_pairs
+from mesh.worker.protocols import Client
 from mesh.worknode.stage import Stage
 
 if TYPE_CHECKING:

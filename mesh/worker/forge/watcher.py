@@ -10,7 +10,8 @@ from attrs import define, evolve, field
 
 from mesh.core.branches import is_stack_branch
 from mesh.core.errors import MeshError
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
+from mesh.runs.outcomes import as_pairs
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.decisions import (
     Leave,
@@ -37,7 +38,7 @@ from mesh.worker.forge.stack_watcher import StackWatcher
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.landing.left_out import report_commits
-from mesh.worker.protocols import Client, as_pairs
+from mesh.worker.protocols import Client
 from mesh.worknode.stage import Stage
 
 if TYPE_CHECKING:

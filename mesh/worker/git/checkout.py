@@ -13,6 +13,7 @@ from attrs import define, evolve, field
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
+from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.worker import machine
 from mesh.worker.git import completeness, conflicts, evidence, local_files, publishing
 from mesh.worker.git.change import Change, bases_of, below, tips_of
@@ -22,7 +23,7 @@ from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.touched_tests import touched_tests
 from mesh.worker.git.worktree import name_files
-from mesh.worker.protocols import Assignment, Call, Outcome, Report
+from mesh.worker.protocols import Assignment
 from mesh.worker.services import Services
 
 #: `WORKED/TASK` is the commit that this clone last recorded on a task, or else started it from.

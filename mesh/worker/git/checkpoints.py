@@ -6,7 +6,7 @@ from typing import Final
 
 from attrs import define, field
 
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.git.push_rate import RateReached
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.task_branch import TaskBranch

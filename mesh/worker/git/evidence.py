@@ -9,10 +9,11 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from mesh.core.errors import MeshError
+from mesh.runs.outcomes import Call, as_pairs
 from mesh.storage import spool
 from mesh.worker import uploads
 from mesh.worker.git.repository import Repository
-from mesh.worker.protocols import Call, Client, as_pairs
+from mesh.worker.protocols import Client
 from mesh.worker.shell import ShellResult, mask
 
 #: A longer patch is cut off at the end of a line.

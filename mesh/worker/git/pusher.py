@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.git import failures
 from mesh.worker.git.process import Result
 

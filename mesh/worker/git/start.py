@@ -9,6 +9,7 @@ from attrs import frozen
 
 from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
 from mesh.core.errors import Unavailable
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.git import revert, stack
 from mesh.worker.git.change import Change, bases_of, tips_of
 from mesh.worker.git.checkout import WORKED, target_reference
@@ -17,7 +18,7 @@ from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import CONTINUED, Addition, TaskBranch, one_line
 from mesh.worker.git.worktree import Worktree
-from mesh.worker.protocols import Abort, Assignment, Outcome, Report
+from mesh.worker.protocols import Abort, Assignment
 
 if TYPE_CHECKING:
     from mesh.features.landing.changes import Prerequisite, StartingPoint

@@ -12,8 +12,9 @@ from attrs import define, evolve, field
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError, Unavailable
 from mesh.core.excerpts import last_lines
+from mesh.runs.backoff import Backoff
+from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.worker import machine
-from mesh.worker.backoff import Backoff
 from mesh.worker.git import completeness, conflicts, leftovers, local_files, revert, trailers
 from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import WORKED, GitCheckout, target_reference
@@ -25,7 +26,7 @@ from mesh.worker.git.repository import Repository, SigningFailed
 from mesh.worker.git.start import Start, plan_start
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree, name_files
-from mesh.worker.protocols import Abort, Assignment, Call, Client, Outcome, Report
+from mesh.worker.protocols import Abort, Assignment, Client
 from mesh.worker.shell import Shell, command_of, mask
 
 if TYPE_CHECKING:

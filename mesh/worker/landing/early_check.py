@@ -16,6 +16,7 @@ from attrs import evolve, frozen
 
 from mesh.core.checks import has_passed_text
 from mesh.core.errors import MeshError, Unavailable
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.git import evidence
 from mesh.worker.git.change import Change
 from mesh.worker.git.preparation import throwaway
@@ -26,7 +27,7 @@ from mesh.worker.landing.old_tests import Edits, Findings, run_old_tests
 from mesh.worker.landing.target import TargetJudge, quoted
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.outcome_sender import note_call
-from mesh.worker.protocols import Assignment, Client, Outcome, Report
+from mesh.worker.protocols import Assignment, Client
 from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, command_of, mask
 

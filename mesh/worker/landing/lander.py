@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from attrs import Factory, define, field
 
 from mesh.core.errors import Conflict, MeshError
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.git.leftovers import LANDING_LOCK
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote

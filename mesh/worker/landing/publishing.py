@@ -9,7 +9,7 @@ from attrs import Factory, define, field
 
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.git.publishing import UNPUBLISHED
 from mesh.worker.git.push_rate import RateReached
 from mesh.worker.git.reference_listing import ReferenceListing

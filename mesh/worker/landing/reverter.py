@@ -10,7 +10,7 @@ from attrs import define, field
 from mesh.core.branches import ID_CHARACTERS, branch_of
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.git import evidence, publishing, revert
 from mesh.worker.git.change import Change
 from mesh.worker.git.process import valid_unicode

@@ -12,7 +12,7 @@ from attrs import define, field
 from mesh.core.branches import ID_CHARACTERS, is_saved_branch
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.git import leftovers
 from mesh.worker.git.checkout import WORKED
 from mesh.worker.git.repository import Repository

@@ -11,6 +11,7 @@ from attrs import define, field
 
 from mesh.core.checks import OldCheck, OldTests
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable
+from mesh.runs.outcomes import Call, as_pairs
 from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.remote import Remote
@@ -27,7 +28,7 @@ from mesh.worker.landing.target import CheckCannotRun, TargetJudge, quoted
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.landing.watch import HEAD, QueueWatch
 from mesh.worker.obstacles import LandingError
-from mesh.worker.protocols import Call, Client, as_pairs
+from mesh.worker.protocols import Client
 from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, command_of, mask
 

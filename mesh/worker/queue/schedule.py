@@ -10,7 +10,7 @@ from attrs import define, field, frozen
 
 from mesh.core.errors import MeshError, Precondition
 from mesh.core.workers import TARGET_FAILING
-from mesh.worker.backoff import Backoff
+from mesh.runs.backoff import Backoff
 from mesh.worker.obstacles import LandingError
 
 #: Claimed deliveries at which no further one is claimed. The values are Zuul's defaults.

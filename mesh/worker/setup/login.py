@@ -10,13 +10,14 @@ from typing import Final
 
 from attrs import frozen
 
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker import confinement
 from mesh.worker.agents.driver import AgentDriver
 from mesh.worker.agents.payers import declined
 from mesh.worker.agents.run import PROBE, AgentRun
 from mesh.worker.confinement import Seat
 from mesh.worker.process import REDIRECTING, SupervisedProcess
-from mesh.worker.protocols import Abort, Command, Outcome, Report, Stream
+from mesh.worker.protocols import Abort, Command, Stream
 from mesh.worker.shell import Shell
 from mesh.worker.watchdog import Watchdog
 

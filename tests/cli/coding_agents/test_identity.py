@@ -18,7 +18,7 @@ from cli.coding_agents.agent_files import UNSANDBOXED, config_files, mcp_config
 from mesh.api.socket import client
 from mesh.core import sessions
 from mesh.core.errors import Denied
-from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.observe.processes import inspect_process
 from mesh.operations.specs import GROUPS, OPERATIONS
 from tests.cli.machine import ROOT, Machine

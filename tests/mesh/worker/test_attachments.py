@@ -11,11 +11,12 @@ from string import Template
 import pytest
 
 from mesh.core.errors import Denied, NotFound
+from mesh.runs.outcomes import Outcome
 from mesh.storage.blobs import BlobStore
 from mesh.worker import attachments
 from mesh.worker.agents.prompt import DEFAULT_TEMPLATE, render
 from mesh.worker.confinement import Resident
-from mesh.worker.protocols import Assignment, Command, Outcome
+from mesh.worker.protocols import Assignment, Command
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.test_steering import nodes, site
 

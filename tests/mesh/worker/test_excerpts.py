@@ -3,7 +3,7 @@
 from random import Random
 
 from mesh.core.excerpts import last_lines, telling_line
-from mesh.worker.breaker import signature
+from mesh.runs.breaker import signature
 from mesh.worker.plain import REASON_CHARACTERS_MAX, OutputEnds
 
 

@@ -15,16 +15,17 @@ from mesh.core.errors import Denied, StorageError
 from mesh.features.files.storage import FileStorage
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import identity
+from mesh.runs.breaker import Breaker
+from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.storage import spool
 from mesh.storage.attempt_logs import LogWriter
 from mesh.worker import machine, uploads
-from mesh.worker.breaker import Breaker
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Toolkit
 from mesh.worker.git import evidence
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.plain import PlainDriver
-from mesh.worker.protocols import Assignment, Call, Outcome, Report
+from mesh.worker.protocols import Assignment
 from mesh.worker.runner import Worker
 from mesh.worker.workspaces import SharedFolder
 from tests.mesh.worker.git.projects import running_nodes

@@ -12,10 +12,11 @@ import pytest
 
 from mesh.core.errors import MeshError, NotFound, Precondition, StorageError, Unknown
 from mesh.observe.processes import identity
+from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.storage import Home, spool
 from mesh.worker.connection import Connection
 from mesh.worker.outcome_sender import OutcomeSender
-from mesh.worker.protocols import Assignment, Call, Outcome, Report
+from mesh.worker.protocols import Assignment
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.release import ReleasedMachine
 

@@ -14,8 +14,9 @@ import pytest
 from attrs import evolve, frozen
 
 from mesh.core.workers import job_session
-from mesh.features.tasks.running_commands import RunningCommands
+from mesh.features.runs.running_tasks import RunningTasks
 from mesh.observe.processes import identity
+from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.driver import AGENTS, AgentDriver
 from mesh.worker.agents.prompt import DEFAULT_TEMPLATE
 from mesh.worker.agents.transcript import Launch
@@ -25,7 +26,7 @@ from mesh.worker.git.checkout import GitCheckout
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.plain import PlainDriver
-from mesh.worker.protocols import Assignment, Outcome
+from mesh.worker.protocols import Assignment
 from mesh.worker.shell import Shell
 from mesh.worker.steering import TURNS_MAX
 from mesh.worker.workspaces import SharedFolder
@@ -114,12 +115,10 @@ class Site:
         self.prompt(turn)
         (self.turns / f"end-{turn}").write_text(str(code))
 
-    def wake(self):
-        """Do what the node's claim reaper does every second, once the worker watches its claim."""
-        node = self.nodes.members.anna.node
-        commands = node.services.get(RunningCommands)
-        wait_for(lambda: commands.by_task)
-        self.nodes.token.run_sync_soon(commands.wake_changed, node.replica.store)
+    def await_watch(self):
+        """Wait until the worker watches its claim, and so hears of each change."""
+        runs = self.nodes.members.anna.node.services.get(RunningTasks)
+        wait_for(lambda: any(run.watches for run in runs._by_task.copy().values()))
 
     def landed_turn(self):
         self.git.land()
@@ -162,10 +161,10 @@ def test_corrections_during_a_turn_arrive_together_in_order_and_once(site):
 def test_now_ends_the_turn_and_its_children_and_brings_what_was_queued(site):
     run = site.start()
     site.prompt(1)
-    site.wake()
+    site.await_watch()
     site.ana.call("tell", {"to": site.task, "text": "Keep the API"})
     tell(site.ana, site.task, now=True)
-    site.wake()
+    site.await_watch()
     assert all(text in site.prompt(2) for text in ("interrupted", "Keep the API", "Use Redis"))
     child = int((site.turns / "child-1").read_text())
     assert not psutil.pid_exists(child) or psutil.Process(child).status() == "zombie"
@@ -226,7 +225,7 @@ def test_untrusted_text_neither_interrupts_nor_reaches_the_agent(site):
     for change in (comment, edit, partial(tell, now=True)):
         change(ben, site.task)
     site.nodes.agree()
-    site.wake()
+    site.await_watch()
     site.ana.call("tell", {"to": site.task, "text": "Keep the API"})
     site.end(1)
     assert "Keep the API" in site.prompt(2)
@@ -239,7 +238,7 @@ def test_a_plain_command_is_not_interrupted_but_its_delivery_returns(site):
     run = site.start(is_plain=True)
     site.prompt(1)
     assert tell(site.ana, site.task, now=True) == "unknown"
-    site.wake()
+    site.await_watch()
     site.end(1)
     assert run.result(60) is Outcome.DONE
     site.git.land()
@@ -256,9 +255,9 @@ def test_messages_to_its_goal_reach_an_agent_once_and_interrupt_it(site):
     site.ana.call("tell", {"to": goal, "text": "Be quick"})
     run = site.start()
     assert site.prompt(1).count("Be quick") == 1
-    site.wake()
+    site.await_watch()
     tell(site.ana, goal, now=True)
-    site.wake()
+    site.await_watch()
     assert site.prompt(2).count("Use Redis") == 1
     site.end(2)
     assert run.result(60) is Outcome.DONE

@@ -9,14 +9,14 @@ import pytest
 
 from cli.output import monitoring, query, tasks
 from mesh.core import sessions
-from mesh.features.reporting import paused_workers
+from mesh.features.runs import paused_workers
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import identity
-from mesh.worker.breaker import Breaker
+from mesh.runs.breaker import Breaker
+from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
 from mesh.worker.plain import PlainDriver
-from mesh.worker.protocols import Fault, Outcome, Report
 from mesh.worker.runner import Worker
 from mesh.worker.workspaces import SharedFolder
 from tests.mesh.worker.git.projects import running_nodes

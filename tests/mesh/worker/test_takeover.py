@@ -6,9 +6,9 @@ import threading
 
 import pytest
 
+from mesh.runs.outcomes import Outcome
 from mesh.worker.execution import Execution
 from mesh.worker.process import SupervisedProcess
-from mesh.worker.protocols import Outcome
 from tests.mesh.worker.test_steering import nodes, site
 
 __all__ = ["nodes", "site"]
@@ -43,7 +43,7 @@ def test_the_result_is_kept_unless_the_command_was_terminated(
         run = site.start(is_plain=True, has_git=False)
         site.prompt(1)
         site.nodes.client(node="ben").call("done", {"node": site.task, "result": "first"})
-    site.wake()
+    site.await_watch()
     assert run.result(60) is outcome
     shown = site.ana.show(site.task)
     assert shown["result"]["text"] == "first" and len(shown["alternates"]) == alternates

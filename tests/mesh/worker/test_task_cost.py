@@ -11,13 +11,13 @@ from mesh.core import sessions
 from mesh.core.errors import Unknown
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import identity
+from mesh.runs.breaker import Breaker
+from mesh.runs.outcomes import Outcome, Report
 from mesh.storage import Home, spool
 from mesh.storage.worker_registry import Registration
-from mesh.worker.breaker import Breaker
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
 from mesh.worker.plain import PlainDriver
-from mesh.worker.protocols import Outcome, Report
 from mesh.worker.runner import Worker
 from mesh.worker.workspaces import SharedFolder
 from tests.cli.machine import LOOPBACK_ONLY

@@ -18,6 +18,7 @@ import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } f
 import { pullReason } from './pulls.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
+import { inputSection, resultText } from './values.js';
 
 const sheet = document.getElementById('sheet');
 const sheetContent = document.getElementById('inside');
@@ -182,7 +183,7 @@ const bodyParts = (fields) => Object.keys(fields).filter((name) => BODY.test(nam
 /** A result of several lines is stored as a document of its own. */
 const longResult = (node) => island('div.long-result', node, async (element) => {
   element.tabIndex = 0;
-  draw(element, markdown(bodyParts((await call('show', { node })).fields).join('')));
+  draw(element, resultText(bodyParts((await call('show', { node })).fields).join('')));
 });
 
 function activity(task) {
@@ -193,9 +194,10 @@ function activity(task) {
     name === 'body' && body.length > 1 ? markdown(body.join('')) : mergedText(task.id, name, plain(fields[name])));
   return [
     MERGED_FIELDS.filter((name) => fields[name]).map(section),
+    inputSection(task),
     result && [result, ...alternates].map((item, index) => (item.text || item.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${item.by}, `, time(item.at))),
-      item.text ? markdown(item.text) : longResult(item.document))),
+      item.text ? resultText(item.text) : longResult(item.document))),
     timeline(task),
     composer('comment', task.id, task.stage === 'done' ? 'Leave a comment; an agent reads it only if you reopen the task' : 'Leave a comment', h('button', {}, 'Comment')),
   ];

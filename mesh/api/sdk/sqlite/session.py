@@ -6,13 +6,15 @@ import json
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 from anyio import to_thread
 
 from crdt.classes import define
-from mesh.api.sdk.session import Caller, ConnectedSession
+from mesh.api.sdk.helpers import BackgroundTasks
+from mesh.api.sdk.link import Caller
+from mesh.api.sdk.session import ConnectedSession
 from mesh.api.sdk.sqlite import values, work, worknodes
 from mesh.api.sdk.sqlite.schema import TaskFile
 from mesh.api.sdk.sqlite.views import Transaction, session_label
@@ -22,9 +24,6 @@ from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.tree import FILTERS
 from mesh.worknode.text import iso
-
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
 
 #: Polling interval for events; one poll costs about 0.1 ms.
 POLL_S: Final = 0.2
@@ -80,9 +79,9 @@ _UNSUPPORTED: Final = {
 class FileSession(ConnectedSession):
     """An SDK client that acts as one agent on a SQLite task file, without a running node."""
 
-    def __init__(self, path: Path, session: str, group: TaskGroup) -> None:
+    def __init__(self, path: Path, session: str, background: BackgroundTasks) -> None:
         self.caller = Caller.of(session)
-        self.state = SessionState(self, group, None)
+        self.state = SessionState(self, background, None)
         self._path = path
         self._file: TaskFile
         self._reaped_s = -REAP_S

@@ -28,7 +28,11 @@ mesh() {{ {shlex.quote(MESH)} "$@"; }}
 echo "$MESH_TASK_TITLE" >> runs
 case "$MESH_TASK_TITLE $MESH_TASK_ATTEMPT" in
   echo*) tr -d '"' < "$MESH_INPUT_FILE"; exit;;
-  "flaky 1") exit 1;;
+  "flaky 1") echo the model is down; exit 1;;
+  broken*) [ -e mended ] || {{ echo the key is wrong; exit 1; }};;
+  "snooze 1") mesh release "$MESH_TASK_ID" --later 1s; exit;;
+  "conclude 1") mesh done "$MESH_TASK_ID" --result own; exit 1;;
+  "gate 1") until [ -e open ]; do sleep 0.1; done;;
   "ask 1") mesh ask "$MESH_TASK_ID" Which?; exit;;
   "spend 1") mesh usage record "$MESH_TASK_ID" --cost 0.6; sleep {HOLD_S}; echo unstopped >> runs;;
   "hold 1") sleep {HOLD_S}; echo unstopped >> runs;;
@@ -42,11 +46,25 @@ def note(folder, line):
         print(line, file=file)
 
 
-async def run_async(folder, task):
+def begin(folder, task):
     note(folder, task.title)
     match task.title, task.attempt:
         case "flaky", 1:
             raise ValueError("the model is down")
+        case "broken", _ if not (folder / "mended").exists():
+            raise ValueError("the key is wrong")
+        case "snooze", 1:
+            raise mesh.Snooze(1)
+
+
+async def run_async(folder, task):
+    begin(folder, task)
+    match task.title, task.attempt:
+        case "conclude", 1:
+            await task.session.done(task, result="own")
+        case "gate", 1:
+            while not (folder / "open").exists():  # noqa: ASYNC110
+                await anyio.sleep(0.1)
         case "ask", _:
             return await task.ask("Which?")
         case (("spend" | "hold"), 1):
@@ -57,11 +75,13 @@ async def run_async(folder, task):
     return task.input or "ok"
 
 
-def run_plain(folder, task):
-    note(folder, task.title)
+def run_plain(m, folder, task):
+    begin(folder, task)
     match task.title, task.attempt:
-        case "flaky", 1:
-            raise ValueError("the model is down")
+        case "conclude", 1:
+            m.done(task, result="own")
+        case "gate", 1:
+            wait_until("the gate", (folder / "open").exists, within_s=HOLD_S)
         case "ask", _:
             return task.ask("Which?")
         case (("spend" | "hold"), 1):
@@ -94,7 +114,7 @@ def work_plain(home, under, folder):
     with mesh.connect(home=home) as m:
         for task in m.work(under=under, until_empty=True):
             with task:
-                task.result = run_plain(folder, task)
+                task.result = run_plain(m, folder, task)
 
 
 async def serve_async(home, under, folder):
@@ -104,7 +124,7 @@ async def serve_async(home, under, folder):
 
 def serve_plain(home, under, folder):
     with mesh.connect(home=home) as m:
-        m.serve(partial(run_plain, folder), under=under, until_empty=True)
+        m.serve(partial(run_plain, m, folder), under=under, until_empty=True)
 
 
 FULL = pytest.mark.full
@@ -121,7 +141,7 @@ WORKERS = [
 
 class Worker:
     def __init__(self, start, folder):
-        self.start, self._file = start, folder / "runs"
+        self.start, self.folder, self._file = start, folder, folder / "runs"
         self._file.touch()
 
     def runs(self):
@@ -207,3 +227,70 @@ def test_a_question_frees_the_job_and_uses_no_attempt(m, create, worker):
     m.answer(task, "ok")
     assert worker.drain() == ["ask", "next", "ask"]
     assert m.result(task, timeout_s=0) == "ok"
+
+
+def test_a_failure_leaves_a_log(m, create, worker):
+    task = create("flaky")
+    assert worker.drain() == ["flaky"]
+    assert "the model is down" in list(m.logs(task))[-1]
+
+
+def test_a_deferred_task_runs_again_and_uses_no_attempt(m, create, worker):
+    task = create("snooze")
+    assert worker.drain() == ["snooze", "snooze"]
+    assert m.result(task, timeout_s=0) == "ok"
+
+
+def test_a_run_that_has_ended_its_task_itself_has_the_last_word(m, create, worker):
+    task = create("conclude")
+    assert worker.drain() == ["conclude"]
+    assert m.result(task, timeout_s=0) == "own"
+
+
+@FULL
+def test_a_time_limit_ends_a_run_and_uses_an_attempt(m, create, worker):
+    task = create("hold", set={"max_retries": 0, "max_duration": "1s"})
+    assert worker.drain() == ["hold"]
+    assert m.show(task).stage == "failed"
+
+
+@FULL
+def test_the_limit_per_task_stops_only_its_run(m, jobs, create, worker):
+    m.set_budget(jobs, cost=50, per_task=0.5, hard=True)
+    task, _ = create("spend", priority=1), create("next")
+    assert worker.drain() == ["spend", "next"]
+    assert m.show(task)["wait"]["code"] == "whole_budget"
+
+
+def test_a_cancelled_swarm_ends_its_run_and_starts_nothing(m, jobs, create, worker):
+    tasks = create("hold", priority=1), create("next")
+    assert worker.drain(lambda: m.cancel(jobs)) == ["hold"]
+    m.ask("reopen", node=jobs)
+    assert worker.drain() == ["hold", "hold", "next"]
+    assert [m.result(task, timeout_s=0) for task in tasks] == ["ok", "ok"]
+
+
+@FULL
+def test_a_drained_worker_finishes_its_run_and_takes_no_other(node_home, m, create, worker):
+    def drain():
+        subprocess.run([MESH, "--home", node_home, "drain", "--all"], check=True)
+        (worker.folder / "open").touch()
+
+    tasks = create("gate", priority=1), create("next")
+    assert worker.drain(drain) == ["gate"]
+    assert [m.show(task).stage for task in tasks] == ["done", "ready"]
+
+
+@FULL
+def test_a_broken_worker_pauses_and_fails_no_task(m, create, worker):
+    def mend():
+        def shown():
+            return [m.show(task)["wait"] or {} for task in tasks[2:4]]
+
+        wait_until("a pause", lambda: "the key is wrong" in str(shown()), within_s=HOLD_S)
+        assert "worker_paused" in [wait.get("code") for wait in shown()]
+        (worker.folder / "mended").touch()
+
+    tasks = [create("broken", set={"max_retries": 1}) for _ in range(22)]
+    assert len(worker.drain(mend)) < 30
+    assert {m.show(task).stage for task in tasks} == {"done"}

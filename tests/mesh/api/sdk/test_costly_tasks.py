@@ -2,11 +2,10 @@
 
 from collections import Counter
 
-import anyio
 import pytest
 
 import mesh
-from mesh.features.tasks import run_stops
+from mesh.features.runs import run_stops
 from tests.mesh.api.sdk.test_serve import fill, stages, until
 
 pytestmark = pytest.mark.integration
@@ -43,22 +42,20 @@ def test_failed_attempts_count_towards_the_limit_also_after_a_redrive(m, jobs):
     assert attempts == [1, 2, 3]
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("count", [1, 2])
-def test_a_costly_task_yields_to_a_chain_and_then_finishes(m, jobs, monkeypatch, count):
+def test_a_run_that_cannot_be_resumed_does_not_make_way(m, jobs, monkeypatch):
     async def handler(task):
-        if task.title == "costly" and task.attempt == 1:
-            try:
-                await task.spend(cost=25)
-                await anyio.sleep(60)
-            finally:
-                ended.append("stopped")
-        await until(lambda: ended)
-        ended.append(task.title)
+        starts.append(task.title)
+        if task.title == "costly":
+            await task.spend(cost=25)
+            await until(lambda: "cheap" in starts)
+            for _ in range(3):
+                await task.spend(cost=1)
+            paid.append(task.title)
+        await until(lambda: paid)
 
     monkeypatch.setattr(run_stops, "MAKE_WAY_MS", 0)
     m.set_budget(jobs, cost=100, hard=True)
-    ended, costly = [], m.create("costly", under=jobs, set={"priority": 0, "max_retries": 0})
-    m.create("second", under=jobs, after=[m.create("first", under=jobs)])
-    m.serve(handler, under=jobs, jobs=count, until_empty=True)
-    assert (ended, stages(m, [costly])) == (["stopped", "first", "second", "costly"], ["done"])
+    starts, paid = [], []
+    tasks = [m.create(title, under=jobs) for title in ("costly", "cheap")]
+    m.serve(handler, under=jobs, jobs=2, until_empty=True)
+    assert (sorted(starts), stages(m, tasks)) == (["cheap", "costly"], ["done", "done"])

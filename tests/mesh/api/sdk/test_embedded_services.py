@@ -12,7 +12,7 @@ from mesh.api.embedded import SavedSettings
 from mesh.core.errors import Conflict, Precondition
 from mesh.features.automation import runner
 from mesh.features.files import replication
-from mesh.features.tasks import claim_reaper
+from mesh.features.runs import claim_reaper
 from tests.cli.machine import Machine
 from tests.mesh.node.test_node import founded
 

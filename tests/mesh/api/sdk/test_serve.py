@@ -20,8 +20,9 @@ import mesh
 from mesh.api import calls
 from mesh.api.sdk.connection import Request, SocketSession
 from mesh.features.policy.budget_shares import workers_of
-from mesh.features.tasks import claims, loops, ready, worker_queue
-from mesh.features.tasks.takers import Takers
+from mesh.features.runs import loops, worker_queue
+from mesh.features.runs.takers import Takers
+from mesh.features.tasks import claims, ready
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text
 from tests.acceptance.machine import wait_until
@@ -354,7 +355,7 @@ async def test_reports_know_which_tasks_a_loop_would_take(tmp_path):
     async with running(tmp_path) as node:
         waiting = [await node.create(title) for title in "ab"][-1]
         context = Context(node, is_running=True)
-        await anext(node.work())
+        _held = await anext(node.work())
         assert Takers(context).refusals(id_bytes(waiting.id)) is None
         await node.leave()
         assert Takers(context).refusals(id_bytes(waiting.id)) == []

@@ -3,7 +3,7 @@
 import pytest
 
 from mesh.engine import peer_exchange
-from mesh.features.tasks.claim_reaper import archive_ended_agents
+from mesh.features.runs.claim_reaper import archive_ended_agents
 from mesh.node.clock import wall_ms
 from mesh.replica.authority import cutting
 from mesh.worknode.text import iso

@@ -7,7 +7,7 @@ import pytest
 from mesh.core.workers import job_session
 from mesh.features.cluster.handover import hand_over
 from mesh.features.files.replication import replicate
-from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.observe.processes import inspect_process
 from mesh.storage import local_agents
 from tests.mesh.features.files.helpers import attach, blob

@@ -8,7 +8,7 @@ import trio
 from mesh.core.errors import PlanViolation
 from mesh.features.events.watch import EventStream
 from mesh.features.policy import plans
-from mesh.features.tasks import claim_reaper
+from mesh.features.runs import claim_reaper
 from tests.mesh.features.members import WAIT_S_MAX, mesh_of
 
 

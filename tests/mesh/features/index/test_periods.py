@@ -11,7 +11,7 @@ from attrs import evolve
 from mesh.core.errors import Unavailable
 from mesh.features.index import service
 from mesh.features.policy.spending import spending_on
-from mesh.features.tasks.metering import keep_metering
+from mesh.features.runs.metering import keep_metering
 from mesh.node import clock
 from mesh.operations import provisional
 from mesh.worknode.text import id_bytes

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.core.sessions import of_process
 from mesh.features.landing import presence, waits
-from mesh.features.tasks import claim_reaper
+from mesh.features.runs import claim_reaper
 from mesh.observe.processes import identity
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of, delivered

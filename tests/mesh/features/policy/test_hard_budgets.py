@@ -13,7 +13,7 @@ import trio
 from mesh.api.socket.client import NodeError
 from mesh.core.workers import job_session
 from mesh.features.agents.prices import UNKNOWN_RATES
-from mesh.features.tasks import run_stops
+from mesh.features.runs import run_stops
 from mesh.features.tasks.reruns import INTERRUPTED, RERUNS_MAX
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
@@ -54,7 +54,8 @@ def mesh(tmp_path, monkeypatch, autojump_clock):
 class Job:
     def __init__(self, host, number=1, **wanted):
         self.host, self.session = host, job_session(number, identity(os.getpid()))
-        self.wanted, self.run, self.tokens, self.claimed = wanted, {}, 0, {}
+        self.wanted, self.run, self.tokens = {"runs_agent": True, **wanted}, {}, 0
+        self.claimed = {}
 
     async def do(self, operation, **arguments):
         return await self.host.do(operation, session=self.session, **arguments)

@@ -13,7 +13,7 @@ from mesh.core.workers import job_session
 from mesh.features.files import reach
 from mesh.features.monitoring import channels
 from mesh.features.reporting import setup_needed
-from mesh.features.tasks import claim_reaper, takers
+from mesh.features.runs import claim_reaper, takers
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
 from tests.mesh.features.members import mesh_of, until

@@ -16,7 +16,7 @@ from mesh.features.monitoring import monitor, senders
 from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.peer_down import alert_writes, resolve_writes
-from mesh.features.reporting import paused_workers
+from mesh.features.runs import paused_workers
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
 from tests.mesh.features.members import Member, mesh_of, until

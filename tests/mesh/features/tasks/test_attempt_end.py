@@ -6,8 +6,7 @@ from attrs import evolve
 
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.index.service import current_index, index_of
-from mesh.features.tasks import claim_reaper, worker_queue
-from mesh.features.tasks.running_commands import RunningCommands
+from mesh.features.runs import claim_reaper, claim_status, running_tasks
 from tests.mesh.features.members import Member, mesh_of, until
 
 ANY = [["skip", []]]
@@ -116,7 +115,7 @@ async def test_a_cancelled_task_gets_no_result(tmp_path):
 
 @pytest.mark.parametrize("ending", ["cancel", "archive", "release"])
 async def test_a_stream_sleeps_until_its_claim_ends(tmp_path, monkeypatch, ending):
-    told, looks, real = [], [], worker_queue.claim_state
+    told, looks, real = [], [], claim_status.claim_state
 
     async def emit(item):
         told.append(item["state"])
@@ -125,8 +124,8 @@ async def test_a_stream_sleeps_until_its_claim_ends(tmp_path, monkeypatch, endin
         streamed = Member(evolve(anna.context, has_listener=True, emit=emit))
         await streamed.do("worker_watch", "job", node=task, attempt=1)
 
-    monkeypatch.setattr(worker_queue, "claim_state", lambda *a: looks.append(a) or real(*a))
-    monkeypatch.setattr(worker_queue, "_RUNNING_S", 0)
+    monkeypatch.setattr(claim_status, "claim_state", lambda *a: looks.append(a) or real(*a))
+    monkeypatch.setattr(running_tasks, "RUNNING_S", 0)
     async with mesh_of(tmp_path) as mesh, trio.open_nursery() as nursery:
         anna = mesh.anna
         project, other = [await anna.new(name, kind="project") for name in ("mine", "other")]
@@ -146,7 +145,7 @@ async def test_a_stream_sleeps_until_its_claim_ends(tmp_path, monkeypatch, endin
         await until(lambda: told == ["held", "withdrawn"])
         assert (await anna.do("worker_claim", "idle"))["task"] is None
         await anna.do("worker_status", "job", node=task, attempt=1, finished=True)
-        assert not anna.node.services.get(RunningCommands).by_task
+        assert not anna.node.services.get(running_tasks.RunningTasks)._by_task
         if ending == "release":
             assert (await anna.do("worker_claim", "idle"))["task"]["id"] == task
 

@@ -12,7 +12,7 @@ import trio
 from mesh.core.sessions import Process
 from mesh.core.workers import FREE_RELEASES_MAX, job_session
 from mesh.features.automation import expiry
-from mesh.features.tasks import claim_reaper
+from mesh.features.runs import claim_reaper
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import identity, inspect_process
 from mesh.storage import spool

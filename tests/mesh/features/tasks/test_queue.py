@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from mesh.core.errors import BackPressure, Conflict, Precondition, UsageError
-from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.runs.claim_reaper import release_dead_claims
 from tests.mesh.features.tasks.test_lifecycle import single_node
 
 

@@ -7,8 +7,9 @@ from attrs import evolve
 
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
-from mesh.features.tasks import reruns, worker_queue
-from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.runs import worker_queue
+from mesh.features.runs.claim_reaper import release_dead_claims
+from mesh.features.tasks import reruns
 from mesh.swarm import offers
 from tests.mesh.features.members import Member, mesh_of
 

@@ -7,7 +7,7 @@ import trio
 
 from cli.output import tasks
 from mesh.core.errors import Unavailable
-from mesh.features.tasks import worker_queue
+from mesh.features.runs import worker_queue
 from mesh.gossip.pull import Pull
 from mesh.node import first_sync
 from tests.mesh.features.members import mesh_of, until

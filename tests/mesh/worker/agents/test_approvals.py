@@ -7,9 +7,9 @@ import time
 
 import pytest
 
+from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.reviewing import Review
 from mesh.worker.agents.verdict import JUDGE_WORDS, REVIEW_WORDS, find_verdict
-from mesh.worker.protocols import Outcome
 from tests.mesh.worker.agents.test_driver import result_event, start
 from tests.mesh.worker.agents.test_verdicts import converse
 

@@ -20,11 +20,11 @@ import trio
 
 from mesh.features.agents.prices import estimate_micros
 from mesh.features.agents.usage import Reported
+from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.metering import Counts, Meter
 from mesh.worker.agents.transcript import Transcript
-from mesh.worker.protocols import Outcome
 from tests.agents.billing import MODELS, price
 from tests.agents.model import Tokens
 from tests.mesh.worker.agents.test_sessions import UUID, start

@@ -18,11 +18,12 @@ from hypothesis import strategies as st
 
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
+from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents import run as agent_run
 from mesh.worker.agents.codex import reset_time
 from mesh.worker.agents.driver import AGENTS, PROFILES
 from mesh.worker.agents.run import FIRST_RETRY_S_MAX, AgentRun
-from mesh.worker.protocols import Abort, Command, Fault, Outcome, Report
+from mesh.worker.protocols import Abort, Command
 
 RECORDED = Path(__file__).with_name("recorded")
 

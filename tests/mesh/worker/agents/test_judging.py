@@ -8,11 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.goal_workspace import GoalWorkspace
 from mesh.worker.agents.jobs import Incomplete
 from mesh.worker.agents.judging import Judge
 from mesh.worker.agents.planning import Breakdown
-from mesh.worker.protocols import Abort, Assignment, Outcome
+from mesh.worker.protocols import Abort, Assignment
 from mesh.worker.workspaces import SharedFolder
 from tests.cli.commands.test_ui import call
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh

@@ -9,11 +9,11 @@ from attrs import evolve
 
 from cli.worker.model_options import fallbacks_of, models_of
 from mesh.core.errors import UsageError
+from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.models import Choice, Role, own_failures
 from mesh.worker.agents.outages import PAUSE_S_MAX, PAUSE_S_MIN, Outages
 from mesh.worker.project.clone import CloneSettings
 from mesh.worker.project.file import parse
-from mesh.worker.protocols import Fault, Outcome, Report
 
 PROJECT = """
 [models.claude]

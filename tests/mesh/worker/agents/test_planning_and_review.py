@@ -10,11 +10,11 @@ from string import Template
 import pytest
 
 from mesh.core.errors import Denied, Precondition
+from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.jobs import Incomplete
 from mesh.worker.agents.planning import Breakdown, split_answer
 from mesh.worker.agents.prompt import DEFAULT_TEMPLATE, render
 from mesh.worker.agents.reviewing import Review
-from mesh.worker.protocols import Outcome
 from tests.cli.machine import Machine
 from tests.mesh.features.members import Member, mesh_of
 

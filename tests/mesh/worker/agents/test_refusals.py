@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.runs.breaker import Breaker
+from mesh.runs.outcomes import Fault, Outcome
 from mesh.worker.agents.run import PROBE, REFUSED_RUNS_MAX
-from mesh.worker.breaker import Breaker
-from mesh.worker.protocols import Fault, Outcome
 from tests.mesh.worker.agents.test_driver import conclude, result_event
 from tests.mesh.worker.agents.test_sessions import failed, finish, resumed, start
 from tests.mesh.worker.agents.test_turns import STARTED, answer, say

@@ -14,6 +14,7 @@ import pytest
 from attrs import evolve
 
 from mesh.features.agents.agent_sessions import prune_sessions
+from mesh.runs.outcomes import Fault, Outcome
 from mesh.storage import agent_sessions
 from mesh.storage.agent_sessions import KEEP_DAYS, SessionRecord
 from mesh.worker.agents import conversations
@@ -25,7 +26,7 @@ from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.sessions import Sessions
 from mesh.worker.clock import SYSTEM
 from mesh.worker.git.preparation import temporary_folder
-from mesh.worker.protocols import Assignment, Command, Fault, Outcome
+from mesh.worker.protocols import Assignment, Command
 from tests.mesh.features.members import mesh_of
 from tests.mesh.worker.agents.test_turns import STARTED, answer, say
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 
+from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.driver import AGENTS
 from mesh.worker.agents.jobs import Work
 from mesh.worker.agents.run import AgentRun
-from mesh.worker.protocols import Command, Outcome
+from mesh.worker.protocols import Command
 
 
 def start(agent):

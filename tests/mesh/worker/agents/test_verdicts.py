@@ -9,14 +9,15 @@ from pathlib import Path
 import pytest
 
 from mesh.core.workers import FREE_RELEASES_MAX
+from mesh.runs.breaker import Breaker
+from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.jobs import Work
 from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.agents.verdict import find_verdict
-from mesh.worker.breaker import Breaker
 from mesh.worker.plain import PlainRun
-from mesh.worker.protocols import Command, Fault, Outcome, Report
+from mesh.worker.protocols import Command
 from tests.cli.machine import Machine
 from tests.mesh.worker.agents.test_driver import conclude, recorded, result_event, start
 

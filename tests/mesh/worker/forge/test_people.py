@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.runs.outcomes import Outcome
 from mesh.worker.forge.discovery import Location
 from mesh.worker.forge.gitea import Gitea
 from mesh.worker.forge.protocol import State
-from mesh.worker.protocols import Abort, Outcome
+from mesh.worker.protocols import Abort
 from tests.mesh.worker.forge.front import Response, serving
 from tests.mesh.worker.forge.test_pull_requests import reaches
 from tests.mesh.worker.git.projects import sh

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from mesh.features.landing.receipts import LandingStatus, landing_status
+from mesh.runs.outcomes import Outcome
 from mesh.worker.forge import writer
 from mesh.worker.forge.protocol import State
 from mesh.worker.forge.settings import ForgeSettings
 from mesh.worker.forge.watcher import Watcher
 from mesh.worker.landing.settings import GitSettings
-from mesh.worker.protocols import Outcome
 from mesh.worknode.text import id_bytes
 from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import Worker, sh

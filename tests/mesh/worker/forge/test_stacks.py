@@ -10,7 +10,7 @@ import pytest
 from attrs import define, field
 
 from mesh.core.errors import Precondition
-from mesh.worker.protocols import Outcome
+from mesh.runs.outcomes import Outcome
 from tests.mesh.worker.forge.front import Response
 from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import sh

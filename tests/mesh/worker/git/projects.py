@@ -18,6 +18,7 @@ from attrs import define, evolve, field
 from mesh.core.errors import Unavailable
 from mesh.node.node import open_node
 from mesh.operations.context import Context
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.checkout import GitCheckout
@@ -27,7 +28,7 @@ from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.role import RoleHolder
 from mesh.worker.landing.settings import GitSettings
-from mesh.worker.protocols import Assignment, Outcome, Report
+from mesh.worker.protocols import Assignment
 from mesh.worker.shell import Shell
 from tests.mesh.features.members import Member, Members, mesh_of
 

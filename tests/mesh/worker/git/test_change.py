@@ -8,8 +8,8 @@ import pytest
 
 from mesh.core import reflog
 from mesh.core.errors import PlanViolation
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.gates import run_gates
-from mesh.worker.protocols import Outcome, Report
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, Worker, clone, sh
 from tests.tiers import tiered

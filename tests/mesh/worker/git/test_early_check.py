@@ -7,11 +7,12 @@ from string import Template
 
 import pytest
 
+from mesh.runs.attempt import final_call
+from mesh.runs.breaker import STREAK_TASKS, Breaker
+from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.agents.prompt import DEFAULT_TEMPLATE, render
 from mesh.worker.agents.reviewing import ReviewWorkspace
-from mesh.worker.attempt import final_call
-from mesh.worker.breaker import STREAK_TASKS, Breaker
-from mesh.worker.protocols import Assignment, Outcome, Report
+from mesh.worker.protocols import Assignment
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, sh
 from tests.mesh.worker.git.test_change import push

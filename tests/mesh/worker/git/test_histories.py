@@ -18,8 +18,9 @@ from random import Random
 
 import pytest
 
+from mesh.runs.outcomes import Outcome
 from mesh.worker.git.checkout import GitCheckout
-from mesh.worker.protocols import Abort, Outcome
+from mesh.worker.protocols import Abort
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, Worker, clone, make_origin, running_nodes, sh

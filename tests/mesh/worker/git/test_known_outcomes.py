@@ -6,9 +6,10 @@ import pytest
 
 from cli.output import tasks
 from mesh.core.errors import Precondition
+from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.landing.reverter import Reverter
-from mesh.worker.protocols import Abort, Assignment, Outcome
+from mesh.worker.protocols import Abort, Assignment
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.git.test_queue import push_as_person
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.runs.outcomes import Outcome
 from mesh.worker.landing import sweeper
-from mesh.worker.protocols import Outcome
 from tests.mesh.worker.git.projects import clone, sh
 
 FIX = "touch fix; git add fix; git commit -qm 'Mend the total'"

@@ -12,6 +12,7 @@ import pytest
 
 from mesh.core.errors import Unavailable
 from mesh.features.files.storage import FileStorage
+from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.git import process, references
 from mesh.worker.git.leftovers import CONFLICTS_LOCK, LANDING_LOCK
 from mesh.worker.git.preparation import THROWAWAY, throwaway
@@ -20,7 +21,7 @@ from mesh.worker.git.remote import Offline
 from mesh.worker.git.server_link import ServerLink
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.machine import MachineTrouble
-from mesh.worker.protocols import Abort, Fault, Outcome, Report
+from mesh.worker.protocols import Abort
 from mesh.worker.uploads import Outbox
 from tests.mesh.worker.git.projects import sh
 

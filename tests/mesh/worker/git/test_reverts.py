@@ -8,7 +8,8 @@ from cli.output import query
 from mesh.core.errors import Denied, Precondition
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
-from mesh.worker.protocols import Abort, Outcome
+from mesh.runs.outcomes import Outcome
+from mesh.worker.protocols import Abort
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]

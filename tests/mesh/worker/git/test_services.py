@@ -10,9 +10,9 @@ import pytest
 
 from mesh.core.errors import Unavailable
 from mesh.observe.processes import inspect_process
+from mesh.runs.outcomes import Outcome
 from mesh.worker import services
 from mesh.worker.gates import run_gates
-from mesh.worker.protocols import Outcome
 from mesh.worker.services import Services
 from mesh.worker.shell import Shell
 from mesh.worker.watchdog import Watchdog

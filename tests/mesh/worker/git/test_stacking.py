@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from mesh.worker.protocols import Abort, Outcome
+from mesh.runs.outcomes import Outcome
+from mesh.worker.protocols import Abort
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, Worker, sh
 from tests.mesh.worker.git.test_change import files_on, patch_of, push

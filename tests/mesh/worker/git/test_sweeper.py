@@ -7,10 +7,10 @@ from unittest.mock import Mock
 import pytest
 
 from mesh.core.errors import Unavailable
+from mesh.runs.outcomes import Outcome
 from mesh.worker.git import references
 from mesh.worker.git.pusher import Pusher
 from mesh.worker.landing import sweeper
-from mesh.worker.protocols import Outcome
 from tests.mesh.worker.git.projects import sh
 
 pytestmark = pytest.mark.full

@@ -9,12 +9,13 @@ from types import SimpleNamespace
 import pytest
 
 from mesh.core.errors import Denied
+from mesh.runs.outcomes import Fault
 from mesh.worker import machine
 from mesh.worker.git import repository
 from mesh.worker.git.remote import Offline
 from mesh.worker.landing import merge, waits
 from mesh.worker.landing.job import Host
-from mesh.worker.protocols import Abort, Fault
+from mesh.worker.protocols import Abort
 from mesh.worker.queue import schedule
 from tests.mesh.worker.git.projects import landed_titles, sh
 from tests.mesh.worker.git.test_queue import push_as_person, state_of, until, wait_of

@@ -10,7 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesh.core.branches import branch_of
-from mesh.worker.protocols import Abort, Outcome
+from mesh.runs.outcomes import Outcome
+from mesh.worker.protocols import Abort
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, sh
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.workers import ClaimState
-from mesh.worker.attempt import (
+from mesh.runs.attempt import (
     LINGER_S,
     Aborted,
     Attempt,
@@ -19,7 +19,7 @@ from mesh.worker.attempt import (
     Tick,
     final_call,
 )
-from mesh.worker.protocols import Call, Fault, Outcome, Report
+from mesh.runs.outcomes import Call, Fault, Outcome, Report
 
 USAGE = (Call("usage_record", {}),)
 SUCCESS = Exited(Report(Outcome.DONE, "result", records=USAGE))

@@ -1,12 +1,16 @@
 """
-The attempt state machine, which decides the outcome of one run of a command. It does no I/O.
+The attempt state machine, which decides the outcome of one run of a command or handler.
 
     running ──(stop, lost claim, abort, stall)──► terminating ──► exited
-       └──────────────────(the command exits)───────────────────────┘
+       └────────────────────(the run ends)───────────────────────────┘
 
-The first reason to terminate the command decides the outcome. The exit code of a terminated command
-means nothing, because many programs respond to SIGTERM by exiting with 0. Only a command that has
+The first reason to terminate the run decides the outcome. The exit code of a terminated command
+means nothing, because many programs respond to SIGTERM by exiting with 0. Only a run that has
 concluded the attempt itself, for example with `mesh done`, overrides that reason.
+
+A command is signalled at once. Python code is *cooperative*: it can only be asked to end, and may
+reach its own end first. What it has finished by then stands, since running it again would repeat
+its effects.
 """
 
 from __future__ import annotations
@@ -17,7 +21,7 @@ from attrs import define, evolve, frozen
 
 from mesh.core.excerpts import last_lines
 from mesh.core.workers import ClaimState
-from mesh.worker.protocols import Call, Fault, Outcome, Report
+from mesh.runs.outcomes import Call, Fault, Outcome, Report
 
 #: How long a command may keep running after it has concluded the attempt itself.
 LINGER_S: Final = 600.0
@@ -71,13 +75,48 @@ class Exited:
     by_signal: bool = False
 
 
-Event = Stop | ClaimChanged | Aborted | Output | Tick | Exited
+@frozen
+class Concluded:
+    """Event: cooperative code has ended its claim by itself, and left it in *state*."""
+
+    state: ClaimState
+
+
+@frozen
+class Noticed:
+    """Event: cooperative code has read that it is to end, so it may have skipped some work."""
+
+
+@frozen
+class Interrupted:
+    """Event: cooperative code was cancelled or has met an exception, so its work is incomplete."""
+
+
+@frozen
+class Paid:
+    """Event: the run has paid for a model call. After its last, a stop would save nothing."""
+
+    is_last: bool
+
+
+Event = (
+    Stop
+    | ClaimChanged
+    | Aborted
+    | Output
+    | Tick
+    | Exited
+    | Concluded
+    | Noticed
+    | Interrupted
+    | Paid
+)
 
 
 @define
 class Attempt:
     """
-    The state machine that decides when to terminate a task's command, and with what outcome.
+    The state machine that decides when to terminate a task's run, and with what outcome.
 
     Times are monotonic seconds.
     """
@@ -85,6 +124,10 @@ class Attempt:
     last_output_s: float
     stall_s: float | None = None
     claim: ClaimState = ClaimState.HELD
+    is_cooperative: bool = False
+    is_interrupted: bool = False
+    _has_noticed: bool = False
+    _is_finishing: bool = False
     #: When the command concluded the attempt itself.
     _concluded_s: float | None = None
     _termination: Report | None = None
@@ -94,6 +137,16 @@ class Attempt:
     @property
     def must_terminate(self) -> bool:
         return self._termination is not None
+
+    @property
+    def stop_reason(self) -> str | None:
+        """Why the brake or a hard budget has stopped the run, if it has."""
+        reason = self._termination
+        return reason.text if reason and reason.outcome is Outcome.STOPPED else None
+
+    @property
+    def has_concluded(self) -> bool:
+        return self.claim in _SELF_REPORTED
 
     @property
     def was_cut_short(self) -> bool:
@@ -127,6 +180,21 @@ class Attempt:
             case Exited(report, by_signal):
                 self._exit, self._was_signalled = report, by_signal
             case _:
+                self._cooperate(event)
+
+    def _cooperate(self, event: Concluded | Noticed | Interrupted | Paid) -> None:
+        match event:
+            case Concluded(state):
+                self.claim = state
+            case Noticed():
+                self._has_noticed = True
+            case Interrupted():
+                self.is_interrupted = True
+            case Paid(is_last):
+                self._is_finishing = is_last and not self.is_interrupted
+                if self._is_finishing and self.stop_reason:
+                    self._termination = Report(Outcome.LOST) if self.claim.is_lost else None
+            case _:
                 assert_never(event)
 
     def report(self) -> Report:
@@ -135,9 +203,9 @@ class Attempt:
 
         The command must have exited, or never have started.
         """
-        report = self._termination or self._exit
+        report = self._exit if self._has_outrun_termination() else self._termination or self._exit
         assert report is not None, "the attempt is still running"
-        if self._termination is not None and self._exit is not None:
+        if self._exit is not None and report is not self._exit:
             report = evolve(report, records=(*self._exit.records, *report.records))
         if (outcome := _SELF_REPORTED.get(self.claim)) is not None:
             text = report.text if report.outcome is outcome is not Outcome.NEEDS_ANSWER else ""
@@ -147,6 +215,14 @@ class Attempt:
         ):
             return Report(Outcome.LOST, records=report.records)
         return report
+
+    def _has_outrun_termination(self) -> bool:
+        """Whether cooperative code has reached its own end, although it was to be terminated."""
+        if not self.is_cooperative or self.is_interrupted or self._exit is None:
+            return False
+        if self.stop_reason is None:
+            return True
+        return self._exit.outcome is Outcome.DONE and not self._has_noticed
 
     def _claim_changed(self, state: ClaimState, now_s: float) -> None:
         if self.claim is not ClaimState.HELD:
@@ -165,11 +241,13 @@ class Attempt:
             self._terminate(Report(Outcome.TASK_FAILED, reason))
 
     def _terminate(self, report: Report) -> None:
+        if self._is_finishing and report.outcome is Outcome.STOPPED:
+            return
         if self._termination is None and self._exit is None:
             self._termination = report
 
 
-def final_call(task: str, report: Report, *, folder: str, has_run: bool) -> Call | None:
+def final_call(task: str, report: Report, *, folder: str | None, has_run: bool) -> Call | None:
     """
     Return the node operation, such as `done` or `fail`, that reports a task's outcome.
 
@@ -184,11 +262,13 @@ def final_call(task: str, report: Report, *, folder: str, has_run: bool) -> Call
             reason = (
                 report.text if report.is_judged else last_lines(report.text, REASON_CHARACTERS_MAX)
             )
-            return Call("fail", {"node": task, "reason": reason or None})
+            final = {"final": True} if report.is_final else {}
+            return Call("fail", {"node": task, "reason": reason or None, **final})
         case Outcome.NEEDS_ANSWER if report.text:
             return Call("ask", {"node": task, "text": report.text})
         case Outcome.DEFERRED if report.retry_after_s:
-            return Call("release", {"node": task, "later": f"{report.retry_after_s}s"})
+            note = {"note": report.note} if report.note else {}
+            return Call("release", {"node": task, "later": f"{report.retry_after_s}s", **note})
         case Outcome.STOPPED:
             return Call(
                 "worker_abandon", {"node": task, "stopped": report.text[:_STOP_CHARACTERS_MAX]}

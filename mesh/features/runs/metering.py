@@ -26,9 +26,9 @@ from mesh.features.policy.budget_shares import WORKERS, BudgetShares, silence_s_
 from mesh.features.policy.budgets import usage_report
 from mesh.features.policy.running_totals import LOG_MS, Reading, RunningTotals
 from mesh.features.policy.spending import hard_budgets, is_hard, spending_on
-from mesh.features.tasks import takers
+from mesh.features.runs import takers
+from mesh.features.runs.run_stops import stop_reason
 from mesh.features.tasks.claim_outcomes import claim_state
-from mesh.features.tasks.run_stops import stop_reason
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.observe.processes import is_running

@@ -29,18 +29,17 @@ from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, has_loop, local_agent, process_of
 from mesh.features.files.retention import is_present
-from mesh.features.tasks import takers
+from mesh.features.runs import takers
+from mesh.features.runs.own_claims import ClaimWatch
+from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.claim_outcomes import (
     claim_state,
     deadline_ms,
     end_unfinished,
     release_count,
 )
-from mesh.features.tasks.own_claims import ClaimWatch
 from mesh.features.tasks.refusals import RefusalIndex
 from mesh.features.tasks.reruns import CRASHED, rerun_writes
-from mesh.features.tasks.running_commands import RunningCommands
-from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.observe.process_tree import ProcessTree
@@ -50,6 +49,7 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.transient import is_ephemeral
 from mesh.storage import attempt_logs, local_agents, spool, worker_registry
+from mesh.storage.loop_registry import loop_registrations
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
@@ -115,7 +115,6 @@ async def _repeat(node: Node, work: Callable[[Node], Awaitable[object]], period_
 
 
 async def _reap(node: Node) -> None:
-    node.services.get(RunningCommands).wake_changed(node.replica.store)
     node.services.get(RefusalIndex).refresh(node.replica.store, node.now().mono_ms)
     await release_dead_claims(node)
     await _forget_departed_peers(node)
@@ -164,9 +163,10 @@ def _has_ended(node: Node, agent: WorknodeId) -> bool:
 
 def _clean_up_files(home: Path, now_s: float) -> None:
     attempt_logs.prune(home, now_s)
-    for registration in worker_registry.registrations(home):
-        if not is_running(registration.process):
-            registration.remove()
+    for listed in (worker_registry.registrations(home), loop_registrations(home)):
+        for registration in listed:
+            if not is_running(registration.process):
+                registration.remove()
 
 
 async def release_dead_claims(node: Node) -> None:
@@ -238,7 +238,7 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
         tree = ProcessTree.of_worker(context.session)
         if not await trio.to_thread.run_sync(tree.terminate, 0):
             return
-        node.services.get(WorkerQueue).withhold(task, 0)
+    node.services.get(RunningTasks).finish((task, claim.attempt))
     if is_job_session(context.session) or has_loop(node.replica, node.node_key, claim.session):
         # The task may be the cause, for example by exhausting the machine's memory. A member that
         # may not count the crashes has only the number of all releases.

@@ -1,7 +1,7 @@
 """
-The paused workers of every machine, and those that gave up.
+The paused workers of every machine, those whose jobs are held, and those that gave up.
 
-Each node reads its own from the worker registry, and copies them to its profile for the others. It
+Each node reads its own from the registries, and copies them to its profile for the others. It
 writes when a worker pauses or resumes, and seldom when only the reason changes.
 """
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from capability.ids import NodeKey
 from capability.ops import NS_SELF
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import is_unresponsive
@@ -18,11 +19,13 @@ from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
+from mesh.storage.loop_registry import loop_registrations
 from mesh.storage.worker_registry import Stop, last_stop, registrations
 from mesh.worknode.node_profile import has_left, profile_id
 from mesh.worknode.reading import read_fields
 
-_FIELD: Final = "_paused_workers"
+_PAUSED: Final = "_paused_workers"
+_HELD_JOBS: Final = "_held_jobs"
 _STOPPED: Final = "_stopped_worker"
 #: Workers of one machine, and the characters of a reason, so that they fit in one field.
 WORKERS_MAX: Final = 16
@@ -33,27 +36,45 @@ REWORD_MS: Final = 30 * 60_000
 STOPPED_MS: Final = 3 * 86_400_000
 
 
-def _own(node: Node) -> dict[str, str]:
-    paused = [
-        (str(worker.process.pid), reason[:_REASON_CHARACTERS_MAX])
-        for worker in registrations(node.home.path)
-        if (reason := worker.pause_reason()) and is_running(worker.process)
+def _own(node: Node, field: str) -> dict[str, str]:
+    """Return the reasons that belong in one field of the profile, by worker."""
+    home, found = node.home.path, []
+    if field == _PAUSED:
+        found = [(it.process, "", it.pause_reason()) for it in registrations(home)]
+    for loop in loop_registrations(home):
+        pause, held_jobs = loop.trouble()
+        found.append((loop.process, f"-{loop.number}", pause if field == _PAUSED else held_jobs))
+    reasons = [
+        (f"{process.pid}{suffix}", reason[:_REASON_CHARACTERS_MAX])
+        for process, suffix, reason in found
+        if reason and is_running(process)
     ]
-    return dict(paused[:WORKERS_MAX])
+    return dict(reasons[:WORKERS_MAX])
 
 
 async def publish(node: Node) -> None:
-    """Tell the other nodes which of this machine's workers have paused, if that has changed."""
+    """Tell the other nodes which of this machine's workers are in trouble, if that has changed."""
     await node.settled()
     await _publish_stop(node)
-    replica, own = node.replica, _own(node)
-    published = profile_field(replica, node.node_key, _FIELD) or {}
+    for field in (_PAUSED, _HELD_JOBS):
+        await _publish_reasons(node, field)
+
+
+async def _publish_reasons(node: Node, field: str) -> None:
+    replica, own = node.replica, _own(node, field)
+    published = profile_field(replica, node.node_key, field) or {}
     if own == published:
         return
     profile = read_fields(replica, profile_id(replica.store.root, node.node_key))
-    is_recent = node.now().wall_ms - milliseconds(profile.stamp(NS_SELF, _FIELD)) < REWORD_MS
+    is_recent = node.now().wall_ms - milliseconds(profile.stamp(NS_SELF, field)) < REWORD_MS
     if not (is_recent and isinstance(published, dict) and own.keys() == published.keys()):
-        await node.submit(profile_writes(replica, _FIELD, own or None, node_name=node.name))
+        await node.submit(profile_writes(replica, field, own or None, node_name=node.name))
+
+
+def paused_count(node: Node, author: NodeKey) -> int:
+    """Count another machine's workers that have paused."""
+    reasons = profile_field(node.replica, author, _PAUSED)
+    return len(reasons) if isinstance(reasons, dict) else 0
 
 
 def _own_stop(node: Node) -> list[str | int] | None:
@@ -81,10 +102,19 @@ def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
 
 def paused_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
     """Yield the node id and name of each responsive machine with paused workers, and why."""
+    return _machines(context, _PAUSED)
+
+
+def machines_with_held_jobs(context: Context) -> Iterator[tuple[str, str, list[str]]]:
+    """Like `paused_machines`, for jobs whose stopped handlers have not returned."""
+    return _machines(context, _HELD_JOBS)
+
+
+def _machines(context: Context, field: str) -> Iterator[tuple[str, str, list[str]]]:
     node, replica = context.node, context.node.replica
-    for author in publishers(node, _FIELD):
+    for author in publishers(node, field):
         is_own = author == node.node_key
-        paused = _own(node) if is_own else profile_field(replica, author, _FIELD)
+        paused = _own(node, field) if is_own else profile_field(replica, author, field)
         if not isinstance(paused, dict) or not paused:
             continue
         if is_own or not (is_unresponsive(context, author) or has_left(replica.store, author)):

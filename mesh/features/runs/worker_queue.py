@@ -23,21 +23,17 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
 from mesh.core.sessions import is_detected
-from mesh.core.workers import ClaimState
 from mesh.core.writes import FinishTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
-from mesh.features.policy.spending import is_hard
 from mesh.features.policy.starts import Starts
-from mesh.features.tasks import takers
-from mesh.features.tasks.claim_outcomes import claim_state, is_called_off, release_count
+from mesh.features.runs import takers
+from mesh.features.runs.metering import note_worker
+from mesh.features.runs.run_stops import Jobs
+from mesh.features.runs.running_tasks import RunningTasks
+from mesh.features.tasks.claim_outcomes import is_called_off, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
-from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
-from mesh.features.tasks.instructions import corrections_of
-from mesh.features.tasks.metering import note_worker
 from mesh.features.tasks.ready import count, offered
-from mesh.features.tasks.run_stops import Jobs, stop_reason
-from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
 from mesh.node.first_sync import CatchingUp, catch_up, is_catching_up, why_claims_wait
 from mesh.node.subscriptions import Subscription
@@ -45,16 +41,13 @@ from mesh.operations import provisional
 from mesh.operations.args import (
     WorkerClaimArgs,
     WorkerRecallArgs,
-    WorkerStatusArgs,
-    WorkerWatchArgs,
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.write.grants import revoked_by
 from mesh.replica.write.session_grants import REVOKED_HINT
-from mesh.worknode.gates import lineage
+from mesh.storage.loop_registry import LoopRegistration
 from mesh.worknode.pruned import is_stub
-from mesh.worknode.resolve import resolve_run
 from mesh.worknode.task_state import TAKEN_OVER
 from mesh.worknode.text import id_bytes
 
@@ -70,8 +63,6 @@ _DEBOUNCE_S_MAX: Final = 0.1
 _CATCH_UP_S: Final = 10.0
 #: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
 SKIP_S: Final = 30.0
-#: A command counts as running for this long after its worker last asked about the claim.
-_RUNNING_S: Final = 12.0
 #: Further takeovers use an attempt each, since the task may be what brings machines down. A guess.
 FREE_TAKEOVERS_MAX: Final = 5
 
@@ -92,18 +83,6 @@ class WorkerClaim(TypedDict):
     start: NotRequired[Any]
 
 
-class WorkerStatus(TypedDict):
-    """The response that tells a worker whether its claim on a task is active, or how it ended."""
-
-    state: ClaimState
-    #: Present if the command has run `mesh done`, which awaits the worker's commit.
-    has_result: NotRequired[bool]
-    #: The keys of the task's messages that were sent with `--now`, if it has any.
-    urgent: NotRequired[list[str]]
-    #: Why the run must stop, although its claim is held.
-    stop: NotRequired[str]
-
-
 class Recalled(TypedDict):
     """The response to a worker that cancels its waiting requests for a task: their number."""
 
@@ -116,6 +95,7 @@ class Loop:
 
     on_selected: Callable[[WorknodeId], None]
     accept: Callable[[WorknodeId], bool] | None
+    registration: LoopRegistration | None = None
 
 
 class _NeedsVoters(Exception):
@@ -133,6 +113,13 @@ class WorkerQueue:
 
     def withhold(self, task: WorknodeId, duration_s: float) -> None:
         self.withheld[task] = trio.current_time() + duration_s
+
+    def recall_loops(self, only: LoopRegistration | None) -> int:
+        """End the waits of one loop, or of all, and return their number."""
+        waiters = [it for it in self.waiters if it.loop and only in {None, it.loop.registration}]
+        for waiter in waiters:
+            waiter.recall()
+        return len(waiters)
 
     def expire(self) -> None:
         now_s = trio.current_time()
@@ -257,9 +244,10 @@ class _Waiter:
                     return None
                 if await _fail_if_taken_too_often(self.context, view):
                     continue
-                if self.loop is not None:
-                    return {"task": view, "empty": False}
-                return _claimed(self.context, view)
+                if self.loop is None:
+                    return _claimed(self.context, view)
+                _note_run(self.context, view, is_supervised=False)
+                return {"task": view, "empty": False}
 
     def _wake_named_agents(self) -> None:
         """If the first in line leaves a task, wake those whose names may give them other rights."""
@@ -282,11 +270,15 @@ class _Waiter:
     def _accept(self, task_filter: TaskFilter) -> Callable[[WorknodeId], bool]:
         self.queue.expire()
         skipped = set(map(id_bytes, self.args["skip"]))
-        withheld, running = self.queue.withheld, self.context.services.get(RunningCommands).by_task
-        accept = task_filter.accept or (lambda _: True)
-        return lambda task: (
-            task not in skipped and task not in withheld and task not in running and accept(task)
-        )
+        node, withheld = self.context.node, self.queue.withheld
+        running = node.services.get(RunningTasks)
+
+        def accept(task: WorknodeId) -> bool:
+            if task in skipped or task in withheld or running.withholds(node, task):
+                return False
+            return task_filter.accept is None or task_filter.accept(task)
+
+        return accept
 
     def _on_head_start(self, remaining_s: float) -> None:
         self._head_start_end_s = trio.current_time() + remaining_s
@@ -363,11 +355,16 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     return not (counts["ready"] or counts["claimed"] or counts["later"])
 
 
+def _note_run(context: Context, view: WorkView, *, is_supervised: bool) -> WorknodeId:
+    task, held = id_bytes(view["id"]), view["claim"]
+    assert task is not None and held is not None
+    run = task, held["attempt"]
+    context.services.get(RunningTasks).note(context, run, is_supervised=is_supervised)
+    return task
+
+
 def _claimed(context: Context, view: WorkView) -> WorkerClaim:
-    task = id_bytes(view["id"])
-    assert task is not None
-    context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
-    replica = context.node.replica
+    replica, task = context.node.replica, _note_run(context, view, is_supervised=True)
     return {
         "task": view,
         "empty": False,
@@ -450,7 +447,11 @@ async def claim_several(
         unstarted = 0
 
     first = _Waiter(
-        context, args, queue, _deadline_s(context, args), loop=Loop(start_others, loop.accept)
+        context,
+        args,
+        queue,
+        _deadline_s(context, args),
+        loop=evolve(loop, on_selected=start_others),
     )
     async with trio.open_nursery() as nursery:
         try:
@@ -483,69 +484,3 @@ async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:
     for waiter in own:
         waiter.recall()
     return {"recalled": len(own)}
-
-
-def _has_claimed(context: Context, task: WorknodeId) -> bool:
-    replica = context.node.replica
-    return Caller.of(context).last_claim(replica, replica.store.task_state(task)) is not None
-
-
-def finished_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
-    """Note that the caller's command for *task* has exited, and return the state of its claim."""
-    if _has_claimed(context, task):
-        context.services.get(WorkerQueue).withheld.pop(task, None)
-        context.services.get(RunningCommands).finish(task)
-    state = claim_state(context, task, attempt)
-    # While the command ran, it could still unblock its task.
-    is_blocked = context.node.replica.store.task_state(task).status == "blocked"
-    return ClaimState.BLOCKED if state is ClaimState.HELD and is_blocked else state
-
-
-async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
-    task = resolve_run(context.node.replica, args["node"])
-    if args["finished"]:
-        state = finished_state(context, task, args["attempt"])
-    else:
-        state = claim_state(context, task, args["attempt"])
-        if _has_claimed(context, task):
-            context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
-    found = _status(context, task, state)
-    if state is ClaimState.HELD and not args["finished"] and (why := stop_reason(context, task)):
-        found["stop"] = why
-    return {**found, "has_result": True} if has_result(context, task) else found
-
-
-def _status(context: Context, task: WorknodeId, state: ClaimState) -> WorkerStatus:
-    urgent = [one.key for one in corrections_of(context.node.replica, task) if one.is_now]
-    return {"state": state, "urgent": urgent} if urgent else {"state": state}
-
-
-async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
-    """Emit the state of the caller's claim, and then each change, until its command has exited."""
-    node, task = context.node, resolve_run(context.node.replica, args["node"])
-    state = claim_state(context, task, args["attempt"])
-    if not (context.has_listener and context.is_running and _has_claimed(context, task)):
-        return {"state": state}
-    with context.services.get(RunningCommands).track(task) as command:
-        told = None
-        with trio.move_on_after(args["seconds"]):
-            while not command.is_finished:
-                command.wake = trio.Event()
-                await node.settled()
-                state = claim_state(context, task, args["attempt"])
-                command.depends_on = frozenset(lineage(node.replica.store, task))
-                found = _status(context, task, state)
-                if state is ClaimState.HELD and (why := stop_reason(context, task)):
-                    # A released worker reads only the state. It then ends the command, and gives
-                    # the claim up when its next request returns it.
-                    found = {"state": ClaimState.WITHDRAWN, "stop": why}
-                if found != told:
-                    told = found
-                    await context.emit(found)
-                # Spending changes without any change of the task.
-                with trio.move_on_after(_POLL_S if is_hard(node.replica.store, task) else math.inf):
-                    await command.wake.wait()
-        if not command.is_finished:
-            # Until the worker has opened its next stream.
-            context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
-    return {"state": state}

@@ -7,41 +7,52 @@ differs in that one session holds many tasks, so each call here is about several
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Any, Final, NamedTuple, TypedDict
 
 import trio
+from attrs import evolve
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import WRITE
 from crdt.classes import define, field
+from crdt.hlc import milliseconds
 from mesh.core.errors import Denied, MeshError, UsageError
 from mesh.core.sessions import Process, read_process
 from mesh.core.tariffs import Tariff
 from mesh.core.workers import ClaimState
 from mesh.features.agents.authority import permission_filter
-from mesh.features.agents.claim_views import Caller, WorkView
+from mesh.features.agents.claim_views import Caller, WorkView, failures_of
 from mesh.features.agents.prices import UNKNOWN_RATES, estimate_micros, rates_of
 from mesh.features.agents.registry import loop_writes
 from mesh.features.agents.usage import MICROS_PER_USD, Reported, report_write
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import is_hard
-from mesh.features.tasks import takers
-from mesh.features.tasks.attempt_end import perform_all
+from mesh.features.runs import takers
+from mesh.features.runs.attempt_end import perform_all
+from mesh.features.runs.metering import note_worker
+from mesh.features.runs.run_stops import stop_reason
+from mesh.features.runs.running_tasks import RunningTasks
+from mesh.features.runs.worker_queue import Loop, Recalled, WorkerQueue, claim_several
 from mesh.features.tasks.claim_outcomes import claim_state
 from mesh.features.tasks.eligibility import REPAIR, REVERT, Eligibility, TaskFilter
-from mesh.features.tasks.item_watch import ItemWatch
-from mesh.features.tasks.metering import note_worker
+from mesh.features.tasks.ready import offered
 from mesh.features.tasks.reruns import has_crashed_often
-from mesh.features.tasks.run_stops import stop_reason
-from mesh.features.tasks.worker_queue import Loop, claim_several
 from mesh.observe.processes import is_running
-from mesh.operations.args import LoopReportArgs, LoopStraysArgs, LoopTakeArgs, LoopWatchArgs
+from mesh.operations import provisional
+from mesh.operations.args import (
+    LoopOutlookArgs,
+    LoopRecallArgs,
+    LoopReportArgs,
+    LoopStraysArgs,
+    LoopTakeArgs,
+    LoopWatchArgs,
+)
 from mesh.operations.arguments import check, defaults
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS
@@ -49,18 +60,22 @@ from mesh.operations.envelope import failure, status_of
 from mesh.operations.specs.policy import SPENT, USD_MAX
 from mesh.operations.specs.programs import REPORT
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.gates import lineage
+from mesh.runs.breaker import Others
+from mesh.storage.loop_registry import LoopRegistration
 from mesh.worknode.inputs import input_of
+from mesh.worknode.obstacles import column_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve, resolve_run
 from mesh.worknode.text import id_text
 
-#: Spending changes without any change of the task, so it is read this often below a hard budget.
-_SPENDING_S: Final = 1.0
 #: Within this time, a live program has told even a restarted node which tasks it is running.
 STRAY_S: Final = 2.0
 #: A longer input is fetched by a call of its own.
 _INPUT_CHARACTERS_MAX: Final = 64 * 1024
+#: A probe chooses among this many ready tasks, which is more than a map has open.
+_PROBED_MAX: Final = 2_048
+_COUNTED_MAX: Final = 100
+_FAILURES_MAX: Final = 8
 _OWNERS_MIN: Final = 1_024
 _WARNED_MAX: Final = 256
 _TOKENS: Final = ("input_tokens", "cached_tokens", "output_tokens")
@@ -82,6 +97,14 @@ class RunState(TypedDict):
     state: ClaimState
     stop: str | None
     refusal: dict[str, Any] | None
+
+
+class Outlook(TypedDict):
+    """What a loop's breaker needs to know about a failure; see `mesh.runs.breaker.Outlook`."""
+
+    others: Others
+    open: int
+    failures: list[tuple[str, float]]
 
 
 class Stray(TypedDict):
@@ -123,15 +146,23 @@ async def take(context: Context, args: LoopTakeArgs) -> Taken:
     await refresh_backlog(node, TimeSlices(node))
     await node.settled()
     await note_worker(context, args["under"], process)
+    registration, task_filter = _registration(context, args), TaskFilter.of(args)
     if process is not None:
-        takers.note_loop(context, process, TaskFilter.of(args))
+        takers.note_loop(context, process, task_filter, registration)
     wanted = defaults(OPERATIONS["worker_claim"].arguments)
     wanted.update({name: value for name, value in args.items() if name in wanted})
     note = partial(context.services.get(_Owners).note, context, _Owner(process, args["request"]))
-    loop = Loop(note, partial(_suits_a_handler, context) if args["handler"] else None)
-    tasks, is_empty = await claim_several(context, wanted, args["count"], loop)
+    accept = partial(_suits_a_handler, context) if args["handler"] else None
+    loop, tasks, is_empty = Loop(note, accept, registration), list[WorkView](), False
+    if args["probe"] is not None:
+        ahead = _ahead_of(context, evolve(task_filter, accept=accept), args["probe"])
+        probing = evolve(loop, accept=lambda it: it not in ahead and (not accept or accept(it)))
+        at_once: Any = {**wanted, "seconds": 0}
+        tasks, _ = await claim_several(context, at_once, 1, probing)
+    if not tasks:
+        tasks, is_empty = await claim_several(context, wanted, args["count"], loop)
     if is_empty:
-        takers.forget_loops(node, process, TaskFilter.of(args))
+        takers.forget_loops(node, process, task_filter)
     if tasks and (mark := loop_writes(node.replica, context.session)):
         with suppress(Denied):
             await context.submit(mark)
@@ -141,6 +172,42 @@ async def take(context: Context, args: LoopTakeArgs) -> Taken:
         if text and len(text) <= _INPUT_CHARACTERS_MAX:
             inputs[task["id"]] = text
     return {"tasks": tasks, "inputs": inputs, "empty": is_empty}
+
+
+def _registration(context: Context, args: Mapping[str, Any]) -> LoopRegistration | None:
+    process = read_process(args["owner"] or "")
+    if process is None or args["loop"] is None:
+        return None
+    return LoopRegistration(context.node.home.path, process, args["loop"])
+
+
+def _ahead_of(context: Context, task_filter: TaskFilter, fraction: float) -> set[WorknodeId]:
+    """Return the ready tasks that come before the one at *fraction* of the queue."""
+    with provisional.readings():
+        ready = list(islice(offered(context, task_filter), _PROBED_MAX))
+    return set(ready[: round(fraction * (len(ready) - 1))])
+
+
+async def outlook(context: Context, args: LoopOutlookArgs) -> Outlook:
+    node, task_filter = context.node, TaskFilter.of(args)
+    await refresh_backlog(node, TimeSlices(node))
+    task = resolve_run(node.replica, args["node"])
+    others = takers.Takers(context).health(task, besides=_registration(context, args))
+    selects, now_ms = Eligibility(context, task_filter).selects, node.now().wall_ms
+    # The tasks that wait for others count too, but not those that only a person can move.
+    obstacles = (node.tasks.obstacle(it, now_ms) for it in filter(selects, node.tasks.open()))
+    waiting = (it for it in obstacles if column_of(it) != "stuck")
+    failures = [
+        (reason, (now_ms - milliseconds(hlc)) / 1_000)
+        for hlc, reason in failures_of(node.replica, task)[:_FAILURES_MAX]
+    ]
+    count = len(list(islice(waiting, _COUNTED_MAX)))
+    return {"others": others, "open": count, "failures": failures}
+
+
+async def recall(context: Context, args: LoopRecallArgs) -> Recalled:
+    queue = context.services.get(WorkerQueue)
+    return {"recalled": queue.recall_loops(_registration(context, args))}
 
 
 def _suits_a_handler(context: Context, task: WorknodeId) -> bool:
@@ -173,31 +240,31 @@ async def strays(context: Context, args: LoopStraysArgs) -> list[Stray]:
             found.append({"id": id_text(task), "has_run": False})
         elif earlier.get(task) == claim.hlc and not (owner.process and is_running(owner.process)):
             found.append({"id": id_text(task), "has_run": True})
+            context.services.get(RunningTasks).finish((task, claim.attempt))
     return found
 
 
 async def watch(context: Context, args: LoopWatchArgs) -> list[RunState]:
     """Wait until one of the runs must stop, or one of the plain claims has ended."""
-    node, owner = context.node, _Owner(read_process(args["owner"] or ""))
+    owner = _Owner(read_process(args["owner"] or ""))
     runs, claims = _attempts(context, args["runs"]), _attempts(context, args["claims"])
     tasks = [task for task, _ in (*runs, *claims)]
     for task in filter(partial(_is_holder, context), tasks):
         context.services.get(_Owners).note(context, owner, task)
+    running = context.services.get(RunningTasks)
+    for run in runs:
+        # The run may have ended while this call was on its way.
+        if running.has(run) or _is_holder(context, *run):
+            running.note(context, run)
     deadline_s = trio.current_time() + (args["seconds"] if context.has_listener else 0)
-    with closing(ItemWatch(node)) as changes:
+    with running.watching(context, runs, claims) as changes:
         while True:
-            changes.add(item for task in tasks for item in lineage(node.replica.store, task))
             states = (_run_state(context, *run) for run in runs)
             news = [it for it in states if it["stop"] or it["state"] is not ClaimState.HELD]
             news += [_run_state(context, *it) for it in claims if not _is_holder(context, it[0])]
             if news or trio.current_time() >= deadline_s:
                 return news
-            is_metered = any(is_hard(node.replica.store, task) for task, _ in runs)
-            pause_s = _SPENDING_S if is_metered else math.inf
-            await changes.changes(min(deadline_s, trio.current_time() + pause_s))
-            # Many runs that report progress would otherwise each have all the others read.
-            await trio.sleep(len(tasks) / 1_000)
-            await node.settled()
+            await changes.wait(deadline_s)
 
 
 def _attempts(context: Context, pairs: Sequence[tuple[str, Any]]) -> list[tuple[WorknodeId, int]]:
@@ -246,6 +313,7 @@ async def _end(
     context: Context, task: WorknodeId, attempt: int, operation: str, arguments: Mapping[str, Any]
 ) -> None:
     await context.node.settled()
+    context.services.get(RunningTasks).finish((task, attempt))
     is_blocked = context.node.replica.store.task_state(task).status == "blocked"
     is_accepted = claim_state(context, task, attempt).accepts(operation)
     if is_accepted and not (is_blocked and operation == "done"):

@@ -11,8 +11,9 @@ from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.core.workers import ClaimState
 from mesh.features.agents.attempt_notes import note_writes, notes_of
 from mesh.features.agents.authority import permission_filter
-from mesh.features.tasks import worker_queue
-from mesh.features.tasks.worker_queue import WorkerClaim
+from mesh.features.runs import worker_queue
+from mesh.features.runs.claim_status import finished_state
+from mesh.features.runs.worker_queue import WorkerClaim
 from mesh.operations.args import WorkerFinishArgs, WorkerNoteArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
@@ -52,11 +53,11 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
     await refresh_backlog(context.node, TimeSlices(context.node))
     async with context.node.one_entry():
         task = resolve_run(context.node.replica, args["node"])
-        is_held = worker_queue.finished_state(context, task, args["attempt"]) is ClaimState.HELD
+        is_held = finished_state(context, task, args["attempt"]) is ClaimState.HELD
         if is_held:
             await perform_all(context, args["calls"])
         await context.node.settled()
-        state = worker_queue.finished_state(context, task, args["attempt"])
+        state = finished_state(context, task, args["attempt"])
         claim = worker_queue.held_claim(context, besides=task)
         if claim is None and wanted is not None and is_held and state is not ClaimState.HELD:
             # The result stands in any case, and the worker's own call will meet the error again.

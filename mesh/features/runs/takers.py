@@ -7,7 +7,7 @@ which nothing is known, such as those of a released node, are assumed to take ev
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final, NamedTuple
@@ -25,13 +25,17 @@ from mesh.features.access.rights import has_permission
 from mesh.features.agents.assignment import assignees, names_of
 from mesh.features.agents.claim_views import Caller, is_unresponsive
 from mesh.features.agents.registry import profile_field, profile_writes
+from mesh.features.runs.paused_workers import paused_count
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.instructions import is_persons
 from mesh.features.tasks.trust import Trust
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
-from mesh.storage.worker_registry import registrations
+from mesh.runs.breaker import Others
+from mesh.storage.loop_registry import LoopRegistration
+from mesh.storage.worker_registry import Registration, registrations
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import ancestors_of, path_of
 from mesh.worknode.obstacles import Obstacle, WaitReason
@@ -62,13 +66,21 @@ class _Request(NamedTuple):
     session: str
     task_filter: TaskFilter
     since_ms: int
+    #: A loop of 0.6.0 has none, nor does one that cannot write to the home.
+    registration: LoopRegistration | None = None
+
+
+class _LoopKey(NamedTuple):
+    process: Process
+    task_filter: TaskFilter
+    registration: LoopRegistration | None
 
 
 @define
 class _Requests:
     by_process: dict[Process, _Request] = field(factory=dict)
     #: The SDK's loops, of which a process may have several, the oldest first.
-    loops: dict[tuple[Process, TaskFilter], _Request] = field(factory=dict)
+    loops: dict[_LoopKey, _Request] = field(factory=dict)
     #: The sessions of each worker's jobs.
     jobs: dict[Process, set[str]] = field(factory=dict)
     #: Whether a worker or loop has stopped since the last `announce_stops`.
@@ -86,17 +98,26 @@ def note_request(context: Context, args: Mapping[str, Any]) -> None:
         known[process] = _Request(context.session, TaskFilter.of(args), context.node.now().mono_ms)
 
 
-def note_loop(context: Context, process: Process, task_filter: TaskFilter) -> None:
+def note_loop(
+    context: Context,
+    process: Process,
+    task_filter: TaskFilter,
+    registration: LoopRegistration | None,
+) -> None:
     loops = context.services.get(_Requests).loops
-    request = _Request(context.session, task_filter, context.node.now().mono_ms)
-    loops.setdefault((process, task_filter), request)
+    request = _Request(context.session, task_filter, context.node.now().mono_ms, registration)
+    loops.setdefault(_LoopKey(process, task_filter, registration), request)
     if len(loops) > _LOOPS_MAX:
         del loops[next(iter(loops))]
 
 
 def forget_loops(node: Node, process: Process | None, only: TaskFilter | None = None) -> None:
+    own = [key for key in node.services.get(_Requests).loops if key.process == process]
+    _forget(node, [key for key in own if only in {None, key.task_filter}])
+
+
+def _forget(node: Node, ended: Sequence[_LoopKey]) -> None:
     requests = node.services.get(_Requests)
-    ended = [key for key in requests.loops if key[0] == process and only in {None, key[1]}]
     sessions = {requests.loops.pop(key).session for key in ended}
     for session in sessions - {it.session for it in requests.loops.values()}:
         node.waiting.found(session)
@@ -105,7 +126,11 @@ def forget_loops(node: Node, process: Process | None, only: TaskFilter | None = 
 
 def _forget_exited(node: Node) -> None:
     requests = node.services.get(_Requests)
-    for process in {*requests.by_process, *(process for process, _ in requests.loops)}:
+    if ended := [
+        it for it in requests.loops if it.registration and not it.registration.is_active()
+    ]:
+        _forget(node, ended)
+    for process in {*requests.by_process, *(key.process for key in requests.loops)}:
         if is_running(process):
             continue
         forget_loops(node, process)
@@ -209,21 +234,70 @@ class Takers:
 
     def _own_rules(self) -> Iterator[Eligibility | None]:
         for it in _own(self._node):
-            yield it and Eligibility(Context(self._node, True, session=it.session), it.task_filter)
+            yield it and self._rule_of(it)
 
     def _other_rules(self) -> Iterator[Eligibility | None]:
-        node, replica = self._node, self._node.replica
-        members = set(current_members(replica, {*node.beats.alive(node.now()), *node.hellos()}))
-        for author in sorted(members - _stopped_machines(node) - {node.node_key}):
-            if is_unresponsive(self._context, author):
-                continue
-            rows, beat = profile_field(replica, author, _FIELD), node.beats.last_beat(author)
+        node = self._node
+        for author in self._other_machines():
+            rows, beat = profile_field(node.replica, author, _FIELD), node.beats.last_beat(author)
             if isinstance(rows, list):
                 yield from (
                     _Elsewhere(node, author, r) if isinstance(r, dict) else None for r in rows
                 )
             elif beat is None or beat.idle or node.tasks.claims.sessions(author):
                 yield None
+
+    def _other_machines(self) -> list[NodeKey]:
+        node, replica = self._node, self._node.replica
+        members = set(current_members(replica, {*node.beats.alive(node.now()), *node.hellos()}))
+        running = sorted(members - _stopped_machines(node) - {node.node_key})
+        return [author for author in running if not is_unresponsive(self._context, author)]
+
+    def health(self, task: WorknodeId, *, besides: LoopRegistration | None) -> Others:
+        """Return whether a worker that has not paused would take *task*, apart from one loop."""
+        found = set()
+        # A worker's subtree or a member that it trusts may be unknown here.
+        with suppress(MeshError):
+            for rule in (*self._healthy_here(besides), *self._healthy_elsewhere()):
+                if rule is None:
+                    found.add(Others.UNKNOWN)
+                elif self._refusal(rule, task) is None:
+                    return Others.HEALTHY
+        return Others.UNKNOWN if found else Others.NONE
+
+    def _healthy_here(self, besides: LoopRegistration | None) -> Iterator[Eligibility | None]:
+        node, requests = self._node, self._node.services.get(_Requests)
+        _forget_exited(node)
+        for process, worker in requests.by_process.items():
+            if not Registration(node.home.path, process).pause_reason():
+                yield self._rule_of(worker)
+        for loop in requests.loops.values():
+            if loop.registration is None:
+                # It may be the caller, or have ended long ago.
+                continue
+            if loop.registration != besides and not loop.registration.trouble().pause:
+                yield self._rule_of(loop)
+
+    def _healthy_elsewhere(self) -> Iterator[Eligibility | None]:
+        node, replica = self._node, self._node.replica
+        for author in self._other_machines():
+            rows, paused = profile_field(replica, author, _FIELD), paused_count(node, author)
+            if isinstance(rows, list) and len(rows) > paused:
+                # A machine does not say which of its workers have paused.
+                yield from (
+                    _Elsewhere(node, author, r) if isinstance(r, dict) and not paused else None
+                    for r in rows
+                )
+            elif not paused and self._has_agents(author):
+                yield None
+
+    def _has_agents(self, author: NodeKey) -> bool:
+        node, beat = self._node, self._node.beats.last_beat(author)
+        claims = node.tasks.claims_of(author).values()
+        return bool(beat and beat.idle) or not all(is_persons(node.replica, it) for it in claims)
+
+    def _rule_of(self, request: _Request) -> Eligibility:
+        return Eligibility(Context(self._node, True, session=request.session), request.task_filter)
 
     def refusals(self, task: WorknodeId) -> list[Obstacle] | None:
         """Return why each worker leaves *task* alone, the nearest first; None if one takes it."""

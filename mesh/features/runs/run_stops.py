@@ -1,12 +1,14 @@
 """
 Why a run must stop although its claim holds: the brake, or a hard budget.
 
-The worker saves the work before it releases the claim, so the next run starts from all of it.
+`_STOPS` is the table of these causes, for every kind of worker. A cancellation is not among them,
+because it ends the claim; see `mesh.features.tasks.claim_outcomes`.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
 from attrs import evolve
 
@@ -14,6 +16,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import MeshError
+from mesh.core.workers import is_job_session
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.hard_budgets import hard_spending, is_costly, is_free, whole_limits
@@ -49,21 +52,38 @@ class Jobs:
 
 def stop_reason(context: Context, task: WorknodeId) -> str | None:
     """Return why the caller's run of *task* must stop now. Exclusive tasks finish."""
+    if context.node.replica.store.worknodes[task].is_exclusive:
+        return None
     # A worker that waited for exact spending could not learn of the brake meanwhile.
     with provisional.readings():
-        return _stop_reason(context, task)
+        is_budgeted = bool(hard_spending(context.node, task)) and not is_free(context, task)
+        for stop in _STOPS:
+            if stop.needs_hard_budget and not is_budgeted:
+                continue
+            if stop.needs_resumable_run and not _is_resumable(context):
+                continue
+            if why := stop.reason(context, task):
+                return why
+    return None
 
 
-def _stop_reason(context: Context, task: WorknodeId) -> str | None:
-    node = context.node
-    if node.replica.store.worknodes[task].is_exclusive:
-        return None
-    if node.tasks.barrier(task, stops.RUN, stops.Braked):
-        return "a person has paused it"
-    if not (budgets := hard_spending(node, task)) or is_free(context, task):
-        return None
-    for spending in budgets:
-        name = f"the budget of {short_id(node.replica, spending.subtree)}"
+def _is_resumable(context: Context) -> bool:
+    """Whether the next run goes on from the caller's work: an agent's session, or a worktree."""
+    if not is_job_session(context.session):
+        return False
+    # After a restart, the node knows a job only from its next request.
+    job = context.services.get(Jobs).by_session.get(context.session)
+    return job is None or job.runs_agent or job.repository is not None
+
+
+def _braked(context: Context, task: WorknodeId) -> str | None:
+    is_braked = context.node.tasks.barrier(task, stops.RUN, stops.Braked)
+    return "a person has paused it" if is_braked else None
+
+
+def _budget_used_up(context: Context, task: WorknodeId) -> str | None:
+    for spending in hard_spending(context.node, task):
+        name = f"the budget of {short_id(context.node.replica, spending.subtree)}"
         if spending.is_cut_off:
             return f"this machine is cut off, and has no share of {name}"
         if spending.taken(counts_runs=False) >= 1:
@@ -72,13 +92,38 @@ def _stop_reason(context: Context, task: WorknodeId) -> str | None:
                 if spending.shares
                 else f"{name} is used up"
             )
-    if whole_limits(node, task):
-        return "it has used all that one task may"
-    if _is_unmetered(context, task):
-        return "its agent has reported no usage for an hour"
-    if is_costly(node, task) and _is_in_the_way(context, task):
-        return "it has used a quarter of the budget, so other tasks go first"
     return None
+
+
+def _limit_per_task(context: Context, task: WorknodeId) -> str | None:
+    return "it has used all that one task may" if whole_limits(context.node, task) else None
+
+
+def _unmetered(context: Context, task: WorknodeId) -> str | None:
+    is_silent = _is_unmetered(context, task)
+    return "its agent has reported no usage for an hour" if is_silent else None
+
+
+def _making_way(context: Context, task: WorknodeId) -> str | None:
+    must_yield = is_costly(context.node, task) and _is_in_the_way(context, task)
+    return "it has used a quarter of the budget, so other tasks go first" if must_yield else None
+
+
+class _Stop(NamedTuple):
+    reason: Callable[[Context, WorknodeId], str | None]
+    needs_hard_budget: bool
+    #: Any other run would start again from its beginning, and be paid for twice.
+    needs_resumable_run: bool
+
+
+_STOPS: Final = (
+    #                      hard budget  resumable run
+    _Stop(_braked,         False,       False),
+    _Stop(_budget_used_up, True,        False),
+    _Stop(_limit_per_task, True,        False),
+    _Stop(_unmetered,      True,        False),
+    _Stop(_making_way,     True,        True),
+)  # fmt: skip
 
 
 def _is_unmetered(context: Context, task: WorknodeId) -> bool:

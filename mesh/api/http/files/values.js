@@ -1,0 +1,28 @@
+// The values that programs pass through a task: its input and its result.
+
+import { call } from './api.js';
+import { draw, h, island } from './dom.js';
+import { markdown } from './markdown.js';
+
+/** A value may have megabytes. */
+const CHARACTERS_MAX = 20_000;
+
+function isJson(text) {
+  try {
+    return typeof JSON.parse(text) === 'object';
+  } catch {
+    return false;
+  }
+}
+
+/** JSON is shown as it is stored, since parsing would round its large numbers. */
+export const json = (text) => [
+  h('pre.output.value', { tabindex: '0' }, text.slice(0, CHARACTERS_MAX)),
+  text.length > CHARACTERS_MAX && h('p.meta', {}, `The first ${CHARACTERS_MAX.toLocaleString()} of ${text.length.toLocaleString()} characters`),
+];
+
+export const resultText = (text) => (isJson(text) ? json(text) : markdown(text));
+
+export const inputSection = (task) => task.has_input && h('div.description', { 'data-key': 'input' },
+  h('h3', {}, 'Input'),
+  island('div', `input ${task.id}`, async (element) => draw(element, json(await call('values_input', { node: task.id }) ?? ''))));

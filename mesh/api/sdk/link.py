@@ -1,0 +1,142 @@
+"""What the parts of the SDK need from a session: its calls, its identity and its node."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import anyio
+
+from crdt.classes import frozen
+from mesh.api.sdk.errors import log_warning
+from mesh.api.sdk.events import Events
+from mesh.api.sdk.helpers import RETRY_S, BackgroundTasks
+from mesh.core import sessions
+from mesh.core.errors import BackPressure, NotFound, Unknown
+from mesh.observe.processes import inspect_process
+from mesh.operations.specs import OPERATIONS
+
+_REPEATS_MAX: Final = 120
+_numbers: Final = count(1)
+
+
+@frozen
+class Caller:
+    """The identity of an SDK agent: a persistent name, or one tied to this OS process."""
+
+    named: str
+    anonymous: str
+    process: str
+    #: This process, also for a named agent, whose claims outlast it.
+    owner: str
+
+    @classmethod
+    def of(cls, session: str) -> Caller:
+        """Return the agent identity named *session*, or a new anonymous one if that is empty."""
+        info = inspect_process(os.getpid())
+        if session or info is None:
+            return cls(session, "", "", info.process.text() if info else "")
+        name = sessions.of_process(f"{info.program}-{next(_numbers)}", info.process)
+        return cls("", name, info.process.text(), info.process.text())
+
+    def arguments(self, operation: str, args: dict[str, Any]) -> dict[str, Any]:
+        """Return *args* without None values, and with the agent's identity where it is needed."""
+        spec = OPERATIONS.get(operation)
+        present = {name: value for name, value in args.items() if value is not None}
+        if self.named:
+            return {"session": self.named, **present}
+        if spec is None or not spec.acts:
+            return present
+        takes_process = any(argument.name == "process" for argument in spec.arguments)
+        process = {"process": self.process} if takes_process and self.process else {}
+        return {"session": self.anonymous, **process, **present}
+
+
+class Client(Protocol):
+    """The methods of a session on which its parts are built."""
+
+    caller: Caller
+
+    async def ask(self, operation: str, /, **arguments: Any) -> Any: ...
+
+    def events(self, *, types: Iterable[str] = ()) -> Events: ...
+
+
+class Link:
+    """
+    One agent's way to its node or task file.
+
+    Attributes:
+        home: The node's home; None for a SQLite file.
+        root: The link of the session that owns the connection.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        background: BackgroundTasks,
+        home: Path | None,
+        root: Link | None = None,
+    ) -> None:
+        self.client, self.background, self.home = client, background, home
+        self.root: Link = root or self
+        self._has_loops: bool | None = False if home is None else None
+        self._has_runs = False
+
+    @property
+    def caller(self) -> Caller:
+        return self.client.caller
+
+    async def ask(self, operation: str, /, **arguments: Any) -> Any:
+        return await self.client.ask(operation, **arguments)
+
+    async def repeated(self, operation: str, /, **arguments: Any) -> Any:
+        """Perform an operation that is safe to repeat, also if the node is busy or restarts."""
+        for _ in range(_REPEATS_MAX):
+            try:
+                return await self.ask(operation, **arguments)
+            except (Unknown, BackPressure):
+                await anyio.sleep(RETRY_S)
+        return await self.ask(operation, **arguments)
+
+    def start(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> bool:
+        """Run *function* in the background; return False if the connection is closing."""
+        return self.background.start(function, *args)
+
+    async def has_loops(self) -> bool:
+        """Whether there is a node of 0.6.0 or later. The first call on a connection asks it."""
+        if self.root is not self:
+            return await self.root.has_loops()
+        if self._has_loops is None:
+            self._has_runs = await self._knows("values_waits")
+            has_loops = self._has_runs or await self._knows("loop_watch")
+            if not has_loops and self._has_loops is None:
+                log_warning(
+                    "the node runs an older version, so results are stored as text, and "
+                    "neither budgets nor the brake stop a run; restart it: mesh down, mesh up"
+                )
+            self._has_loops = has_loops
+        return self._has_loops
+
+    async def has_runs(self) -> bool:
+        """Whether there is a node of 0.7.0 or later, which lets a loop pause and explains waits."""
+        if self.root is not self:
+            return await self.root.has_runs()
+        return await self.has_loops() and self._has_runs
+
+    async def has_values(self) -> bool:
+        """Whether inputs and the types of results can be stored."""
+        return self.home is None or await self.has_loops()
+
+    async def _knows(self, operation: str) -> bool:
+        try:
+            # Only a node that knows the operation can be too busy for it.
+            with suppress(BackPressure):
+                await self.ask(operation)
+        except NotFound:
+            return False
+        return True

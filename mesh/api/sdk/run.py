@@ -1,0 +1,371 @@
+"""
+One run of a handler or block. It drives the `Attempt` of `mesh.runs` from the event loop.
+
+The attempt decides when the run is to end and what it amounts to. This module feeds it the node's
+news and the program's calls, interrupts the code, and reports the outcome.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
+from enum import Enum, auto
+from functools import partial
+from typing import Any, Final
+
+import anyio
+from attrs import evolve
+
+from mesh.api.sdk import failures
+from mesh.api.sdk.claims import Claims
+from mesh.api.sdk.errors import Fail, Halted, Stopped, log_warning
+from mesh.api.sdk.interruption import CLEAN_UP_S, Interruption
+from mesh.api.sdk.loop import Loop
+from mesh.api.sdk.queues import Watched
+from mesh.api.sdk.spending import Spending
+from mesh.api.sdk.trace import Trace
+from mesh.api.sdk.values import result_arguments
+from mesh.core.errors import Conflict, Denied, MeshError, Precondition, UsageError
+from mesh.core.workers import ClaimState
+from mesh.runs import attempt as events
+from mesh.runs.attempt import REASON_CHARACTERS_MAX, Attempt, final_call
+from mesh.runs.outcomes import Call, Outcome, Report
+
+#: How long a program that is being stopped may take to release its task.
+RELEASE_S_MAX: Final = 5.0
+#: The run whose handler or block the calling code belongs to.
+CURRENT: Final[ContextVar[Run | None]] = ContextVar("mesh run", default=None)
+STOPPED_HINT: Final = "let this exception end the task's block or handler"
+_log: Final = logging.getLogger("mesh")
+
+
+class Origin(Enum):
+    """The call that has claimed a task."""
+
+    CLAIM = auto()
+    WORK = auto()
+    SERVE = auto()
+
+
+class Run:
+    """
+    The supervision of one claim, from the start of its code until its outcome is reported.
+
+    Attributes:
+        on_termination: Is called when the run is first asked to end.
+    """
+
+    def __init__(self, view: dict[str, Any], claims: Claims) -> None:
+        self.id, self._view, self.claims, self.link = str(view["id"]), view, claims, claims.link
+        self.origin = Origin.CLAIM
+        self.loop: Loop | None = None
+        self.attempt = Attempt(0.0, is_cooperative=True)
+        self.trace = Trace(self.link.home, self.id, self.number)
+        self.on_termination: Callable[[], object] = bool
+        self.is_settled = self.has_met_stop = False
+        self._spent = Spending()
+        self._interruption: Interruption | None = None
+        self._began_s: float | None = None
+        #: The news that is kept back, while any is.
+        self._held_news: list[tuple[ClaimState, str | None]] | None = None
+        #: Whether the node has said that the claim is over.
+        self._is_end_known = False
+        self._has_archived_itself = False
+
+    @property
+    def number(self) -> int:
+        return int(self._view["claim"]["attempt"])
+
+    @property
+    def short(self) -> str:
+        return str(self._view["short"])
+
+    @property
+    def is_from_loop(self) -> bool:
+        return self.origin is not Origin.CLAIM
+
+    def _handle(self, event: events.Event) -> None:
+        # None of a handler's deadlines is the attempt's, so it needs no time.
+        self.attempt.handle(event, 0.0)
+
+    # -- news -----------------------------------------------------------------------------------
+
+    def watched(self) -> Watched | None:
+        if self.is_settled or self._is_end_known:
+            return None
+        can_be_stopped = self.is_from_loop and self.attempt.stop_reason is None
+        return Watched(self.id, self.number, can_be_stopped)
+
+    def note_state(self, state: ClaimState, stop: str | None = None) -> None:
+        """Take the node's news of the claim."""
+        if self._held_news is not None:
+            self._held_news.append((state, stop))
+            return
+        self._is_end_known |= state is not ClaimState.HELD
+        if self.is_settled or self.attempt.has_concluded or self._has_archived_itself:
+            return
+        if state is not ClaimState.HELD:
+            self.lose(state if state.is_lost else ClaimState.WITHDRAWN)
+        elif stop and self.is_from_loop:
+            self._terminate(events.Aborted(Report(Outcome.STOPPED, stop)))
+
+    def holding_news(self) -> ExitStack:
+        stack = ExitStack()
+        if self._held_news is None:
+            self._held_news = []
+            stack.callback(self._release_news)
+        return stack
+
+    def _release_news(self) -> None:
+        held, self._held_news = self._held_news or [], None
+        for news in held:
+            self.note_state(*news)
+
+    def conclude(self, state: ClaimState) -> None:
+        """Record that the program has ended the claim by itself."""
+        self._handle(events.Concluded(state))
+
+    def note_archived(self) -> None:
+        """Record that the run has archived its own task, which does not withdraw its work."""
+        self._has_archived_itself = True
+
+    def lose(self, state: ClaimState = ClaimState.SUPERSEDED) -> None:
+        # The result of a claim by hand is always sent, so that the program gets the refusal.
+        self._terminate(events.ClaimChanged(state if self.is_from_loop else ClaimState.SUPERSEDED))
+
+    def stop(self) -> None:
+        """End the run because its `serve` ends."""
+        self._terminate(events.Stop())
+
+    def _terminate(self, event: events.Event) -> None:
+        was_running = not self.attempt.must_terminate
+        self._handle(event)
+        if self.attempt.must_terminate and self._interruption is not None:
+            self._interruption.cancel()
+        if self.attempt.must_terminate and was_running:
+            self.on_termination()
+
+    # -- the program's calls --------------------------------------------------------------------
+
+    def is_lost(self) -> bool:
+        """Tell the program whether it is to end. It may skip work from then on."""
+        is_lost = self.attempt.must_terminate or self.attempt.claim.is_lost
+        if is_lost:
+            self._handle(events.Noticed())
+        return is_lost
+
+    def raise_if_stopped(self) -> None:
+        if self.attempt.must_terminate or self.attempt.is_interrupted:
+            why = self.attempt.stop_reason or "its claim has ended"
+            raise self.stopped(f"task {self.short} was stopped: {why}")
+
+    def stopped(self, message: str) -> Stopped:
+        """Return the exception with which a call of the program ends the run."""
+        self.has_met_stop = True
+        self._handle(events.Interrupted())
+        if self._interruption is not None:
+            self._interruption.cancel_later()
+        return Stopped(message, hint=STOPPED_HINT)
+
+    @contextmanager
+    def halting(self) -> Iterator[None]:
+        """Around a call on the task: end code that has ignored `Stopped` before, for certain."""
+        has_ignored_stop = self.has_met_stop
+        try:
+            yield
+        except Stopped as stop:
+            if has_ignored_stop and CURRENT.get() is self and not self.is_settled:
+                raise Halted(self.id, stop.message) from None
+            raise
+
+    async def spend(self, model: str, amounts: dict[str, Any], *, last: bool) -> None:
+        self._spent.add(model, amounts)
+        is_cancelled = self._interruption is not None and self._interruption.has_begun
+        self._handle(events.Paid(is_last=last and not is_cancelled))
+        await even_if_cancelled(self._send_spending)
+        self.raise_if_stopped()
+
+    async def _send_spending(self) -> None:
+        queue = await self.claims.queue()
+        self.note_state(*await queue.spend(self.id, self.number, self._spent.spent))
+
+    # -- the code -------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        self._began_s = anyio.current_time()
+        self.claims.begin(self)
+
+    @contextmanager
+    def interruptible(self) -> Iterator[None]:
+        """Have the block cancelled when the run is to end."""
+        interruption = self._interruption = Interruption(
+            lambda: self.attempt.must_terminate, shield=self.origin is Origin.SERVE
+        )
+        try:
+            with interruption:
+                if self.attempt.must_terminate:
+                    interruption.cancel()
+                yield
+        finally:
+            self._interruption = None
+            if interruption.was_felt:
+                self._handle(events.Interrupted())
+            if interruption.has_overrun:
+                self._warn_of_overrun()
+
+    def _warn_of_overrun(self) -> None:
+        late = f"task {self.short} was still running {CLEAN_UP_S:g} s after"
+        if self.attempt.claim is ClaimState.BLOCKED:
+            log_warning(
+                f"{late} its question, so it was cancelled. Something has caught mesh.Stopped, as "
+                "agent frameworks do with a tool's error; task.confirm cannot be caught that way"
+            )
+        else:
+            log_warning(f"{late} it was stopped, so it was cancelled without further waiting")
+
+    # -- the outcome ----------------------------------------------------------------------------
+
+    async def settle(self, error: BaseException | None, result: object) -> bool:
+        """
+        Report the outcome as the handler or block ends; return whether to suppress *error*.
+
+        Without an error the task is completed with *result*. An exception fails or defers it, and a
+        cancellation from outside releases the claim.
+        """
+        self.is_settled = True
+        self.claims.end(self)
+        try:
+            return await self._settle(error, result)
+        finally:
+            self.trace.close()
+            self.claims.forget(self.id)
+            self.loop = None
+
+    async def _settle(self, error: BaseException | None, result: object) -> bool:
+        is_contained = failures.is_contained(error, self.id)
+        if self.attempt.has_concluded:
+            return await self._settle_concluded(error) and is_contained
+        if not is_contained:
+            # A plain handler may still be running.
+            self._handle(events.Stop())
+            self._handle(events.Interrupted())
+            with anyio.move_on_after(RELEASE_S_MAX, shield=True):
+                await self._give_back()
+            return False
+        is_own_error = error is not None and not self.attempt.is_interrupted
+        ending = self._failure(error) if error and is_own_error else self._success(result)
+        self._handle(events.Exited(ending))
+        report = self.attempt.report()
+        if report.outcome is Outcome.STOPPED:
+            log_warning(f"task {self.short} was stopped: {report.text}; see: mesh why {self.short}")
+        await even_if_cancelled(partial(self._send, await self._judged(report, error)))
+        return True
+
+    async def _settle_concluded(self, error: BaseException | None) -> bool:
+        """The program has reported the outcome itself; return whether *error* is accounted for."""
+        is_unexpected = error is not None and not self.attempt.is_interrupted
+        if is_unexpected and self.origin is Origin.SERVE and isinstance(error, Exception):
+            _log.error("the handler failed after it had ended task %s", self.short, exc_info=error)
+            self.trace.add_failure(error)
+        self.trace.close()
+        if self.loop is not None:
+            is_done = self.attempt.claim is ClaimState.COMPLETED
+            await self._judged(Report(Outcome.DONE if is_done else Outcome.DEFERRED), None)
+        await self._say_finished()
+        return not is_unexpected or self.origin is Origin.SERVE
+
+    async def _say_finished(self) -> None:
+        """Let the node offer the task to this machine again, if no other call tells it."""
+        if self.is_from_loop and await self.link.has_runs():
+            with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+                await self.link.ask(
+                    "worker_status", node=self.id, attempt=self.number, finished=True
+                )
+
+    def _success(self, result: object) -> Report:
+        if self.attempt.is_interrupted:
+            return Report(Outcome.INTERRUPTED)
+        is_served = self.origin is Origin.SERVE
+        try:
+            return Report(
+                Outcome.DONE, done_arguments=result_arguments(result, is_strict=is_served)
+            )
+        except UsageError as error:
+            # Another run of the same handler would be paid for, and end the same way.
+            return self._failure(Fail(error.message, retry=not is_served))
+
+    def _failure(self, error: BaseException) -> Report:
+        report = failures.report_of(error)
+        if report.outcome is not Outcome.TASK_FAILED:
+            return report
+        report = evolve(report, text=self.trace.mask(report.text)[:REASON_CHARACTERS_MAX])
+        details = None if failures.is_meant(error) else error
+        _log.error("task %s failed: %s", self.short, report.text, exc_info=details)
+        if error.__traceback__ is not None:
+            self.trace.add_failure(error)
+        return report
+
+    async def _judged(self, report: Report, error: BaseException | None) -> Report:
+        """Let the loop's breaker decide whether a failure is this worker's own fault."""
+        if self.loop is None or self._began_s is None:
+            return report
+        is_meant = error is None or failures.is_meant(error)
+        if report.outcome is Outcome.TASK_FAILED and is_meant:
+            # The handler has chosen this failure, which shows nothing about the worker.
+            await self.loop.record(self.id, Report(Outcome.DEFERRED), began_s=self._began_s)
+            return report
+        with anyio.CancelScope(shield=report.outcome is Outcome.TASK_FAILED):
+            judged = await self.loop.record(self.id, report, began_s=self._began_s)
+        may_run_again = self._view["fields"].get("max_retries") != 0
+        return judged if may_run_again else report
+
+    async def _send(self, report: Report) -> None:
+        """Report an outcome. One that the node refuses becomes the task's failure, if it can."""
+        is_served, is_done = self.origin is Origin.SERVE, report.outcome is Outcome.DONE
+        self.trace.close()
+        try:
+            await self._end(report)
+        except UsageError as refusal:
+            await self._end(self._failure(Fail(refusal.message, retry=not (is_done and is_served))))
+        except Conflict:
+            if is_done and not self.is_from_loop:
+                raise
+            # The task's new holder reports its outcome.
+            self.lose()
+            if is_done:
+                await self._end(Report(Outcome.LOST))
+        except (Precondition, Denied) as refusal:
+            if not (is_done and is_served):
+                raise
+            await self._end(self._failure(Fail(refusal.message, retry=True)))
+
+    async def _give_back(self) -> None:
+        self._handle(events.Exited(Report(Outcome.INTERRUPTED)))
+        try:
+            await self._end(self.attempt.report())
+        except MeshError as error:
+            log_warning(f"task {self.short} was not released: {error}")
+
+    async def _end(self, report: Report) -> None:
+        # A block that is left from outside is released as if it had not begun.
+        has_run = self.origin is Origin.SERVE and self._began_s is not None
+        call = final_call(self.id, report, folder=None, has_run=has_run)
+        if self.is_from_loop and not self._has_archived_itself:
+            # A withdrawn claim may still stand.
+            call = call or Call("release", {"node": self.id})
+            if lost := await (await self.claims.queue()).end(call, self.number):
+                self._handle(events.ClaimChanged(lost))
+        elif call is not None:
+            await self.claims.polled.end_directly(call)
+
+
+async def even_if_cancelled(send: Callable[[], Awaitable[None]]) -> None:
+    """Send what has been paid for. A cancellation waits only briefly for that."""
+    try:
+        await send()
+    except anyio.get_cancelled_exc_class():
+        with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+            await send()
+        raise

@@ -1,0 +1,152 @@
+"""Why the tasks that a program awaits have not ended, down to what only a person can change."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from mesh.features.agents.claim_views import describe_obstacle, standing_failure
+from mesh.features.reporting.waits import Waits
+from mesh.features.runs.takers import Takers
+from mesh.features.tasks import values
+from mesh.operations.args import ValuesResultsArgs, ValuesWaitsArgs
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode import stops
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.obstacles import SEARCH_MAX, WaitReason
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import END_STAGES, Stage
+from mesh.worknode.text import id_text
+
+#: These lead to other tasks, one of which may have the real cause.
+_BEHIND_OTHERS: Final = frozenset(
+    {WaitReason.DEPENDENCIES, WaitReason.SUBTASKS, WaitReason.ANCESTOR}
+)
+#: Waits that need no attention in a report, but that no worker can end.
+_ENDED_BY_A_PERSON: Final = frozenset({"paused", "suspended", "assigned", "untaken", "breakdown"})
+_START_A_WORKER: Final = "unless all are busy, start one: m.serve(handler), or mesh work"
+_HINTS: Final = {
+    "budget": "`mesh report` has the amounts; raise it with m.set_budget, or wait",
+    "question": "see m.questions(), or: mesh questions",
+}
+
+
+class Cause(TypedDict):
+    """
+    Why some tasks wait.
+
+    Attributes:
+        hint: The next step, if the wait may need a person.
+        stuck: The stage of a failed prerequisite or a cancelled ancestor that is the cause.
+    """
+
+    tasks: list[str]
+    text: str
+    hint: str | None
+    stuck: Stage | None
+
+
+def _cause(text: str, hint: str | None = None, stuck: Stage | None = None) -> Cause:
+    return {"tasks": [], "text": text, "hint": hint, "stuck": stuck}
+
+
+async def results(context: Context, args: ValuesResultsArgs) -> values.Results:
+    return await values.results(context, args, partial(_why, context))
+
+
+def _why(context: Context, tasks: set[WorknodeId]) -> values.Why:
+    """Describe the task that best explains a wait: a running one, else a ready one, else any."""
+    backlog, now_ms = context.node.tasks, context.node.now().wall_ms
+    by_stage = {backlog.stage(task, now_ms): task for task in tasks}
+    task = by_stage.get(Stage.RUNNING) or by_stage.get(Stage.READY) or min(tasks)
+    cause = _Explainer(context).cause(task)
+    return {"text": cause["text"], "hint": cause["hint"]}
+
+
+async def waits(context: Context, args: ValuesWaitsArgs) -> list[Cause]:
+    """Group the tasks by what holds them up, and explain one of each group."""
+    node, slices = context.node, TimeSlices(context.node)
+    await refresh_backlog(node, slices)
+    explainer, causes = _Explainer(context), dict[object, Cause]()
+    for name in args["nodes"]:
+        task = resolve(node.replica, name)
+        if node.tasks.stage(task, node.now().wall_ms) in {None, *END_STAGES.values()}:
+            continue
+        if (group := explainer.group(task)) not in causes:
+            causes[group] = explainer.cause(task)
+        causes[group]["tasks"].append(id_text(task))
+        await slices.next()
+    return list(causes.values())
+
+
+class _Explainer:
+    def __init__(self, context: Context) -> None:
+        self._node, self._now_ms = context.node, context.node.now().wall_ms
+        self._waits, self._takers = Waits(context), Takers(context)
+
+    def group(self, task: WorknodeId) -> object:
+        """Return a key that is equal for tasks which wait for the same thing."""
+        backlog = self._node.tasks
+        obstacle = backlog.obstacle(task, self._now_ms)
+        return backlog.parent(task), obstacle and (obstacle.reason, obstacle.on)
+
+    def cause(self, task: WorknodeId) -> Cause:
+        """Explain *task*; by one of the tasks that it waits for, if that needs a person."""
+        own, short = self._own_cause(task), short_id(self._node.replica, task)
+        if own["hint"]:
+            return own
+        behind = [it for it in map(self._own_cause, self._blockers(task)) if it["hint"]]
+        if not behind:
+            return own
+        first = next((it for it in behind if it["stuck"]), behind[0])
+        return _cause(f"{short} waits, because {first['text']}", first["hint"], first["stuck"])
+
+    def _blockers(self, task: WorknodeId) -> list[WorknodeId]:
+        """Return the tasks that *task* waits for, directly or not, the nearest first."""
+        backlog, found, seen = self._node.tasks, [task], {task}
+        for waiting in found:
+            obstacle = backlog.obstacle(waiting, self._now_ms)
+            if obstacle and obstacle.reason in _BEHIND_OTHERS and len(found) < SEARCH_MAX:
+                found += [other for other in obstacle.on if other not in seen]
+                seen.update(obstacle.on)
+        return [other for other in found[1:] if backlog.stage(other, self._now_ms) is not None]
+
+    def _own_cause(self, task: WorknodeId) -> Cause:
+        replica, backlog = self._node.replica, self._node.tasks
+        short, stage = short_id(replica, task), backlog.stage(task, self._now_ms)
+        if stage is Stage.RUNNING:
+            return _cause(f"{short} is running")
+        stop = backlog.barrier(task, stops.OFFER)
+        if stop is not None and stop.rule.stage is Stage.CANCELLED and stop.item != task:
+            above = short_id(replica, stop.item)
+            text = f"{short} is below {above} ({title_of(replica, stop.item)}), which is cancelled"
+            return _cause(text, f"to go on: mesh reopen {above}", Stage.CANCELLED)
+        found, obstacle = self._waits.of(task), backlog.obstacle(task, self._now_ms)
+        if found is None:
+            return self._without_worker(task) if stage is Stage.READY else _cause(f"{short} waits")
+        wait = found.wait
+        if wait["code"] == "failed":
+            return _cause(f"{short} has failed: {wait['message']}", wait["hint"], Stage.FAILED)
+        text = f"{short}: {wait['message']}"
+        if obstacle is not None:
+            text = f"{short} {describe_obstacle(replica, obstacle)}"
+        if reason := standing_failure(replica, task):
+            text += f"; it last failed with {reason}"
+        if wait["code"] in {"outside", "no_worker"}:
+            return _cause(text, _START_A_WORKER)
+        is_shelved = obstacle is not None and any(map(self._is_shelved, obstacle.on))
+        if wait["needs_person"] or wait["code"] in _ENDED_BY_A_PERSON or is_shelved:
+            return _cause(text, _HINTS.get(wait["code"]) or wait["hint"] or f"mesh why {short}")
+        return _cause(text)
+
+    def _is_shelved(self, item: WorknodeId) -> bool:
+        row = self._node.tasks.row(item)
+        return row is not None and row.is_shelved
+
+    def _without_worker(self, task: WorknodeId) -> Cause:
+        """Explain a ready task. While a worker that would take it is merely busy, all is well."""
+        text = f"{short_id(self._node.replica, task)} waits for a worker"
+        is_expected = self._takers.refusals(task) is None and bool(self._node.tasks.claimed())
+        return _cause(text, None if is_expected else _START_A_WORKER)

@@ -1,0 +1,79 @@
+"""
+The registry of this machine's Python loops: one file for each, in `HOME/loops/`.
+
+A program may have several loops, and outlives them, so they are listed apart from the processes
+of `worker_registry`. As there, a file is empty while all is well, and `mesh drain` renames it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from mesh.core.sessions import Process, read_process
+
+FOLDER: Final = "loops"
+_ACTIVE: Final = ".active"
+_DRAINING: Final = ".draining"
+_NAME: Final = re.compile(r"(.+)-([0-9]{1,18})")
+
+
+class Trouble(NamedTuple):
+    """Why a loop has paused, and what holds its jobs; both are empty while all is well."""
+
+    pause: str = ""
+    held_jobs: str = ""
+
+
+class LoopRegistration(NamedTuple):
+    """The file that lists one loop; *number* tells it from the others of its process."""
+
+    home: Path
+    process: Process
+    number: int
+
+    def _path(self, suffix: str) -> Path:
+        return self.home / FOLDER / f"{self.process.text()}-{self.number}{suffix}"
+
+    def create(self) -> None:
+        """Raises OSError."""
+        (self.home / FOLDER).mkdir(mode=0o700, exist_ok=True)
+        self._path(_ACTIVE).touch()
+
+    def write(self, trouble: Trouble) -> None:
+        """Record *trouble*, unless the loop is draining or the disk is full."""
+        with suppress(OSError), self._path(_ACTIVE).open("r+") as file:
+            file.write(json.dumps(trouble) if any(trouble) else "")
+            file.truncate()
+
+    def trouble(self) -> Trouble:
+        with suppress(OSError, ValueError):
+            match json.loads(self._path(_ACTIVE).read_bytes()):
+                case [str(pause), str(held_jobs)]:
+                    return Trouble(pause, held_jobs)
+        return Trouble()
+
+    def is_active(self) -> bool:
+        return self._path(_ACTIVE).exists()
+
+    def drain(self) -> None:
+        with suppress(FileNotFoundError):
+            self._path(_ACTIVE).replace(self._path(_DRAINING))
+
+    def is_draining(self) -> bool:
+        return self._path(_DRAINING).exists()
+
+    def remove(self) -> None:
+        for suffix in (_ACTIVE, _DRAINING):
+            with suppress(OSError):
+                self._path(suffix).unlink()
+
+
+def loop_registrations(home: Path) -> list[LoopRegistration]:
+    """Return the loops registered in a home, including those of killed processes."""
+    names = filter(None, (_NAME.fullmatch(path.stem) for path in (home / FOLDER).glob("*")))
+    loops = {(process, int(name[2])) for name in names if (process := read_process(name[1]))}
+    return [LoopRegistration(home, process, number) for process, number in sorted(loops)]

@@ -1,0 +1,80 @@
+"""
+How the stop of a cancelled swarm is stored, and shown to older nodes.
+
+`mesh cancel` and `mesh close` both give a swarm the status `closed`, which stops nothing. So a
+cancellation is also a member of the set of stops, which nodes up to 0.6.0 neither read nor remove.
+For them, it sets `capacity` to 0, and keeps the real value in a hidden register of the same entry.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.values import Value
+from crdt.cells import REGISTER, SET, DotCell, RegisterCell, dot_entry
+from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
+from mesh.worknode.bookkeeping import KEPT_CAPACITY, STOPS
+from mesh.worknode.record import Worknode
+
+_MEMBER: Final = "cancelled_swarm"
+_CAPACITY: Final = "capacity"
+
+
+def is_cancelled(record: Worknode) -> bool:
+    cell = record.cells.get((NS_PLAIN, STOPS, SET))
+    return isinstance(cell, DotCell) and any(it == _MEMBER for _, it in cell.dots.values())
+
+
+def is_cancellation(write: Write) -> bool:
+    return isinstance(write, AddToSet) and write == AddToSet(write.node, NS_PLAIN, STOPS, _MEMBER)
+
+
+def real_capacity(record: Worknode) -> int | None:
+    """Return a swarm's capacity, whether or not a cancellation has set the field to 0."""
+    cell = _register(record, KEPT_CAPACITY if _is_mirrored(record) else _CAPACITY)
+    return cell.value if cell is not None and type(cell.value) is int else None
+
+
+def put(record: Worknode, swarm: WorknodeId) -> list[Write]:
+    return [AddToSet(swarm, NS_PLAIN, STOPS, _MEMBER), *_show(record, swarm)]
+
+
+def lift(record: Worknode, swarm: WorknodeId) -> list[Write]:
+    """Return the writes that lift the cancellations which this node has."""
+    if not is_cancelled(record):
+        return []
+    return [RemoveFromSet(swarm, NS_PLAIN, STOPS, _MEMBER), *_restore(record, swarm)]
+
+
+def mirror_writes(record: Worknode, swarm: WorknodeId) -> list[Write]:
+    """Return the writes that repair `capacity` after a race, or after a caller has set it."""
+    if not is_cancelled(record):
+        return _restore(record, swarm)
+    return [] if _is_mirrored(record) else _show(record, swarm)
+
+
+def _show(record: Worknode, swarm: WorknodeId) -> list[Write]:
+    return [_set(swarm, KEPT_CAPACITY, real_capacity(record)), _set(swarm, _CAPACITY, 0)]
+
+
+def _restore(record: Worknode, swarm: WorknodeId) -> list[Write]:
+    return [_set(swarm, _CAPACITY, real_capacity(record))] if _is_mirrored(record) else []
+
+
+def _is_mirrored(record: Worknode) -> bool:
+    """Whether the last write of `capacity` is that of a cancellation."""
+    kept, shown = _register(record, KEPT_CAPACITY), _register(record, _CAPACITY)
+    if kept is None or shown is None:
+        return False
+    return shown.value == 0 and dot_entry(kept.dot) == dot_entry(shown.dot)
+
+
+def _register(record: Worknode, name: str) -> RegisterCell | None:
+    cell = record.cells.get((NS_PLAIN, name, REGISTER))
+    return cell if isinstance(cell, RegisterCell) else None
+
+
+def _set(swarm: WorknodeId, name: str, value: Value) -> Write:
+    return SetRegister(swarm, NS_PLAIN, name, value)

@@ -1,0 +1,298 @@
+"""How each kind of Python code is stopped, and what it keeps."""
+
+import asyncio
+import contextvars
+import signal
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+
+import anyio
+import anyio.lowlevel
+import pytest
+
+import mesh
+from mesh.api.sdk import interruption, serving
+from mesh.features.runs import loops
+from tests.mesh.api.sdk.test_contract import MESH
+from tests.mesh.api.sdk.test_serve import eventually, fill, stages, until
+
+pytestmark = pytest.mark.integration
+
+
+async def in_serve(m, handler, under):
+    await m.serve(handler, under=under, until_empty=True)
+
+
+async def in_block(m, handler, under):
+    async for task in m.work(under=under, until_empty=True):
+        async with task:
+            await handler(task)
+
+
+@pytest.fixture(params=[in_serve, in_block])
+def run(request, node_home, jobs):
+    async def main(handler):
+        async with mesh.connect(home=node_home) as m:
+            await request.param(m, handler, jobs)
+
+    return lambda handler, backend="asyncio": anyio.run(main, handler, backend=backend)
+
+
+@pytest.mark.parametrize("stop", ["cancel", "brake", "budget"])
+def test_a_stopped_asyncio_run_cleans_up(m, jobs, run, stop, caplog):
+    async def handler(task):
+        try:
+            if stop == "budget":
+                await task.spend(cost=2)
+            elif stop == "brake":
+                await asyncio.to_thread(m.ask, "pause", node=jobs, now=True)
+            else:
+                await asyncio.to_thread(m.cancel, task)
+            await asyncio.sleep(60)
+        finally:
+            for step in range(3):
+                await asyncio.sleep(0.01)
+                cleaned.append(step)
+
+    m.set_budget(jobs, cost=1, hard=True)
+    cleaned, _ = [], fill(m, jobs, 1)
+    run(handler)
+    assert cleaned == [0, 1, 2]
+    assert "still running" not in caplog.text
+
+
+def test_a_clean_up_that_hangs_is_cancelled_again(m, jobs, run, monkeypatch, caplog):
+    async def handler(task):
+        m.cancel(task)
+        try:
+            await asyncio.sleep(60)
+        finally:
+            for _ in range(3):
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(60)
+
+    monkeypatch.setattr(interruption, "CLEAN_UP_S", 0.1)
+    tasks = fill(m, jobs, 1)
+    run(handler)
+    assert stages(m, tasks) == ["cancelled"]
+    assert "still running" in caplog.text
+
+
+def test_the_end_of_serve_lets_a_handler_clean_up(node_home, m, jobs):
+    async def handler(_):
+        try:
+            seen.append("began")
+            await asyncio.sleep(60)
+        finally:
+            await asyncio.sleep(0.05)
+            seen.append("cleaned")
+
+    async def main():
+        async with mesh.connect(home=node_home) as own:
+            background = asyncio.create_task(own.serve(handler, under=jobs))
+            await until(lambda: seen)
+            background.cancel()
+            await asyncio.wait([background])
+            assert background.cancelled()
+
+    seen, tasks = [], fill(m, jobs, 1)
+    asyncio.run(main())
+    assert (seen, stages(m, tasks)) == (["began", "cleaned"], ["ready"])
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_a_run_that_swallows_its_question_is_cancelled(m, jobs, run, backend, monkeypatch, caplog):
+    async def handler(task):
+        with suppress(Exception):
+            await task.ask("Refund it?")
+        await anyio.sleep(60)
+        refunded.append(task.id)
+
+    monkeypatch.setattr(interruption, "CLEAN_UP_S", 0.1)
+    refunded, tasks = [], fill(m, jobs, 1)
+    run(handler, backend)
+    assert (refunded, stages(m, tasks)) == ([], ["needs_answer"])
+    assert "confirm" in caplog.text
+
+
+def test_async_code_that_ignores_a_stop_pays_for_one_more_call(m, jobs, run):
+    async def handler(task):
+        for _ in range(9):
+            calls.append(1)
+            with suppress(Exception):
+                await task.spend(cost=1)
+
+    m.set_budget(jobs, cost=1, hard=True)
+    calls, [task] = [], fill(m, jobs, 1)
+    run(handler)
+    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (2, 2)
+
+
+def serve_plain(m, handler, under):
+    m.serve(handler, under=under, until_empty=True)
+
+
+def work_plain(m, handler, under):
+    for task in m.work(under=under, until_empty=True):
+        with task:
+            task.result = handler(task)
+
+
+PLAIN = pytest.mark.parametrize("plain", [serve_plain, work_plain])
+
+
+@PLAIN
+def test_plain_code_that_ignores_a_stop_pays_for_one_more_call(m, jobs, plain):
+    def handler(task):
+        for _ in range(9):
+            calls.append(1)
+            with suppress(Exception):
+                task.spend(cost=1)
+
+    m.set_budget(jobs, cost=1, hard=True)
+    calls, [task] = [], fill(m, jobs, 1)
+    plain(m, handler, jobs)
+    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (2, 2)
+
+
+@PLAIN
+@pytest.mark.parametrize("looks", [False, True])
+def test_plain_code_keeps_its_result_unless_it_has_noticed_the_brake(m, jobs, plain, looks):
+    def handler(task):
+        m.ask("pause", node=jobs, now=True, session="ana")
+        eventually(lambda: task._run.attempt.must_terminate)
+        return "skipped" if looks and task.is_lost else "sent"
+
+    tasks = fill(m, jobs, 1)
+    plain(m, handler, jobs)
+    assert stages(m, tasks) == ["paused" if looks else "done"]
+
+
+@PLAIN
+def test_a_run_that_archives_its_own_task_completes_it(m, jobs, plain):
+    def handler(task):
+        m.archive(task)
+        eventually(lambda: task._run.watched() is None)
+        return "small.png"
+
+    [task] = fill(m, jobs, 1)
+    plain(m, handler, jobs)
+    assert m.show(task)["result"]["text"] == "small.png"
+
+
+def test_a_task_is_not_offered_while_its_stopped_run_goes_on(m, jobs):
+    def handler(task):
+        order.append(f"began {task.attempt}")
+        if task.attempt == 1:
+            m.set_status(task, "pending")
+            eventually(lambda: task.is_lost)
+            order.extend(m.ask("loop_take", under=jobs, session="other")["tasks"])
+        order.append(f"ended {task.attempt}")
+
+    order, _ = [], fill(m, jobs, 1)
+    m.serve(handler, under=jobs, jobs=5, until_empty=True)
+    assert order == ["began 1", "ended 1", "began 2", "ended 2"]
+
+
+def test_jobs_that_are_held_show_until_their_handlers_return(m, jobs, monkeypatch, caplog):
+    def handler(task):
+        if task.title == "0":
+            m.cancel(task)
+            eventually(lambda: "1 of its 1 jobs are held" in str(m.ask("report", node=jobs)))
+
+    monkeypatch.setattr(serving, "HELD_S", 0)
+    tasks = [m.create(title, under=jobs, priority=int(title)) for title in "01"]
+    m.serve(handler, under=jobs, until_empty=True)
+    assert stages(m, tasks) == ["cancelled", "done"]
+    assert "1 of 1 jobs take no tasks" in caplog.text
+    assert "are held" not in str(m.ask("report", node=jobs))
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_panic_fails_only_its_task(m, jobs, is_async):
+    class PanicException(BaseException):
+        pass
+
+    def plain(task):
+        if task.title == "0":
+            raise PanicException("stack overflow")
+
+    async def coroutine(task):
+        plain(task)
+
+    tasks = fill(m, jobs, 3)
+    m.serve(coroutine if is_async else plain, under=jobs, until_empty=True)
+    assert stages(m, tasks) == ["failed", "done", "done"]
+
+
+def test_a_handler_that_cancels_its_own_task_fails_alone(m, jobs):
+    async def handler(task):
+        if task.title == "0":
+            asyncio.current_task().cancel()
+            await asyncio.sleep(60)
+
+    tasks = fill(m, jobs, 2)
+    m.serve(handler, under=jobs, until_empty=True)
+    assert stages(m, tasks) == ["failed", "done"]
+
+
+def test_a_plain_handler_gets_the_context_of_serve_and_may_start_an_event_loop(m, jobs):
+    async def model_name():
+        await anyio.lowlevel.checkpoint()
+        return model.get()
+
+    model, [task] = contextvars.ContextVar("model"), fill(m, jobs, 1)
+    model.set("chosen")
+    m.serve(lambda _: anyio.run(model_name), under=jobs, until_empty=True)
+    assert m.result(task) == "chosen"
+
+
+def test_a_named_loop_leaves_the_claim_of_a_living_process(node_home, m, jobs, monkeypatch):
+    monkeypatch.setattr(loops, "STRAY_S", 0)
+    with mesh.connect(home=node_home, session="fixer") as first:
+        first.claim(m.create("by hand", under=jobs))
+        first.ask("claim", node=m.create("by a call", under=jobs).id)
+        assert m.ask("loop_strays", under=jobs, session="fixer") == []
+
+
+def test_plain_drain_names_the_loops_that_it_leaves(node_home, m, jobs):
+    def drain(*options):
+        words = [MESH, "--home", node_home, "drain", *options]
+        return subprocess.run(words, capture_output=True, text=True, check=True)
+
+    [task] = fill(m, jobs, 1)
+    idle = threading.Thread(target=m.serve, args=[bool], kwargs={"under": jobs})
+    idle.start()
+    m.result(task)
+    assert "drain --all" in drain().stderr
+    assert idle.is_alive()
+    drain("--all", "--wait")
+    idle.join(60)
+    assert not idle.is_alive()
+
+
+GRACEFUL = """
+import sys, mesh
+def handler(task):
+    print("started", flush=True)
+    return sys.stdin.readline()
+with mesh.connect(home=sys.argv[1]) as m:
+    m.serve(handler, under=sys.argv[2], grace=sys.argv[3])
+"""
+
+
+@pytest.mark.parametrize(("grace", "first"), [("1m", "done"), ("1s", "ready")])
+def test_sigterm_lets_running_tasks_finish_within_the_grace(node_home, m, jobs, grace, first):
+    tasks = [m.create(title, under=jobs, priority=int(title)) for title in "01"]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen([sys.executable, "-c", GRACEFUL, node_home, jobs, grace], **pipes) as it:
+        assert it.stdout.readline()
+        it.send_signal(signal.SIGTERM)
+        assert b"no new task" in it.stderr.readline()
+        if first == "done":
+            it.stdin.write(b"answer\n")
+            it.stdin.flush()
+        assert it.wait(60) == 143
+    assert stages(m, tasks) == [first, "ready"]

@@ -1,0 +1,171 @@
+"""`result` and `map` share a connection, end with their session, and never wait in silence."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import mesh
+from mesh.api.sdk import results
+from mesh.api.sdk.connection import Request
+from tests.mesh.api.sdk.test_serve import eventually, fill
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+def said(monkeypatch, caplog):
+    """Wait for a task until the program's log has explained that, and return the line."""
+    monkeypatch.setattr(results, "WAIT_S", 0.3)
+
+    def wait(m, task):
+        def lines():
+            with pytest.raises(mesh.Unavailable):
+                m.result(task, timeout_s=0.5)
+            return [it for it in caplog.messages if it.startswith("no result yet")]
+
+        caplog.clear()
+        eventually(lines)
+        return caplog.messages[-1]
+
+    return wait
+
+
+def fail(task):
+    raise mesh.Fail("the page is gone")
+
+
+def test_a_failed_prerequisite_is_named_however_far_away(m, jobs, said):
+    fetch = m.create("fetch", under=jobs)
+    last = m.create("send", under=jobs, after=[m.create("sum up", under=jobs, after=[fetch])])
+    m.serve(fail, under=jobs, until_empty=True)
+    assert f"mesh redrive {fetch.short}" in said(m, last)
+    with pytest.raises(mesh.TaskFailed, match="the page is gone") as caught:
+        m.result(last, raise_if_stuck=True)
+    assert caught.value.stage == "failed"
+
+
+def test_a_cancelled_project_is_named(m, said):
+    project = m.create("Pages", kind="project")
+    task = m.create("x", under=project)
+    m.cancel(project)
+    assert f"mesh reopen {project.short}" in said(m, task)
+    with pytest.raises(mesh.TaskFailed) as caught:
+        m.result(task, raise_if_stuck=True)
+    assert caught.value.stage == "cancelled"
+
+
+@pytest.mark.parametrize(
+    ("operation", "arguments", "remedy"),
+    [
+        ("pause", {}, "mesh resume"),
+        ("ask", {"text": "Which?"}, "mesh questions"),
+        ("update", {"status": "blocked"}, "mesh reopen"),
+    ],
+)
+def test_a_prerequisite_that_waits_for_a_person_is_named(
+    m, jobs, said, *, operation, arguments, remedy
+):
+    first = m.create("first", under=jobs)
+    m.ask(operation, node=first.id, **arguments)
+    assert remedy in said(m, m.create("second", under=jobs, after=[first]))
+
+
+def test_a_review_is_named(m, jobs, said):
+    m.ask("gate_add", name="read", human=True, on=jobs)
+    [task] = fill(m, jobs, 1)
+    m.serve(bool, under=jobs, until_empty=True)
+    assert "mesh review" in said(m, task)
+
+
+def test_a_crashed_serve_is_named(m, jobs, said):
+    with pytest.raises(mesh.UsageError):
+        m.serve(lambda first, second: None, under=jobs)
+    assert "serve has stopped: the handler cannot be called" in said(m, *fill(m, jobs, 1))
+
+
+def test_a_map_below_a_cancelled_swarm_ends(m, jobs):
+    def inputs():
+        yield from range(150)
+        m.cancel(jobs)
+        yield from range(10**9)
+
+    outcomes = list(m.map(inputs(), under=jobs))
+    assert {done.stage for done in outcomes} == {"cancelled"}
+    assert 150 < len(outcomes) <= 300
+    with pytest.raises(mesh.TaskFailed) as caught:
+        _ = outcomes[0].result
+    assert f"mesh reopen {jobs[:8]}" in caught.value.hint
+
+
+def test_many_waits_share_one_connection(node_home, jobs, monkeypatch):
+    async def open_(self):
+        await real_open(self)
+        connections.add(self)
+        most.append((len(connections), sum("values_results" in it._line for it in connections)))
+
+    async def aclose(self):
+        connections.discard(self)
+        await real_close(self)
+
+    async def main():
+        async def ask(number):
+            return await m.result(await m.create("x", under=jobs, input=number))
+
+        async def echo(task):
+            return task.input
+
+        async with mesh.connect(home=node_home) as m:
+            serving = asyncio.create_task(m.serve(echo, under=jobs, jobs=10))
+            found = await asyncio.gather(*map(ask, range(200)))
+            serving.cancel()
+            return found
+
+    real_open, real_close, connections, most = Request.open, Request.aclose, set(), []
+    monkeypatch.setattr(Request, "open", open_)
+    monkeypatch.setattr(Request, "aclose", aclose)
+    assert asyncio.run(main()) == list(range(200))
+    assert max(count for count, _ in most) < 45
+    assert max(waiting for _, waiting in most) == 1
+
+
+def test_one_waits_error_does_not_end_the_others(node_home, jobs):
+    async def main():
+        async with mesh.connect(home=node_home) as m:
+            task = await m.create("x", under=jobs)
+            good = asyncio.create_task(m.result(task))
+            with pytest.raises(mesh.Precondition):
+                await m.result(jobs)
+            await m.done(task, result="yes")
+            return await good
+
+    assert asyncio.run(main()) == "yes"
+
+
+def test_the_calls_of_other_threads_end_with_their_session(node_home, jobs):
+    with ThreadPoolExecutor() as pool:
+        with mesh.connect(home=node_home) as m:
+            waits = [
+                pool.submit(m.result, m.create("x", under=jobs)),
+                pool.submit(next, m.work(under=m.create("Empty", kind="swarm"))),
+            ]
+            state = m.session.state
+            eventually(lambda: state.waits._blocked and state._loops)
+        for wait in waits:
+            with pytest.raises(mesh.Unavailable):
+                wait.result(60)
+
+
+def test_another_asyncio_task_may_leave_the_block(node_home):
+    async def fixture():
+        async with mesh.connect(home=node_home) as m:
+            yield m
+
+    async def advance():
+        return await anext(generator, None)
+
+    generator = fixture()
+    with asyncio.Runner() as runner:
+        assert runner.run(runner.run(advance()).create("x")).title == "x"
+        assert runner.run(advance()) is None
+        assert not asyncio.all_tasks(runner.get_loop())
