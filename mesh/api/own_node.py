@@ -306,9 +306,7 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
             is_new = False
             if plan.relays:
                 await report_relays(node, plan.timeout_s)
-            node.state.group.start_soon(
-                partial(watch_connections, needs_peer=not plan.on_founded), node
-            )
+            node.state.link.start(partial(watch_connections, needs_peer=not plan.on_founded), node)
             yield node
     except (Denied, Precondition):
         if is_new and is_own_folder:
