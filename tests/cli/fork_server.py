@@ -1,9 +1,11 @@
 """
 The process behind `tests.cli.forked`: it imports the product once, and forks for each command.
 
-A request is four descriptors on the control socket: a connection, and the command's standard
-streams. On the connection, the test sends the arguments and the environment, and receives the
-command's pid, then its exit code and CPU time.
+A request is five descriptors on the control socket: a connection, a network namespace, and the
+command's standard streams. On the connection, the test sends the arguments and the environment, and
+receives the command's pid, then its exit code and CPU time.
+
+It also serves the releases, so it imports nothing from `tests`.
 """
 
 from __future__ import annotations
@@ -26,10 +28,19 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, NoReturn
 
-from cli.daemon import prefork
+try:
+    from cli.daemon import prefork
+
+    PRELAUNCH = "prelaunch"
+except ImportError:
+    # Release 0.1.0.
+    from cli import launching as prefork
+
+    PRELAUNCH = "launch_ahead"
 
 #: Modules that run a program when imported, or that few commands need and are slow to import.
 NOT_PRELOADED = ("__main__", "cli.commands.sim", "cli.demo", "mesh.api.http", "dask")
+_CLONE_NEWNET = 0x40000000
 
 
 def main() -> None:
@@ -41,7 +52,7 @@ def main() -> None:
     gc.freeze()
     gc.enable()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    while descriptors := socket.recv_fds(control, 1, 4)[1]:
+    while descriptors := socket.recv_fds(control, 1, 5)[1]:
         if os.fork() == 0:
             control.close()
             _exit_after(_supervise, *descriptors)
@@ -58,8 +69,11 @@ def _preload(name: str) -> None:
                 _preload(found.name)
 
 
-def _supervise(connection: int, *streams: int) -> None:
+def _supervise(connection: int, network: int, *streams: int) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    is_elsewhere = os.fstat(network).st_ino != Path("/proc/self/ns/net").stat().st_ino
+    if is_elsewhere and ctypes.CDLL(None).setns(network, _CLONE_NEWNET):
+        raise OSError("cannot join the test's network namespace")
     with open(connection, "rb", closefd=False) as lines:
         request = json.loads(lines.readline())
     if (pid := os.fork()) == 0:
@@ -82,7 +96,7 @@ def _run_command(request: Mapping[str, Any], streams: Sequence[int]) -> None:
     # A command's session is named after its parent, which must be the test.
     own, getppid = os.getpid(), os.getppid
     os.getppid = lambda: request["parent"] if os.getpid() == own else getppid()
-    prelaunch = prefork.prelaunch
+    prelaunch = getattr(prefork, PRELAUNCH)
 
     def prelaunch_by_fork(argv: Sequence[str]) -> None:
         # Only this early is the process still as clean as a new one.
@@ -92,7 +106,7 @@ def _run_command(request: Mapping[str, Any], streams: Sequence[int]) -> None:
         finally:
             subprocess.Popen = _ForkedNode.__base__
 
-    prefork.prelaunch = prelaunch_by_fork
+    setattr(prefork, PRELAUNCH, prelaunch_by_fork)
     runpy.run_module("cli", run_name="__main__", alter_sys=True)
 
 

@@ -3,6 +3,7 @@
 
 Each command is still a process of its own, with its own environment, directory and pipes, but it is
 forked from `tests.cli.fork_server`. So is the node that `mesh up` or `mesh join` starts.
+Each version has its own server, and a command joins the network namespace of the calling thread.
 """
 
 from __future__ import annotations
@@ -29,14 +30,23 @@ ROOT = Path(__file__).resolve().parents[2]
 IS_ENABLED = sys.platform == "linux" and os.environ.get("MESH_TEST_FORK") != "0"
 #: Variables that are read at start-up or import, or from /proc, where a fork cannot change them.
 READ_AT_START = re.compile(r"PYTHON|LANG$|LC_|LD_|TZ$|MESH_(TEST_|CRASH|PROCESS$|WORKER$)")
+#: Where `tests.released.release` exports each release.
+RELEASES = Path(sys.prefix, "releases")
 #: The room for a forked process's command line, which overwrites the server's.
 COMMAND_BYTES_MAX = 2_000
 
 _SERVER_ENV = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
-_SERVER_ENV["PYTHONPATH"] = str(ROOT)
 _LOCK = threading.Lock()
 #: The CPU seconds of each forked command, which `os.times` does not include.
 CPU_S: list[float] = []
+
+
+def source_environment(source: Path) -> dict[str, str]:
+    """Variables that make Python import the product from *source*."""
+    if source == ROOT:
+        return {"PYTHONPATH": str(ROOT)}
+    # Otherwise the working directory, usually the checkout, would come first.
+    return {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
 
 
 def run_mesh(
@@ -50,7 +60,10 @@ def run_mesh(
 ) -> subprocess.CompletedProcess[str]:
     """Run `python -m cli ARGUMENTS` like `subprocess.run`; by a fork, if *env* allows it."""
     command = [sys.executable, "-m", "cli", *map(os.fspath, arguments)]
-    differs = any(READ_AT_START.match(k) and v != _SERVER_ENV.get(k) for k, v in env.items())
+    source = Path(env.get("PYTHONPATH", ROOT))
+    source = source if source.parent == RELEASES else ROOT
+    started = _SERVER_ENV | source_environment(source)
+    differs = any(READ_AT_START.match(k) and v != started.get(k) for k, v in env.items())
     if differs or not (is_forked and IS_ENABLED):
         options = {"env": env, "cwd": cwd, "timeout": timeout_s}
         return subprocess.run(
@@ -64,7 +77,7 @@ def run_mesh(
         "parent": os.getpid(),
     }
     with ExitStack() as stack:
-        connection, *pipes = _connect(stack)
+        connection, *pipes = _connect(stack, source)
         connection.sendall(json.dumps(request).encode() + b"\n")
         replies = stack.enter_context(connection.makefile("rb", buffering=0))
         pid = int(replies.readline())
@@ -82,14 +95,14 @@ def run_mesh(
 
 
 @cache
-def _server() -> socket.socket:
-    """Start this process's server, which exits when the returned socket is closed."""
+def _server(source: Path) -> socket.socket:
+    """Start this process's server for *source*, which exits when the returned socket is closed."""
     ours, theirs = socket.socketpair()
     with theirs:
         arguments = [str(theirs.fileno()), " " * COMMAND_BYTES_MAX]
         process = subprocess.Popen(
-            [sys.executable, "-m", "tests.cli.fork_server", *arguments],
-            env=_SERVER_ENV,
+            [sys.executable, "-P", Path(__file__).with_name("fork_server.py"), *arguments],
+            env=_SERVER_ENV | source_environment(source),
             cwd=ROOT,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
@@ -99,7 +112,9 @@ def _server() -> socket.socket:
     return ours
 
 
-def _connect(stack: ExitStack) -> tuple[socket.socket, io.FileIO, io.FileIO, io.FileIO]:
+def _connect(
+    stack: ExitStack, source: Path
+) -> tuple[socket.socket, io.FileIO, io.FileIO, io.FileIO]:
     """Request a process; return the connection to it, and our ends of its standard streams."""
     ours, theirs = socket.socketpair()
     stack.enter_context(ours)
@@ -110,8 +125,9 @@ def _connect(stack: ExitStack) -> tuple[socket.socket, io.FileIO, io.FileIO, io.
             near.append(stack.enter_context(io.FileIO(ends.pop(mode), mode)))
             far += ends.values()
             sent.callback(os.close, far[-1])
+        network = sent.enter_context(Path("/proc/thread-self/ns/net").open())
         with _LOCK:
-            socket.send_fds(_server(), [b"\n"], [theirs.fileno(), *far])
+            socket.send_fds(_server(source), [b"\n"], [theirs.fileno(), network.fileno(), *far])
     return ours, *near
 
 

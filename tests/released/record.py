@@ -28,6 +28,7 @@ from pathlib import Path
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
+from tests.released import release
 from tests.released.home import HERE, IMPORTED, archived_file
 from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
@@ -904,6 +905,8 @@ def _record(name, write, answers):
 
 def main():
     SAMPLES.mkdir(exist_ok=True)
+    # The samples contain the path of the release's code.
+    release.RELEASES = RECORDED_IN.with_name("releases")
     # The home stores the environment of the processes that it supervises.
     os.environ.clear()
     os.environ.update(PATH=f"{RECORDED_IN}/bin:{os.defpath}", HOME=str(RECORDED_IN), TZ="UTC")

@@ -6,8 +6,6 @@ The releases, run from git history with the dependencies of this environment.
     old, new = ReleasedMachine(tmp_path / "old", "0.2.0"), Machine(tmp_path / "new")
 """
 
-import atexit
-import functools
 import io
 import os
 import subprocess
@@ -18,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli.forked import RELEASES, source_environment
 from tests.cli.machine import ROOT, Machine
 
 COMMITS = {
@@ -40,30 +39,32 @@ SINCE_0_4 = tuple(COMMITS)[3:]
 SINCE_0_6 = tuple(COMMITS)[5:]
 
 
-@functools.cache
 def release_source(release: str) -> Path:
-    """Export the release once per process. Skips the test if git does not have the commit."""
+    """Export the release, unless that is done. Skips the test if git does not have the commit."""
     git, commit = ["git", "-C", str(ROOT)], COMMITS[release]
+    if (source := RELEASES / commit).exists():
+        return source
     try:
         subprocess.run([*git, "cat-file", "-e", commit], capture_output=True, check=True)
     except (FileNotFoundError, subprocess.CalledProcessError):
         pytest.skip(f"needs git and a clone that contains commit {commit[:7]}")
     exported = subprocess.check_output([*git, "archive", "--format=zip", "-0", commit, ":!tests"])
-    folder = tempfile.TemporaryDirectory(prefix="mesh-release-")
-    atexit.register(folder.cleanup)
-    with zipfile.ZipFile(io.BytesIO(exported)) as archive:
-        archive.extractall(folder.name)
-    return Path(folder.name)
+    RELEASES.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=RELEASES) as folder:
+        with zipfile.ZipFile(io.BytesIO(exported)) as archive:
+            archive.extractall(Path(folder, commit))
+        try:
+            Path(folder, commit).rename(source)
+        except OSError:
+            # Another test process may have been faster.
+            if not source.exists():
+                raise
+    return source
 
 
 def release_environment(release: str = RELEASE) -> dict[str, str]:
     """Variables that make Python import the release instead of the checkout."""
-    return {
-        "PYTHONPATH": str(release_source(release)),
-        # Otherwise the working directory, usually the checkout, would come first.
-        "PYTHONSAFEPATH": "1",
-        "PYTHONDONTWRITEBYTECODE": "",
-    }
+    return source_environment(release_source(release))
 
 
 def release_python(*arguments: object, release: str = RELEASE) -> str:

@@ -70,7 +70,6 @@ def outcome(folder, script, version):
     with opened_site(folder) as site:
         if version != VERSION:
             site.machine = ReleasedMachine(site.machine.home, version)
-            site.machine.is_forked = False
         shop = Shop.at(site)
         site.sh("git config mesh.allowEnv PYTHONPATH")
         shop.set_up(agent=AGENT, file="")

@@ -122,7 +122,6 @@ def test_a_second_machine_needs_three_commands(machine, tmp_path):
         first, second = site.machine, machine("second")
         site.resources.callback(first.end)
         site.resources.callback(second.end)
-        second.is_forked = False
         site.sh(f"{MAKEFILE}; {PUSH}")
         assert set_up(first, site.clone)[0] == 0
         site.sh(PUSH)

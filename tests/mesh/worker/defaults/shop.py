@@ -76,7 +76,6 @@ class Shop:
         """Follow the quickstart on a second machine."""
         sh(self.clone, PUSH)
         second = Shop(self.site, Machine(self.site.home / "second"), clone(self.site.origin, "two"))
-        second.machine.is_forked = False
         self.site.resources.callback(second.machine.end)
         second.ok("join", self.ok("invite", *invite_options)["ticket"], *LOOPBACK_ONLY)
         second.set_up()

@@ -129,6 +129,4 @@ def opened_site(folder):
         for name, value in {**ENVIRONMENT, "HOME": str(home), "PATH": path}.items():
             patch.setenv(name, value)
         origin, machine = make_origin(folder), Machine(home / "node")
-        # The process from which commands are forked is outside the namespace.
-        machine.is_forked = False
         yield Site(folder, home, origin, clone(origin, "shop"), machine, resources)
