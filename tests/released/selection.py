@@ -6,6 +6,15 @@ from functools import cache
 from pathlib import Path
 
 INTERFACES = ("tests/cli", "tests/mesh/api")
+#: These decide when a test runs and how its commands start, but not what it checks.
+HARNESS = (
+    "tests/cli/fork_server.py",
+    "tests/cli/forked.py",
+    "tests/quick_tier.py",
+    "tests/released/release.py",
+    "tests/slow_tier.py",
+    "tests/tiers.py",
+)
 
 
 def pytest_addoption(parser):
@@ -52,10 +61,11 @@ def _statements(path):
 
 @cache
 def _used(root, path):
-    """Return a test file, its conftests, and the modules of `tests` that they name."""
+    """Return a test file, its conftests, and the helpers in `tests` that they name."""
     found, waiting = set(), [path, *(folder / "conftest.py" for folder in path.parents)]
     while waiting:
-        if (file := waiting.pop()) not in found and (root / file).is_file():
+        file = waiting.pop()
+        if file not in found and file.as_posix() not in HARNESS and (root / file).is_file():
             found.add(file)
             text = (root / file).read_text()
             for module, names in re.findall(r"\b(tests(?:\.\w+)*)(?: import (.*))?", text):

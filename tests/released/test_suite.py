@@ -13,7 +13,8 @@ TREE = {
     "tests/test_a.py": "from tests import aid\ndef test_a(): own\ndef test_b(): other",
     "tests/aid.py": "from tests.deep import x",
     "tests/deep.py": "x = helper",
-    "tests/conftest.py": "fixture",
+    "tests/conftest.py": "fixture; tests.tiers",
+    "tests/tiers.py": "table",
 }
 
 
@@ -38,6 +39,7 @@ def test_an_unexplained_or_outdated_difference_is_refused(tmp_path, edit):
         *(((word, "edited"), True) for word in ("own", "test_a", "helper", "fixture")),
         (("other", "other\npytestmark = slow"), True),
         (("other", "edited"), False),
+        (("table", "edited"), False),
         (("helper", "helper\ny = added"), False),
     ],
 )
