@@ -1,6 +1,8 @@
 """
 The test tiers: no marker (`make test`), `full` (`make test-full`) and `slow` (`make slow`).
 
+`quick_tier.py` and `slow_tier.py` add those markers by rule.
+
 A *campaign* is a slow test that uses the fixture `campaign` or `share_s`. Campaigns run last, and
 share the time that the other tests have left of `--minutes`.
 """
@@ -12,9 +14,12 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
+
+pytest_plugins = ["tests.slow_tier"]
 
 #: The first of this run's random seeds.
 SEED = "MESH_SIM_SEED"
@@ -42,6 +47,12 @@ def tiered(cases: Iterable[Any], *, quick: int, full: int | None = None) -> list
     ]
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--longest-first", action="store_true", help="Start each worker on long files."
+    )
+
+
 def pytest_configure(config: pytest.Config) -> None:
     # Worker processes inherit the variable.
     if not hasattr(config, "workerinput"):
@@ -51,6 +62,8 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
     """Move the campaigns to the end, and give each its fraction of the time left when it starts."""
+    if config.getoption("longest_first"):
+        items[:] = longest_first(items, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
     campaigns = [item for item in items if "share_s" in item.fixturenames]
     cases = Counter(item.function for item in campaigns)
     weights = {
@@ -63,6 +76,32 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
         item.stash[_FRACTION] = weights[item] / left
         left -= weights[item]
         item.add_marker(pytest.mark.timeout(60 * config.getoption("minutes") + 3_600), append=False)
+
+
+def longest_first(items: list[pytest.Function], workers: int) -> list[pytest.Function]:
+    """
+    Order tests for `--dist worksteal`, which gives each worker one equal slice, in order.
+
+    Every slice starts with the files that have the longest time limits, so that no long test is
+    left for the end. A file stays together where it fits, because its tests share fixtures.
+    """
+    files: dict[Path, list[pytest.Function]] = {}
+    for item in items:
+        files.setdefault(item.path, []).append(item)
+    sizes = [(len(items) + worker) // workers for worker in range(workers)]
+    slices: list[list[pytest.Function]] = [[] for _ in sizes]
+    for waiting in sorted(files.values(), key=lambda tests: -max(map(_time_limit_s, tests))):
+        while waiting:
+            worker = max(range(workers), key=lambda it: sizes[it] - len(slices[it]))
+            room = sizes[worker] - len(slices[worker])
+            slices[worker] += waiting[:room]
+            del waiting[:room]
+    return [item for tests in slices for item in tests]
+
+
+def _time_limit_s(item: pytest.Function) -> float:
+    marker = item.get_closest_marker("timeout")
+    return marker.args[0] if marker and marker.args else 0
 
 
 @pytest.fixture
@@ -111,3 +150,11 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         if lines := sorted({str(line) for name, line in properties if name == wanted}):
             terminalreporter.section(title)
             terminalreporter.write_line("\n".join(lines))
+    if count := terminalreporter.config.getoption("durations"):
+        seconds: Counter[str] = Counter()
+        for report in reports:
+            if isinstance(report, pytest.TestReport):
+                seconds[report.fspath] += report.duration
+        terminalreporter.section(f"slowest files, of {seconds.total():.0f}s in all workers")
+        for file, took_s in seconds.most_common(count):
+            terminalreporter.write_line(f"{took_s:.0f}s {file}")

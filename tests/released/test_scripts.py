@@ -21,7 +21,8 @@ from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.sandbox.site import opened_site
 from tests.released.compare import differences
 from tests.released.home import HERE
-from tests.released.release import SINCE_0_4, ReleasedMachine, release_environment
+from tests.released.release import LATEST, SINCE_0_4, ReleasedMachine, release_environment
+from tests.tiers import tiered
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(900)]
 
@@ -93,12 +94,15 @@ def outcome(folder, script, version):
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in SCRIPTS.glob("*.sh")))
-def test_script_differs_from_the_releases_only_as_intended(tmp_path, monkeypatch, name):
+@pytest.mark.parametrize(
+    "releases", tiered([[LATEST], SINCE_0_4[:-1]], quick=1, full=0), ids=["latest", "earlier"]
+)
+def test_script_differs_from_the_releases_only_as_intended(tmp_path, monkeypatch, name, releases):
     monkeypatch.setattr("tests.cli.machine.RUN_S_MAX", WAIT_S_MAX)
     script = SCRIPTS / f"{name}.sh"
     intended = tomllib.loads((SCRIPTS / "intended.toml").read_text()).get(name, [])
     now, problems = outcome(tmp_path / VERSION, script, VERSION), []
-    for release in SINCE_0_4:
+    for release in releases:
         before = outcome(tmp_path / release, script, release)
         # An item may gain fields, but no item may be added.
         keys = {*before, *(key for key in now if key.endswith(": count"))}
