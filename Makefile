@@ -70,7 +70,9 @@ CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1)
 SPARE := $(CORES)
 test quick: SPARE := 1
 JOBS  ?= $(shell expr $(CORES) + $(SPARE))
-PYTEST = $(BIN)/python -m pytest -n $(JOBS) --maxprocesses=8
+# SLOWEST=20 lists that many of the slowest tests and files.
+OPTIONS = -n $(JOBS) --maxprocesses=8 $(if $(SLOWEST),--durations=$(SLOWEST))
+PYTEST = $(BIN)/python -m pytest $(OPTIONS)
 # The markers of the tiers after the first.
 LATER := full or slow or bench
 # The time budget of `make slow`.
@@ -88,11 +90,11 @@ test: lint
 	  wait $$types || { echo "mypy failed; its errors are above" >&2; exit 1; }; exit $$status
 
 test-full: $(READY)
-	$(PYTEST) --dist worksteal -m 'full and not (slow or bench)'
+	$(PYTEST) --dist worksteal --longest-first -m 'full and not (slow or bench)'
 
 # TESTS has paths and options for pytest. CHANGED=1 leaves out what the two tiers above run anyway.
 test-released: $(READY)
-	$(BIN)/python -m tests.released.suite $(if $(CHANGED),--changed) -n $(JOBS) --maxprocesses=8 $(TESTS)
+	$(BIN)/python -m tests.released.suite $(if $(CHANGED),--changed) $(OPTIONS) $(TESTS)
 	$(if $(CHANGED)$(TESTS),,$(PYTEST) -m full tests/released/test_scripts.py)
 
 lint: $(READY)
@@ -147,7 +149,7 @@ $(VENV)/.fuzz: $(READY)
 
 # Tests are handed out one by one and in order, so that the campaigns come last (tests/tiers.py).
 # A separate cache, so that `pytest --last-failed` reruns only the other tiers.
-slow: $(READY) $(VENV)/.fuzz
+slow: $(READY) $(VENV)/.fuzz forge-tools sandbox-tools
 	$(PYTEST) --dist load --maxschedchunk=1 -m 'slow or hypothesis' --hypothesis-profile=slow \
 	  --minutes=$(MINUTES) --timeout=3600 --ignore=tests/mutants \
 	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml
