@@ -117,7 +117,7 @@ def has_no_quick_tests(file: Path) -> bool:
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     for item in items:
         name = item.nodeid.removeprefix("tests/")
-        is_journey = item.get_closest_marker("integration") is not None
+        is_journey = any(map(item.get_closest_marker, ("integration", "netns")))
         is_property = getattr(item.obj, "is_hypothesis_test", False)
         if (is_journey or is_property or name.startswith(COSTLY)) and not name.startswith(KEPT):
             item.add_marker(pytest.mark.full)
