@@ -103,7 +103,9 @@ def test_the_end_of_serve_lets_a_handler_clean_up(node_home, m, jobs):
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])
-def test_a_run_that_swallows_its_question_is_cancelled(m, jobs, run, backend, monkeypatch, caplog):
+def test_a_run_that_swallows_its_question_is_cancelled(
+    m, jobs, run, backend, *, monkeypatch, caplog
+):
     async def handler(task):
         with suppress(Exception):
             await task.ask("Refund it?")
