@@ -30,9 +30,14 @@ KINDS = ("wording", "added_key", "correction", "internal")
 _RUNS_COMMANDS = re.compile(r"\bMachine\b|\b(?:running|founded|machine)\.(?:ok|run|fails)\(")
 
 
+def upgrade_notes(changelog):
+    """Return the upgrade notes of the newest version."""
+    return changelog.partition("### Upgrading")[2].partition("\n#")[0]
+
+
 def apply_differences(folder, accepted, changelog):
     """Edit the tests in *folder*. Raises ValueError for a difference that cannot be accepted."""
-    notes = changelog.partition("### Upgrading")[2].partition("\n#")[0]
+    notes = upgrade_notes(changelog)
     for kind, entries in tomllib.loads(accepted).items():
         for entry in entries:
             if kind == "moved":

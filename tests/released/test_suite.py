@@ -1,11 +1,12 @@
 """`make test-released` accepts only listed differences, and omits only unchanged tests."""
 
+import tomllib
 from pathlib import Path
 
 import pytest
 
 from tests.released.selection import has_changed
-from tests.released.suite import apply_differences
+from tests.released.suite import HERE, ROOT, apply_differences, upgrade_notes
 
 CHANGELOG = "### Upgrading\n\n- It counts right.\n\n### Fixed\n\n- A typo.\n"
 ENTRY = '[[correction]]\nwhy = "w"\nfile = "a.py"\nold = "1"\nnew = "2"\nnote = "counts right"'
@@ -16,6 +17,12 @@ TREE = {
     "tests/conftest.py": "fixture; tests.tiers",
     "tests/tiers.py": "table",
 }
+
+
+def test_each_accepted_correction_is_in_the_upgrade_notes():
+    corrections = tomllib.loads((HERE / "accepted.toml").read_text()).get("correction", [])
+    notes = upgrade_notes((ROOT / "CHANGELOG.md").read_text())
+    assert [entry["note"] for entry in corrections if entry["note"] not in notes] == []
 
 
 def test_a_difference_edits_its_test(tmp_path):
