@@ -84,7 +84,8 @@ def join(
     options = options_of(app, **flags)
     if not foreground and _is_running_for(app, tickets[-1]):
         status = app.call("status")
-        if status["provisional"] and not status["peers"]:
+        is_confirmed = status["member"] and not status["provisional"]
+        if not (is_confirmed or status["peers"]):
             # An earlier attempt has met nobody. A restart also takes over this one's environment.
             _stop(app)
         elif changes := changes_for_running_node(app, flags):
@@ -226,7 +227,7 @@ def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
 
 def _join_in_background(app: App, options: Options, timeout_s: float) -> None:
     """Start the joining node as a background process, and wait for its first full sync."""
-    from cli.daemon import spawn  # noqa: PLC0415 - beside its use
+    from cli.daemon import network, spawn  # noqa: PLC0415 - beside their use
 
     interrupted = LocalError(
         f"{interrupts.INTERRUPTED}; the node continues joining in the background",
@@ -234,8 +235,10 @@ def _join_in_background(app: App, options: Options, timeout_s: float) -> None:
     )
     try:
         with interrupts.exiting(interrupts.FAILED, *format_error(app, interrupted)):
-            spawn.start(options, app.progress)
+            started = spawn.start(options, app.progress)
             data = wait_for_copy(app, timeout_s)
+            if started.get("tunnels"):
+                network.report_tunnels(app)
     except Denied:
         _stop(app)
         raise

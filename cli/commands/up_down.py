@@ -15,7 +15,6 @@ from cli.app import App, format_error
 from cli.parsing.addresses import HTTP, HTTP_DEFAULT, LISTEN, LISTEN_DEFAULT, PEER, Address
 from cli.parsing.options import command
 from cli.parsing.parameter_types import RegionType, SecondsType
-from mesh.core.addresses import is_ssh
 from mesh.core.errors import LocalError, MeshError, Unknown
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 
@@ -171,7 +170,7 @@ def up(app: App, *, foreground: bool, **flags: Any) -> None:
     )
     with interrupts.exiting(interrupts.FAILED, *format_error(app, interrupted)):
         data = spawn.start(options, app.progress)
-        if options.relays or any(map(is_ssh, options.peers)):
+        if data.get("tunnels"):
             network.report_tunnels(app)
     web = f"\n  HTTP API at http://{data['http'][0]}" if data["http"] else ""
     app.done(data, f"✓ node {data['node_id'][:8]} is up at {', '.join(data['listen'])}{web}")

@@ -170,12 +170,14 @@ async def _run(
                 if options.metrics is not None:
                     nursery.start_soon(_serve_metrics, node, options.metrics)
                 nursery.start_soon(_ping_watchdog, manager)
+                tunnels = [row["host"] for row in node.tunnel_rows()]
                 ready(
                     {
                         "node_id": node.node_key.hex(),
                         "listen": [tcp.text_of(at) for at in node.listen_addresses],
                         "http": [tcp.text_of(at) for at in tcp.bound_addresses(web)],
                         "pid": os.getpid(),
+                        **({"tunnels": tunnels} if tunnels else {}),
                     }
                 )
                 manager.notify("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")

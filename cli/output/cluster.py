@@ -73,6 +73,7 @@ def sync(data: dict[str, Any]) -> str:
 def join_progress(data: dict[str, Any], seconds: float) -> str:
     """Render the progress line of `mesh join`: peers connected, log entries received and time."""
     connected = sum(1 for peer in data["peers"] if peer["state"] == "connected")
-    state = f"{connected} connected" if connected else "looking for a member"
+    problems = (row["problem"] for row in data.get("tunnels") or () if row["problem"])
+    state = f"{connected} connected" if connected else next(problems, "looking for a member")
     count = data.get("entries")
     return f"joining: {state}, {count} entries, {seconds:.0f} s"

@@ -259,6 +259,12 @@ _IF_AWAY: Final = (
     "If it is running, check the firewall or try another address with mesh up --peer; if it is "
     "permanently gone: mesh forget"
 )
+_IF_ASKED: Final = (
+    "check that a member of this mesh listens there, or forget it: mesh down, mesh up --reset"
+)
+_IF_FROM_TICKET: Final = (
+    "start a member, or name another address or a relay: mesh up --peer, or --relay"
+)
 
 
 def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
@@ -301,29 +307,24 @@ def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
         yield Finding("tunnel", False, cause, remedy)
     # Addresses from a ticket or mDNS matter only until the first member is reached, because members
     # advertise their own. A stranger found by mDNS is not a problem.
-    is_connected = any(peer["state"] == "connected" for peer in status["peers"])
+    has_met_a_member = bool(status["peers"])
     for dial in status.get("dials") or ():
         if dial["last_error"] == COPY_RUNS_THERE:
             yield Finding(
                 "copy", False, f"{dial['address']}: {COPY_RUNS_THERE}", "stop one of the two"
             )
             continue
-        is_wanted = dial.get("asked", True) or not is_connected
-        if dial["last_error"] and not dial.get("node_id") and is_wanted:
-            yield Finding(
-                "address",
-                False,
-                f"{dial['address']}: {dial['last_error']}",
-                "check that a member of this mesh listens there, or forget it: mesh down, "
-                "mesh up --reset",
-            )
+        is_asked = dial.get("asked", True)
+        if dial["last_error"] and not dial.get("node_id") and (is_asked or not has_met_a_member):
+            remedy = _IF_ASKED if is_asked else _IF_FROM_TICKET
+            yield Finding("address", False, f"{dial['address']}: {dial['last_error']}", remedy)
     mdns = status.get("mdns")
     if mdns not in {None, "ok", "off"}:
         yield Finding(
             "mdns",
             False,
             f"members on this network cannot be discovered: {mdns}",
-            "name one (mesh up --peer), or turn discovery off (mesh up --no-mdns)",
+            "name one (mesh up --peer), or turn discovery off (mesh down, mesh up --no-mdns)",
         )
 
 

@@ -11,9 +11,9 @@ from mesh.core.status_texts import NOT_AT_RELAY
 
 #: For a machine that reaches no member.
 NAT_REMEDY: Final = (
-    "if a member has a public address, add --peer HOST:PORT. If this machine has one, run on a "
-    "member: mesh up --peer HOST:PORT. If neither has, run `mesh relay --listen :443` on any "
-    "server, and then mesh up --relay URL here and on a member"
+    "if this machine or a member has a public address, run on the other: mesh up --peer HOST:PORT. "
+    "If neither has, run `mesh relay --listen :443` on any server, and then here and on a member: "
+    "mesh up --relay URL"
 )
 GENERAL_REMEDY: Final = (
     "start a member and open its port, or repeat this command with --peer HOST:PORT. If this "
@@ -72,7 +72,7 @@ def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:
             f"if you trust that host: mesh up --relay {hosts[0]}",
         )
     errors = [dial["last_error"] for dial in dials if dial["last_error"]]
-    if NOT_AT_RELAY in errors:
+    if NOT_AT_RELAY in (*errors, *(peer.get("last_error") for peer in status["peers"])):
         return (
             NOT_AT_RELAY,
             "start a member: mesh up, with --relay URL if it does not use this relay",
@@ -84,7 +84,8 @@ def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:
             "name the whole URL that it prints: mesh up --relay URL",
         )
     is_silent = all(any(text in error for text in _SILENCE) for error in errors)
-    if errors and is_silent and all(map(is_private, addresses)):
+    has_relay = any(row.get("host", "").startswith(WEB) for row in status.get("tunnels") or ())
+    if errors and is_silent and all(map(is_private, addresses)) and not has_relay:
         return (
             "the members have only private addresses, so they are off, or behind NAT or a firewall",
             NAT_REMEDY,

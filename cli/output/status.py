@@ -17,6 +17,7 @@ from cli.output import diagnostics, pruning
 from cli.output.diagnostics import Finding, count
 from cli.output.processes import size
 from cli.output.render import UNKNOWN, one_line, or_dash, peer_name, table
+from mesh.core.relays import WEB
 
 _SIZE: Final = (80, 24)
 #: On a smaller terminal, the output overflows.
@@ -248,15 +249,16 @@ def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
 
 def _short(peer: dict[str, Any]) -> dict[str, Any]:
     # The reason for a peer's absence is printed separately, where there is room.
-    name = peer["name"]
-    return peer | {"name": name and name[:_NAME_CHARACTERS], "last_error": None}
+    name, route = peer["name"], peer.get("route")
+    route = "relay" if route and route.startswith(WEB) else route
+    return peer | {"name": name and name[:_NAME_CHARACTERS], "route": route, "last_error": None}
 
 
 def peers(found: list[dict[str, Any]]) -> str:
     rows = [
         (
             peer_name(peer),
-            or_dash(peer["address"]),
+            "on a relay" if (peer["address"] or "").startswith(WEB) else or_dash(peer["address"]),
             _route(peer),
             _state(peer),
             {True: "yes", False: "no", None: UNKNOWN}[peer["in_sync"]],

@@ -38,7 +38,8 @@ from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.messages import Hello
 from mesh.node.clock import system_now
 from mesh.node.handshake import ChannelKeys, greet
-from mesh.node.setup import META_TICKET_PEERS, read_addresses, read_chain
+from mesh.node.setup import read_chain
+from mesh.node.tunnels import with_stored_ticket
 from mesh.replica.bootstrap.backfill import backfill_record
 from mesh.replica.bootstrap.sender import (
     FEATURE_BOOTSTRAP,
@@ -99,8 +100,9 @@ class Bootstrap:
         with suppress(*_TRANSFER_ERRORS), trio.move_on_after(TRANSFER_S_MAX):
             if not _is_new(store):
                 return 0
-            routes = routes.with_ticket(read_addresses(store.meta(META_TICKET_PEERS)))
-            return await _transfer(home, store, peers, self, routes)
+            routes = with_stored_ticket(routes, store)
+            addresses = dict.fromkeys((*routes.first_addresses(), *peers))
+            return await _transfer(home, store, tuple(addresses), self, routes)
         return 0
 
 
@@ -117,7 +119,7 @@ def _is_new(store: SqliteStore) -> bool:
 async def _transfer(
     home: Home,
     store: SqliteStore,
-    peers: Sequence[Address],
+    addresses: Sequence[Address],
     options: Bootstrap,
     routes: Routes,
 ) -> int:
@@ -125,8 +127,6 @@ async def _transfer(
     mesh_id = store.meta(META_MESH) or b""
     replica = Replica.load(store, signer=signer, now=system_now())
     keys = ChannelKeys.create(signer, mesh_id)
-    members = (key for key in replica.entry_store.ledger.members() if key != signer.public)
-    addresses = tuple(dict.fromkeys((*routes.first_addresses(members), *peers)))
     connection = await _dial_first(addresses, keys, routes, options.silence_s_max)
     if connection is None:
         return 0

@@ -56,9 +56,8 @@ from mesh.node.parts import Options, Parts, assemble, open_log
 from mesh.node.pruning import Pruner
 from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
-from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
-from mesh.node.tunnels import tunnel_rows
+from mesh.node.tunnels import tunnel_rows, with_stored_ticket
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
@@ -453,10 +452,12 @@ class Node:
         await parts.tunnels.change(relays=relays, peers=peers)
         if advertise is not None:
             parts.advertise = advertise
-        await self.find_all(peers or (), USER)
         if self.advertised != before:
-            # Peers learn a node's addresses only from its hello.
-            parts.links.reset("its addresses have changed")
+            # Peers learn a node's addresses only from its hello. Dials in progress go on.
+            for link in parts.links.open.values():
+                link.close("its addresses have changed")
+        await parts.tunnels.find_members()
+        await self.find_all(peers or (), USER)
 
 
 @asynccontextmanager
@@ -488,7 +489,7 @@ async def open_node(
     failure: Exception | None = None
     with ExitStack() as stack:
         opened_home, store, log = _open_home(Path(home), stack)
-        routes = routes.with_ticket(read_addresses(store.meta(META_TICKET_PEERS)))
+        routes = with_stored_ticket(routes, store)
         options = Options(mdns, name, region_label, record, advertise, is_offline, beat_ms, routes)
         listeners = await (bind_again(store, listen) if keeps_port else tcp.bind(listen))
         # The links also close these, but may never be created; closing twice is harmless.

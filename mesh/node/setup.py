@@ -14,6 +14,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from capability.bodies import JOIN, decode_grant
+from capability.entry import KIND_GRANT, decode_entry
 from capability.errors import CapabilityError
 from capability.genesis import genesis_entry
 from capability.ids import NONCE_BYTES, NodeKey
@@ -238,6 +240,16 @@ def read_chain(data: bytes | None) -> tuple[bytes, ...]:
     value = decode(data, size_max=TICKET_BYTES_MAX + ENTRY_BYTES_MAX) if data else ()
     assert isinstance(value, tuple)
     return tuple(item for item in value if isinstance(item, bytes))
+
+
+def read_inviters(chain: bytes | None) -> tuple[NodeKey, ...]:
+    """Return the members whose tickets lead from the founder to this node, by its stored chain."""
+    try:
+        grants = [it for it in map(decode_entry, read_chain(chain)) if it.header.kind == KIND_GRANT]
+        return tuple(it.header.author for it in grants if decode_grant(it.body).akind == JOIN)
+    except (CapabilityError, CodecError):
+        # These are only hints, like the addresses.
+        return ()
 
 
 def read_addresses(data: bytes | None) -> tuple[Address, ...]:

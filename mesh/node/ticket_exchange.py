@@ -65,11 +65,11 @@ async def ticket_for(
     if not ticket.is_reusable or mesh_in(home) == ticket.mesh:
         return text
     refuse_expired(facts, wall_ms())
-    routes = routes.with_ticket(ticket.addresses)
+    routes = routes.with_ticket(ticket.addresses, [ticket.inviter])
     async with trio.open_nursery() as nursery:
         nursery.cancel_scope.deadline = trio.current_time() + timeout_s
         search = _Search(ticket, ChannelKeys.create(ticket.signer(), ticket.mesh), routes, nursery)
-        for address in (*peers, *routes.first_addresses([ticket.inviter])):
+        for address in (*peers, *routes.first_addresses()):
             search.add(address)
         if mdns:
             silent = Announcement(ticket.mesh, facts.join_key, tuple(listen), is_published=False)

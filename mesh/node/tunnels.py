@@ -23,6 +23,9 @@ from mesh.core.limits import ADDRESSES_MAX
 from mesh.engine.engine import Engine
 from mesh.node.driver import Driver
 from mesh.node.links import Links
+from mesh.node.setup import META_TICKET_PEERS, read_addresses, read_inviters
+from mesh.replica.write.genesis import META_JOIN_CHAIN
+from mesh.storage import SqliteStore
 from mesh.transport.routes import DIRECT, TCP_ONLY, Routes
 from mesh.transport.ssh import Login, relay_port
 
@@ -31,6 +34,12 @@ if TYPE_CHECKING:
 
 #: How often the direct addresses of a peer behind a tunnel are tried.
 DIRECT_RETRY_S: Final = 20.0
+
+
+def with_stored_ticket(routes: Routes, store: SqliteStore) -> Routes:
+    """Add to *routes* what the ticket with which this home has joined names."""
+    addresses = read_addresses(store.meta(META_TICKET_PEERS))
+    return routes.with_ticket(addresses, read_inviters(store.meta(META_JOIN_CHAIN)))
 
 
 def with_relays(
@@ -98,16 +107,12 @@ class Tunnels:
         async with self._changing:
             self.links.routes = await self.links.routes.changed(relays=relays, peers=peers)
             self._attach()
-        await self.find_members()
 
     async def find_members(self) -> None:
         """Have the engine dial the ticket's addresses, and where members may be on the relays."""
         engine, routes = self.driver.engine, self.links.routes
         peers = [peer for peer in engine.membership.peers_view() if peer.node]
-        addresses: Sequence[Address] = routes.ticket
-        if routes.ticket and not peers:
-            members = engine.replica.entry_store.ledger.members()
-            addresses = routes.first_addresses(key for key in members if key != self.signer.public)
+        addresses = routes.ticket if peers else routes.first_addresses()
         found = [Found(address, "ticket") for address in addresses]
         for client in routes.clients:
             rooms = ((client.address_of(peer.node), peer) for peer in peers)

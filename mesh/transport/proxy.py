@@ -157,7 +157,7 @@ async def start_tls(stream: trio.abc.Stream, host: str) -> trio.abc.Stream:
             ) from None
         raise Obstacle(
             f"{host} does not answer in TLS",
-            "`mesh relay` has no TLS of its own: without nginx or the like, use http://",
+            "use http://, unless nginx or the like adds TLS to the relay",
         ) from None
     return secured
 

@@ -59,6 +59,8 @@ class Routes:
     clients: tuple[RelayClient, ...] = ()
     #: The addresses in the node's ticket, without their tokens.
     ticket: tuple[Address, ...] = ()
+    #: The members whose grants lead to that ticket.
+    _inviters: tuple[NodeKey, ...] = ()
     #: Whether the user has named no relays, not even none, so that the ticket's apply.
     _follows_ticket: bool = True
     _proxy_pauses: Pauses = field(factory=Pauses)
@@ -121,11 +123,13 @@ class Routes:
         urls = {str(url): url for url in map(relay_url, relays) if url is not None}
         return tuple(kept.get(url) or _new_client(url) for url in urls.values())
 
-    def with_ticket(self, addresses: Sequence[Address]) -> Routes:
-        """Return the routes of a node whose ticket has these *addresses*."""
+    def with_ticket(self, addresses: Sequence[Address], inviters: Sequence[NodeKey] = ()) -> Routes:
+        """Return the routes of a node whose ticket has these *addresses* and *inviters*."""
         clients = self._clients_for(relays_in(addresses)) if self._follows_ticket else self.clients
         ticket = tuple((without_tokens(host), port) for host, port in addresses)
-        return evolve(self, clients=clients, ticket=ticket, proxy_pauses=Pauses())
+        return evolve(
+            self, clients=clients, ticket=ticket, inviters=tuple(inviters), proxy_pauses=Pauses()
+        )
 
     def for_ticket(self, address: Address) -> Address | None:
         """Return *address* with its relay's token, if any; None if this node does not know that."""
@@ -184,17 +188,17 @@ class Routes:
         # Several hosts may share a name and differ in their ports.
         return min(named, key=lambda login: (login.host != host, login.public.port != host.port))
 
-    def first_addresses(self, members: Iterable[NodeKey]) -> list[Address]:
+    def first_addresses(self) -> list[Address]:
         """
-        Return where a new node seeks the *members* that its ticket's grants name, and others.
+        Return where a node that has met no member seeks one.
 
-        Beside the ticket's addresses, those are their rooms on each `mesh relay`, and where the
-        inviter would be if it ran on an SSH host itself.
+        Beside the ticket's addresses, those are its inviters' rooms on each `mesh relay`, and where
+        the inviter would be if it ran on an SSH host itself.
         """
         has_ssh = any(map(is_ssh, self.ticket))
         ports = () if has_ssh else sorted({at[1] for at in self.ticket if not is_tunnel(at)})
         hosts = [(str(login.public), port) for login in self.relays for port in ports]
-        rooms = [client.address_of(member) for member in members for client in self.clients]
+        rooms = [client.address_of(key) for key in self._inviters for client in self.clients]
         return list(dict.fromkeys((*self.ticket, *hosts, *rooms)))
 
 

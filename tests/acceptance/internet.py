@@ -12,7 +12,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import click
@@ -181,7 +181,8 @@ def _script(hosts: list[Host]) -> str:
         path = f"{Path(sys.executable).parent}:/usr/local/bin:/usr/bin:/bin:/usr/sbin"
         variables = {"HOME": host.path, "PATH": path, "LANG": "C.UTF-8", **host.env}
         settings = (f"{name}={value}" for name, value in variables.items())
-        words = shlex.join((*host.prefix, "env", "-i", "-C", str(host.path), *settings))
+        named = ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', host.name)
+        words = shlex.join((*host.prefix, *named, "env", "-i", "-C", str(host.path), *settings))
         cases.append(f'{host.name}) shift; exec {words} "$@";;\n')
     return f'#!/bin/sh\ncase "$1" in\n{"".join(cases)}*) echo "no host $1" >&2; exit 2;;\nesac\n'
 
@@ -208,7 +209,8 @@ def main(*, nginx: bool) -> None:
         print(f"\nRun a command with: {script} HOST COMMAND…, such as {script} laptop mesh init")
         print(f"It runs in the host's home folder, {folder}/HOST.")
         print("Ctrl-C or SIGTERM removes the hosts, their processes and their files.", flush=True)
-        signal.pause()
+        with suppress(KeyboardInterrupt):
+            signal.pause()
 
 
 if __name__ == "__main__":

@@ -118,21 +118,28 @@ def test_every_network_joins_whoever_invited_and_with_the_inviter_off(internet, 
         host.env |= trust
         return host
 
-    members = [add("laptop")]
-    found(members[0], "--relay", url)
-    for name in ("desk", "corp", "six", "cloud", "laptop2"):
-        inviter = members[-1]
+    members = {"laptop": add("laptop")}
+    found(members["laptop"], "--relay", url)
+    inviters = {
+        "desk": "laptop",
+        "corp": "desk",
+        "six": "laptop",
+        "cloud": "corp",
+        "laptop2": "six",
+    }
+    for name, inviter_name in inviters.items():
+        inviter = members[inviter_name]
         tickets = inviter.mesh("invite", "--role", "coordinator", "--uses", "2")["tickets"]
-        if len(members) > 1:
+        if is_off := len(members) > 1:
             inviter.down()
-        members.append(add(name))
-        assert join(members[-1], tickets[0]).data
+        members[name] = add(name)
+        assert join(members[name], tickets[0]).data
         agent = start_agent(internet, add(f"{name}9"), tickets[1])
         agent.terminate()
         agent.wait()
-    for host in members[1:-1]:
-        host.up()
-    wait_equal(members, within_s=60)
+        if is_off:
+            inviter.up()
+    wait_equal(list(members.values()), within_s=60)
 
 
 @pytest.mark.slow
@@ -146,7 +153,7 @@ def test_everything_works_between_closed_networks_and_the_relay_reads_nothing(in
     _, _, laptop, desk = pair(internet)
     corp = internet.add("corp")
 
-    laptop.mesh("voters", "set", "laptop", "desk")
+    laptop.mesh("voters", "add", "laptop", "desk")
     laptop.mesh("create", "Unmistakable title", "--exclusive")
     wait_equal([laptop, desk], within_s=30)
     desk.mesh("claim", "Unmistakable title")

@@ -32,6 +32,14 @@ def test_up_changes_a_running_node_only_if_that_needs_no_restart(running, other)
     assert other.ok("status")["advertised"] == []
 
 
+@pytest.mark.parametrize("is_first_ticket", [True, False])
+def test_repeated_join_restarts_a_node_that_has_met_nobody(running, other, is_first_ticket):
+    # A later ticket's grant waits for the inviter's earlier ones, so the node is no member yet.
+    ticket = running.ok("invite", "--no-address", "--uses", "2")["tickets"][not is_first_ticket]
+    other.fails(7, "join", ticket, *LOOPBACK_ONLY, "--timeout", "0.1")
+    other.ok("join", running.ok("invite")["ticket"])
+
+
 def test_repeated_join_uses_its_new_address(running, other):
     ticket = running.ok("invite", "--no-address")["ticket"]
     other.fails(7, "join", ticket, *LOOPBACK_ONLY, "--timeout", "0.1")

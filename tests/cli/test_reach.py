@@ -11,9 +11,11 @@ from cli.commands import join
 from cli.daemon import settings
 from cli.daemon.main import Options
 from cli.output import reach
+from cli.output.diagnostics import check_addresses
 from cli.parsing.addresses import PEER, RELAY
 from mesh.core.addresses import ssh_host, text_of
 from mesh.core.errors import UsageError
+from mesh.observe.masking import Masker
 
 
 @pytest.mark.parametrize(
@@ -46,6 +48,24 @@ def test_invalid_settings_are_refused():
         settings.parse("relays", [f"ssh://h{number}" for number in range(5)])
     with pytest.raises(UsageError, match="quotation"):
         settings.parse("dial_command", ["nc '%h"])
+
+
+def test_relays_token_is_in_no_message_or_log():
+    token = "s3cret" * 4
+    url = f"https://relay.example.org/wnrelay{token}"
+    assert RELAY.convert(f" HTTPS://Relay.example.org:443/wnrelay{token}/", None, None) == url
+    for kind, text in [(RELAY, f"{url}/more"), (RELAY, f"{url}?"), (RELAY, url[8:]), (PEER, url)]:
+        with pytest.raises(click.BadParameter) as caught:
+            kind.convert(text, None, None)
+        assert token not in caught.value.message
+    assert Masker({}).mask(f"at {url}.") == "at https://relay.example.org/(hidden)."
+
+
+def test_ticket_address_is_no_problem_once_a_member_is_known():
+    dial = {"address": "10.0.0.1:7340", "last_error": "no answer", "asked": False}
+    (finding,) = check_addresses({"peers": [], "dials": [dial]})
+    assert "--reset" not in finding.remedy
+    assert not list(check_addresses({"peers": [{"state": "waiting"}], "dials": [dial]}))
 
 
 def test_parsed_host_round_trips_and_is_inert():

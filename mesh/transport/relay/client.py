@@ -90,6 +90,8 @@ class RelayClient:
             except DialError as error:
                 is_refused = isinstance(error, Obstacle) and error.is_refusal
                 self._report(error)
+            except Exception as error:  # noqa: BLE001 - nothing that a relay does may end the node
+                self._report(DialError(f"{type(error).__name__}: {error}"))
             else:
                 continue
             has_lasted = trio.current_time() - began_s > PAUSE_S_MAX

@@ -259,6 +259,23 @@ async def test_members_move_to_a_new_relay_after_the_old_one_is_gone(tmp_path):
         await until(lambda: "needs --relay" in b.status()["peers"][0]["last_error"], "a refusal")
 
 
+async def test_change_of_relays_does_not_strand_a_dial_in_progress(tmp_path):
+    silent = await tcp.bind(LOOPBACK)
+    async with relay_at() as (_, url), up(found_mesh(tmp_path / "a")) as node, silent[0]:
+        await node.find(tcp.bound_addresses(silent)[0], "ticket")
+        async with await silent[0].accept():
+            await node.change_network(relays=[url.whole])
+        await until(lambda: node.status()["dials"][0]["last_error"], "the dial's outcome")
+        assert node.status()["dials"][0]["last_error"] != "no answer"
+
+
+async def test_ticket_without_the_relay_finds_its_inviter_there(tmp_path):
+    async with relay_at() as (_, url), up(found_mesh(tmp_path / "a"), url) as a:
+        prepare_join(tmp_path / "b", await ticket_of(a), "b", wall_ms())
+        async with up(tmp_path / "b", url) as b:
+            await converge(a, b)
+
+
 async def test_relay_that_only_a_peer_has_named_is_not_dialled():
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
