@@ -336,7 +336,9 @@ async def _prepare(plan: _Plan, ticket: str, routes: Routes) -> None:
 
 async def _sync(node: Node, timeout_s: float, *, is_new: bool) -> None:
     has_met_a_member = any(view.last_seen_ms for view in node.known_peers())
-    if is_new or (node.status()["provisional"] and not has_met_a_member):
+    status = node.status()
+    is_confirmed = status["member"] and not status["provisional"]
+    if is_new or not (is_confirmed or has_met_a_member):
         await _first_copy(node, timeout_s, is_new=is_new)
     await catch_up(node, timeout_s)
     if reason := node.replica.writer.session_grants.revocation_reason():

@@ -22,6 +22,7 @@ BENCHMARKS = (
     "large_tree",
     "idle_memory",
     "idle_cpu",
+    "relay",
     "commands",
     "calls",
     "interfaces",

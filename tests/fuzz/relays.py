@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -50,7 +51,9 @@ async def _serve(data: bytes) -> None:
             clients.append(client)
             nursery.start_soon(relay.handle, server, "192.0.2.1")
             for piece in sent.split(_PAUSE)[:8]:
-                await client.send_all(piece)
+                # The relay may have closed the connection.
+                with suppress(trio.BrokenResourceError):
+                    await client.send_all(piece)
                 await trio.testing.wait_all_tasks_blocked()
             if relay.sockets and _TOKEN.encode() not in data.replace(_PAUSE, b""):
                 bugs.append(InvariantError("a socket without the token"))

@@ -17,6 +17,7 @@ from capability.ticket import decode_ticket
 from mesh.api import connection_warnings
 from mesh.core.relays import RelayUrl
 from mesh.core.status_texts import NOT_AT_RELAY
+from mesh.node import tunnels
 from mesh.node.clock import wall_ms
 from mesh.node.invitations import member_addresses
 from mesh.node.node import open_node
@@ -274,6 +275,29 @@ async def test_ticket_without_the_relay_finds_its_inviter_there(tmp_path):
         prepare_join(tmp_path / "b", await ticket_of(a), "b", wall_ms())
         async with up(tmp_path / "b", url) as b:
             await converge(a, b)
+
+
+@pytest.mark.full
+async def test_direct_connection_replaces_the_relay_once_it_works(tmp_path, monkeypatch):
+    dial, open_ports = tcp.dial, set()
+
+    async def firewalled(address):
+        if address[1] not in open_ports:
+            raise DialError("no answer")
+        return await dial(address)
+
+    monkeypatch.setattr(tcp, "dial", firewalled)
+    monkeypatch.setattr(tunnels, "DIRECT_RETRY_S", 0.2)
+    async with (
+        relay_at() as (relay, url),
+        up(found_mesh(tmp_path / "a"), url, listen=LOOPBACK) as a,
+    ):
+        open_ports.add(url.port)
+        async with up(await invited(a, tmp_path / "b")) as b:
+            await until(lambda: routes_of(a) == routes_of(b) == [str(url)], "the relay")
+            open_ports.add(a.listen_addresses[0][1])
+            await until(lambda: routes_of(a) == routes_of(b) == ["direct"], "a direct link")
+            await until(lambda: relay.sockets == 2, "only the idle sockets")
 
 
 async def test_relay_that_only_a_peer_has_named_is_not_dialled():

@@ -131,6 +131,13 @@ def test_a_first_join_needs_a_member_and_can_be_cancelled_and_repeated(hub, join
     assert hub.show(task).title == "job"
 
 
+def test_a_repeated_join_with_a_later_ticket_still_waits_for_a_member(hub, join):
+    ticket = hub.ask("invite", no_address=True, uses=2)["tickets"][1]
+    for _ in range(2):
+        with pytest.raises(Unavailable), join(ticket, timeout_s=0.2):
+            pass
+
+
 @pytest.mark.parametrize("operation", ["ready", "worker_claim", "claim"])
 async def test_the_first_claim_after_a_start_knows_what_peers_know(tmp_path, join, operation):
     async with mesh_of(tmp_path) as members:
