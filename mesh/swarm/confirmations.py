@@ -31,7 +31,7 @@ from mesh.core.effects import Effect, Reply, Send
 from mesh.core.inputs import Confirm, Now
 from mesh.core.ports import Peer, ReplicaPort
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.selection import propagation_s, propagation_s_max
+from mesh.swarm.selection import assumed_propagation_s, measured_propagation_s
 
 #: Hello feature bit: the node answers `Written`.
 FEATURE_CONFIRM: Final = 16
@@ -39,8 +39,11 @@ FEATURE_CONFIRM: Final = 16
 CONFIRM_MS_MAX: Final = 2_000
 #: The longest wait for a rival: half of the time after which a caller gives up on its node.
 RIVAL_MS_MAX: Final = 15_000
-#: After this time without a claim, the next does not rely on measured delays. The longest wait for
-#: unconnected nodes is 5 % of it.
+#: The longest wait for nodes that cannot be asked, and so the most that a wrong clock costs. An
+#: estimate: a path over two satellite links takes 600 ms.
+UNASKED_MS_MAX: Final = 1_000
+#: After this time without a claim, the next waits at least for the assumed propagation time, which
+#: is at most 5 % of it.
 QUIET_MS: Final = 10_000
 
 
@@ -156,10 +159,11 @@ class Confirmations:
         """Return by when the competing claims of the *unasked* nodes should have arrived."""
         if not unasked:
             return now.mono_ms
-        measured_ms = now.mono_ms + round(1000 * propagation_s(self.beats, unasked, now))
+        measured_ms = round(1000 * measured_propagation_s(self.beats, unasked, now))
+        assumed_ms = round(1000 * assumed_propagation_s(self.beats))
         # The delays of a quiet mesh say little about a burst, which may first have to repair the
         # broadcast trees.
-        return max(measured_ms, self._busy_since_ms + round(1000 * propagation_s_max(self.beats)))
+        return max(now.mono_ms + min(measured_ms, UNASKED_MS_MAX), self._busy_since_ms + assumed_ms)
 
     def handle(self, link: int, message: Written | Seen, now: Now) -> list[Effect]:
         state = self._links.get(link)

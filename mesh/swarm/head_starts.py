@@ -21,7 +21,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beat, Beats
 from mesh.swarm.regions import still_idle
-from mesh.swarm.selection import PROPAGATION_S, propagation_s
+from mesh.swarm.selection import PROPAGATION_S, assumed_propagation_s, measured_propagation_s
 from mesh.swarm.shares import weight
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.task_state import Step
@@ -66,7 +66,7 @@ class HeadStarts:
         alive = beats.alive(now)
         reports = [beat for key in alive if (beat := beats.last_beat(key)) and beat.idle]
         idle = {beat.author for beat in reports if still_idle(beat, backlog)}
-        delay_s = propagation_s(beats, alive, now)
+        delay_s = min(measured_propagation_s(beats, alive, now), assumed_propagation_s(beats))
         ends_ms = {}
         for task in tasks:
             if task not in self._by_task:

@@ -42,22 +42,22 @@ _DELAY_MARGIN: Final = 1.5
 _ACTIVE_MS: Final = 60_000
 
 
-def propagation_s_max(beats: Beats) -> float:
+def assumed_propagation_s(beats: Beats) -> float:
     """Return the seconds that a claim is assumed to need to reach all nodes, if not measured."""
     return PROPAGATION_S if len(beats.heard) < PAIRS_NODES_MAX else MULTI_HOP_PROPAGATION_S
 
 
-def propagation_s(beats: Beats, authors: Collection[NodeKey], now: Now) -> float:
+def measured_propagation_s(beats: Beats, authors: Collection[NodeKey], now: Now) -> float:
     """
     Return the seconds within which a claim by one of *authors* should arrive here.
 
-    The measured delays include the difference between the clocks, as does the order of claims. A
-    wrong clock costs at most `propagation_s_max`.
+    The measured delays include the difference between the clocks, as does the order of claims. So
+    the caller limits what a wrong clock may cost.
     """
     # A distant node that only watches must not slow down those that work.
     active = [key for key in authors if beats.is_active(key, _ACTIVE_MS, now)]
     delay_ms = max(map(beats.delay_ms, active or authors), default=0)
-    return min(_DELAY_MARGIN * delay_ms / 1000, propagation_s_max(beats))
+    return _DELAY_MARGIN * delay_ms / 1000
 
 
 def candidates(

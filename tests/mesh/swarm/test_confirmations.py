@@ -21,6 +21,7 @@ from mesh.swarm.confirmations import (
     FEATURE_CONFIRM,
     QUIET_MS,
     RIVAL_MS_MAX,
+    UNASKED_MS_MAX,
     Confirmations,
     Seen,
     Written,
@@ -190,7 +191,7 @@ def busy_chain(latency_ms: int, skew_ms: int = 0) -> Scene:
     return scene
 
 
-@pytest.mark.parametrize("latency_ms", [2, 15])
+@pytest.mark.parametrize("latency_ms", [2, 15, 60, 200])
 def test_unconnected_nodes_are_awaited_for_their_measured_delay(latency_ms: int) -> None:
     scene = busy_chain(latency_ms)
     first, *_, last = scene.world.hosts
@@ -202,9 +203,26 @@ def test_unconnected_nodes_are_awaited_for_their_measured_delay(latency_ms: int)
         assert 3 * latency_ms < 1000 * (scene.replies[request] - began_s) < 5 * latency_ms + 15
 
 
-@pytest.mark.parametrize(("skew_ms", "quiet_ms"), [(5_000, 0), (-5_000, 0), (0, QUIET_MS)])
-def test_a_wrong_clock_or_a_quiet_time_costs_the_fixed_wait(skew_ms: int, quiet_ms: int) -> None:
+@pytest.mark.parametrize("later_ms", [0, 10, 60, 110])
+def test_claimants_that_meet_through_a_distant_hub_agree_on_the_winner(later_ms: int) -> None:
+    scene = Scene.of(3, latency_ms=60, edges=[(0, 1), (0, 2)])
+    _, first, second = scene.world.hosts
+    requests = [scene.claim(first, task := scene.tasks[0])]
+    scene.run(later_ms / 1000)
+    requests.append(scene.claim(second, task))
+    scene.run(3)
+    assert len({scene.holders[request][task] for request in requests}) == 1
+
+
+@pytest.mark.parametrize("skew_ms", [5_000, -5_000])
+def test_a_wrong_clock_costs_a_limited_wait(skew_ms: int) -> None:
     scene = busy_chain(2, skew_ms)
-    scene.run(quiet_ms / 1000)
+    waited_s = scene.confirmation_s(scene.world.hosts[0], scene.tasks[2])
+    assert waited_s == pytest.approx(UNASKED_MS_MAX / 1000, abs=0.015)
+
+
+def test_a_quiet_time_costs_the_fixed_wait() -> None:
+    scene = busy_chain(2)
+    scene.run(QUIET_MS / 1000)
     waited_s = scene.confirmation_s(scene.world.hosts[0], scene.tasks[2])
     assert waited_s == pytest.approx(PROPAGATION_S, abs=0.015)
