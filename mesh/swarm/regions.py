@@ -41,12 +41,14 @@ WAITING_MAX: Final = 4_096
 @frozen
 class Region:
     """
-    The numbers of nodes, busy agents and idle agents in one region.
+    The numbers of nodes, busy agents, their tasks and idle agents in one region.
 
     `heard_s` is the seconds since any of its nodes was last known to be alive, or None.
     """
 
     nodes: int = 0
+    busy: int = 0
+    #: A Python loop is one agent, and runs many tasks.
     running: int = 0
     idle: int = 0
     heard_s: float | None = None
@@ -76,7 +78,7 @@ def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:
 
 
 def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Region:
-    heard_s, nodes, running = min(ages.values()), 0, 0
+    heard_s, nodes, busy, running = min(ages.values()), 0, 0, 0
     idle = beats.idle if beats.signer.public in ages else 0
     for author, age_s in ages.items():
         beat, claimed = beats.last_beat(author), backlog.claims.sessions(author)
@@ -84,10 +86,11 @@ def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Re
         if age_s - heard_s > MISSED_MIN * beat_ms / 1000:
             continue
         nodes += 1
-        running += len(claimed)
+        busy += len(claimed)
+        running += backlog.claims.count(author)
         if beat is not None and beat.idle and author != beats.signer.public:
             idle += still_idle(beat, backlog)
-    return Region(nodes, running, idle, heard_s)
+    return Region(nodes, busy, running, idle, heard_s)
 
 
 def still_idle(beat: Beat, backlog: Backlog) -> int:

@@ -104,6 +104,10 @@ class ClaimIndex:
         """Return the claim of the mesh node *author* on a task, if it has the current one."""
         return self._held.get(author, {}).get(task)
 
+    def count(self, author: NodeKey) -> int:
+        """Return the number of tasks that a node has claimed."""
+        return len(self._held.get(author, ()))
+
     def authors(self) -> set[NodeKey]:
         """Return the keys of the nodes that currently have a claim on any task."""
         return {author for author, tasks in self._held.items() if tasks}

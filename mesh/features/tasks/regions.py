@@ -13,7 +13,7 @@ from mesh.swarm.regions import Region, survey
 
 class RegionView(TypedDict):
     """
-    The numbers of nodes, agents and ready tasks in one region.
+    The numbers of nodes, agents, and ready and running tasks in one region.
 
     `helped` counts, per other region, the tasks meant to run there that this region's agents
     completed.
@@ -45,7 +45,7 @@ async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
             {
                 "region": name,
                 "nodes": region.nodes,
-                "agents": region.running + region.idle,
+                "agents": region.busy + region.idle,
                 "ready": ready[name],
                 "running": region.running,
                 "idle": region.idle,

@@ -51,6 +51,15 @@ async def test_the_tasks_of_the_own_region_come_first(tmp_path: Path) -> None:
         }
 
 
+async def test_a_session_with_several_claims_is_one_agent_with_several_running_tasks(tmp_path):
+    async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
+        mesh = SingleNode(Context(node, is_running=True))
+        for title in "abc":
+            await mesh.do("claim", "loop", node=await mesh.new(title))
+        (row,) = await mesh.do("regions")
+        assert (row["agents"], row["running"]) == (1, 3)
+
+
 async def test_a_region_is_named_in_one_line(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="region name"):
         async with open_node(tmp_path, listen=(), mdns=False, region="x" * 65):
