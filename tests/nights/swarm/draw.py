@@ -10,8 +10,6 @@ from attrs import frozen
 _LAYOUTS = (("", ""), ("", "", ""), ("eu", "us"), ("eu", "eu", "us"), ("eu", "us", "ap"))
 #: What is special about an input, and the share of inputs that it applies to.
 QUIRKS = {"bad": 0.03, "refused": 0.02, "flaky": 0.05, "snoozes": 0.03, "asks": 0.04, "hangs": 0.02}
-#: What a night may draw besides its faults.
-EXTRAS = ("budget", "costly", "named", "stubborn", "tail", "prerequisite", *QUIRKS)
 
 
 @frozen(kw_only=True)
@@ -84,7 +82,7 @@ def draw_regions(random: Random) -> tuple[str, ...]:
     return random.choice(_LAYOUTS)
 
 
-def draw_workers(random: Random, machines: int, extras) -> list[Worker]:
+def draw_workers(random: Random, machines: int) -> list[Worker]:
     workers = []
     for number in range(machines + random.randrange(2)):
         is_named, is_stubborn = random.random() < 0.2, random.random() < 0.2
@@ -94,26 +92,24 @@ def draw_workers(random: Random, machines: int, extras) -> list[Worker]:
                 machine=number if number < machines else random.randrange(machines),
                 kind=random.choice(("async", "plain", "loops")),
                 jobs=random.choice((1, 3, 8, 20)),
-                session=f"w{number}" if is_named and "named" in extras else "",
-                is_stubborn=is_stubborn and "stubborn" in extras,
+                session=f"w{number}" if is_named else "",
+                is_stubborn=is_stubborn,
             )
         )
     return workers
 
 
-def draw_batches(random: Random, regions, jobs: int, extras) -> list[Batch]:
+def draw_batches(random: Random, regions, jobs: int) -> list[Batch]:
     """Return batches that begin one after another, so that later faults find work too."""
     batches = []
     for number, at_s in enumerate((0, random.uniform(10, 50), random.uniform(40, 100))):
         name, way = "xyz"[number], random.choice(("map", "map", "result"))
         count = min(random.choice((4, 12, 30)), 6 * jobs)
-        has_budget = random.random() < 0.2 and "budget" in extras
+        has_budget = random.random() < 0.2
         limit = random.randrange(count, 2 * count) if has_budget else None
         inputs = []
         for _ in range(count):
-            inputs.append(_draw_input(random, name, way, inputs, limit=limit, extras=extras))
-        # Without the draw of costly tasks, no task reaches a quarter of the limit.
-        limit = limit and (limit if "costly" in extras else max(limit, 40))
+            inputs.append(_draw_input(random, name, way, inputs, limit))
         batches.append(
             Batch(
                 name=name,
@@ -128,13 +124,13 @@ def draw_batches(random: Random, regions, jobs: int, extras) -> list[Batch]:
     return batches
 
 
-def _draw_input(random, batch, way, earlier, *, limit, extras):
-    def chance(share, extra=None):
-        return random.random() < share and extra in {None, *extras}
+def _draw_input(random, batch, way, earlier, limit):
+    def chance(share):
+        return random.random() < share
 
-    quirks = [quirk for quirk, share in QUIRKS.items() if chance(share, quirk)]
-    steps = 2 + limit // 2 if limit and chance(0.1, "costly") else random.randint(1, 3)
-    has_prerequisite = chance(0.2, "prerequisite") and way == "result" and earlier
+    quirks = [quirk for quirk, share in QUIRKS.items() if chance(share)]
+    steps = 2 + limit // 2 if limit and chance(0.1) else random.randint(1, 3)
+    has_prerequisite = chance(0.2) and way == "result" and earlier
     # A failed prerequisite is the rarer case, and the one that needs a person.
     prerequisites = [it for it in earlier if not it.is_sound] or earlier
     return Input(
@@ -145,7 +141,7 @@ def _draw_input(random, batch, way, earlier, *, limit, extras):
         ),
         quirk=quirks[0] if quirks else None,
         says_last=chance(0.5),
-        tail_s=5 if chance(0.3, "tail") else 0,
+        tail_s=5 if chance(0.3) else 0,
         has_retries=not (chance(0.2) and way == "result"),
         after=random.choice(prerequisites).name if has_prerequisite else None,
     )

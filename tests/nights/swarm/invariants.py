@@ -41,6 +41,8 @@ REPORT_S = 1
 CONFIRM_S = 6
 #: The SDK waits this long for a node that is down, and then ends the program.
 RECONNECT_S = 60
+#: A task may run again beside a plain handler whose claim has ended this long ago.
+HELD_S = 12
 #: In an outage with more open tasks than this, all but a few tasks outlast it.
 BACKLOG_MIN, FEW = 20, 3
 _LOOK_S = 2
@@ -72,10 +74,8 @@ class Judge:
         for earlier in self.ledger.calls[call.input.name]:
             if earlier.machine is call.machine:
                 self._require(earlier.attempt != call.attempt, RECORDED, f"{call} is called twice")
-                # A program that is told to end gives its tasks back without waiting for threads.
-                is_running = earlier.end is None and earlier.program.ending_s == math.inf
-                is_running &= not earlier.program.process.is_dead
-                self._require(not is_running, ALONE, f"{call} starts beside {earlier}")
+                is_alone = earlier.end or self._is_left_behind(earlier)
+                self._require(is_alone, ALONE, f"{call} starts beside {earlier}")
             if not earlier.is_superseded:
                 cause = self._cause_of_rerun(earlier, call)
                 self._require(
@@ -85,6 +85,24 @@ class Judge:
                 )
                 self.night.log("judge", f"{earlier} is repeated: {cause}")
                 earlier.is_superseded = True
+
+    def _is_left_behind(self, call):
+        """Whether the guarantees let a task run beside this call, since no thread can be ended."""
+        program = call.program
+        if program.process.is_dead:
+            return True
+        if program.spec.kind != "plain":
+            return False
+        # A program that ends gives its tasks back without waiting for their threads.
+        if self._is_ending(program):
+            return True
+        ends_s = [it.began_s for it in self._stops_during(call) if it.kind == "cancellation"]
+        spans = self.ledger.apart_from_any(call.machine, call.began_s, math.inf)
+        ends_s += [it.ended_s - SYNC_S - REPORT_S for it in spans if call.has_rival]
+        return min(ends_s, default=math.inf) + HELD_S <= self.night.clock.now()
+
+    def _is_ending(self, program):
+        return program.ending_s < math.inf or program.process.is_dead
 
     def _cause_of_rerun(self, earlier, call):
         """Return the cause, of those in docs/guarantees.md, for which *call* may follow."""
@@ -126,7 +144,7 @@ class Judge:
             reported_s = span.ended_s + REPORT_S
             if span.ended_s - call.ended_s > RECONNECT_S:
                 return True
-        is_ending = call.program.ending_s < math.inf or call.program.process.is_dead
+        is_ending = self._is_ending(call.program)
         return call.end is End.DIED or (
             is_ending and min(call.program.ending_s, self.night.clock.now()) <= reported_s
         )

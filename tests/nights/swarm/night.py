@@ -13,44 +13,31 @@ from attrs import asdict
 import mesh
 from tests.nights.faults import draw_times
 from tests.nights.swarm import programs
-from tests.nights.swarm.draw import EXTRAS, draw_batches, draw_regions, draw_workers
+from tests.nights.swarm.draw import draw_batches, draw_regions, draw_workers
 from tests.nights.swarm.invariants import Judge
 from tests.nights.swarm.ledger import End, Ledger, Program
 from tests.nights.swarm.people import FAULTS, People
 from tests.nights.swarm.seams import Seams
 from tests.nights.world import Machine, World
 
-#: What is not drawn unless it is asked for, because the product does not yet survive it.
-UNSUPPORTED = {
-    "costly",
-    "stubborn",
-    "tail",
-    "prerequisite",
-    "cancelled_swarm",
-    "wrong_key",
-    "outage",
-    "node_restart",
-}
-
 
 class SwarmNight(World):
-    """*kinds* replaces the kinds of fault that the seed draws, and *extras* limits `EXTRAS`."""
+    """*kinds* replaces the kinds of fault that the seed draws."""
 
     COMMAND = "python -m tests.nights --swarm"
 
-    def __init__(self, seed, folder, kinds=None, extras=None):
+    def __init__(self, seed, folder, kinds=None):
         super().__init__(seed, folder)
-        extras = set(EXTRAS) - UNSUPPORTED if extras is None else extras
         regions = draw_regions(self.random)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache", region)
             for name, region in zip("abc", regions, strict=False)
         ]
-        self.workers = draw_workers(self.random, len(regions), extras)
+        self.workers = draw_workers(self.random, len(regions))
         jobs = sum(worker.jobs for worker in self.workers)
-        self.batches = draw_batches(self.random, regions, jobs, extras)
+        self.batches = draw_batches(self.random, regions, jobs)
         random = Random(f"{seed} faults")
-        drawn = random.choices([it for it in FAULTS if it not in UNSUPPORTED], k=3)
+        drawn = random.choices(list(FAULTS), k=3)
         self.faults = draw_times(random, drawn if kinds is None else kinds)
         self.faults_left = len(self.faults)
         self.may_prune = any(kind == "pruning" for _, kind, _ in self.faults)
@@ -141,11 +128,12 @@ class SwarmNight(World):
             scope.cancel()
 
         process.scopes.append(scope)
-        process.stopping, home = SimpleNamespace(set=on_signal), self.seams.enter(process)
+        process.stopping = SimpleNamespace(set=on_signal)
+        self.seams.enter(process)
         try:
             with scope:
                 name = getattr(program.spec, "session", "")
-                async with mesh.connect(session=name, home=home) as session:
+                async with mesh.connect(session=name, home=process.machine.host.home) as session:
                     await main(self, program, session)
         except* Exception as errors:  # noqa: BLE001 - judged below
             if not process.is_dead:

@@ -117,21 +117,17 @@ class Handler:
         return request
 
     async def _spend(self, request, *, is_last):
+        began_s = self.night.clock.now()
         try:
             await self._ask_sdk(self.task.spend, 1, last=is_last)
-        except mesh.Stopped:
-            self._note_spent(request)
-            if not self.program.spec.is_stubborn:
+        except BaseException as error:
+            # A stop still lets `spend` record, unless the node is down.
+            machine = self.call.machine
+            if machine.host.calls and not self.ledger.apart(machine, machine, began_s, math.inf):
+                self._note_spent(request)
+            if not (isinstance(error, mesh.Stopped) and self.program.spec.is_stubborn):
                 raise
             self._has_swallowed = True
-        except mesh.Unavailable:
-            raise
-        except BaseException:
-            # A stop still lets `spend` record. One that finds the node down may lose the request.
-            machine, now_s = self.call.machine, self.night.clock.now()
-            if not self.ledger.apart(machine, machine, request.began_s, now_s):
-                self._note_spent(request)
-            raise
         else:
             self._note_spent(request)
 

@@ -23,7 +23,7 @@ import anyio.from_thread
 import outcome
 import trio
 
-from mesh.api.sdk import session
+from mesh.api.sdk import link, loop
 from mesh.observe import processes
 from mesh.storage.home import Home
 from tests.nights.seams import replacing
@@ -56,8 +56,9 @@ class Seams:
             (processes, "_has_proc", lambda: True),
             (processes, "_stat", self._stat),
             (processes, "_read", self._read),
-            (session, "_numbers", count(1)),
-            (Home, "find_socket", lambda home: self._find_socket(home)),  # noqa: PLW0108
+            # A night must not depend on how many sessions and loops earlier nights have had.
+            *((module, "_numbers", count(1)) for module in (link, loop)),
+            (Home, "find_socket", lambda _: self._find_socket()),
             # The threads of plain handlers, and their calls into the event loop.
             (trio.lowlevel, "start_thread_soon", self._start_thread),
             (anyio.from_thread, "run_sync", lambda *call, **_: clock.in_loop(*call)),
@@ -73,9 +74,8 @@ class Seams:
     # -- processes ------------------------------------------------------------------------------
 
     def enter(self, process):
-        """Make the current trio task the main task of *process*, and return its node's home."""
+        """Make the current trio task the main task of *process*."""
         _PROCESS.set(process)
-        return self._path(process)
 
     def _getpid(self):
         process = self.clock.process or _PROCESS.get()
@@ -98,11 +98,10 @@ class Seams:
     def _path(self, process):
         return self._sockets / str(process.identity.pid)
 
-    def _find_socket(self, home):
-        if home.path.parent != self._sockets:
-            return None
-        process = self.night.processes[int(home.path.name)]
-        return None if process.is_dead or process.machine.host.calls is None else home.path
+    def _find_socket(self):
+        process = _PROCESS.get()
+        is_connected = process and not process.is_dead and process.machine.host.calls
+        return self._path(process) if is_connected else None
 
     async def connect(self, process, task_status):
         """Pass the connections of *process* on to its node, until it ends."""

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 
 from tests.nights.swarm.draw import QUIRKS
-from tests.nights.swarm.night import UNSUPPORTED, SwarmNight
+from tests.nights.swarm.night import SwarmNight
 from tests.nights.swarm.people import FAULTS
 from tests.tiers import tiered
 
@@ -29,7 +34,26 @@ def test_the_seeds_draw_every_kind_of_worker_input_and_fault(tmp_path):
     nights = [SwarmNight(seed, tmp_path) for seed in range(100)]
     workers = {(it.kind, it.jobs) for night in nights for it in night.workers}
     batches = [it for night in nights for it in night.batches]
-    assert {kind for night in nights for _, kind, _ in night.faults} == set(FAULTS) - UNSUPPORTED
+    assert {kind for night in nights for _, kind, _ in night.faults} == set(FAULTS)
     assert {kind for kind, jobs in workers if jobs == 20} == {"async", "plain", "loops"}
     assert {it.quirk for batch in batches for it in batch.inputs} == {None, *QUIRKS}
     assert len({(it.way, bool(it.limit), bool(it.region)) for it in batches}) == 8
+
+
+@pytest.mark.parametrize("seed", tiered(range(3), quick=0, full=1))
+def test_a_swarm_night_replays_exactly_in_another_process(seed):
+    def trace(hash_seed):
+        printed = subprocess.run(
+            [sys.executable, "-m", "tests.nights", "--swarm", str(seed)],
+            cwd=Path(__file__).parents[3],
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        # The last two lines have the CPU time.
+        return printed.stdout.splitlines()[:-2]
+
+    first = trace("1")
+    assert len(first) > 50
+    assert trace("2") == first
