@@ -7,6 +7,7 @@ import inspect
 import math
 import sys
 from collections.abc import Awaitable, Callable
+from concurrent.futures import CancelledError
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
@@ -16,13 +17,13 @@ import anyio.lowlevel
 from anyio.abc import TaskGroup
 from anyio.from_thread import BlockingPortal
 
-from mesh.api.sdk.errors import Halted, Unsupported, log_warning
+from mesh.api.sdk.errors import Halted, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import members
 from mesh.api.sdk.helpers import asyncio_task
 from mesh.api.sdk.interruption import CLEAN_UP_S
 from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.queues import Claim, Wanted
-from mesh.api.sdk.run import CURRENT, Origin, Run
+from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
 from mesh.api.sdk.termination import TERMINATION
 from mesh.core.errors import MeshError, UsageError
 
@@ -222,7 +223,10 @@ class Server:
         return outcomes[0].unwrap()
 
     def _call(self, function: Callable[..., Awaitable[Any]], *args: Any, **more: Any) -> Any:
-        return self._portal.call(partial(function, *args, **more))
+        try:
+            return self._portal.call(partial(function, *args, **more))
+        except CancelledError:
+            raise Stopped("the run has ended with its `serve`", hint=STOPPED_HINT) from None
 
     def _as_failure(self, error: BaseException) -> BaseException:
         """Count any exception of a handler as its failure, apart from those that end `serve`."""

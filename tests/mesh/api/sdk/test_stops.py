@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
+from functools import partial
 
 import anyio
 import anyio.lowlevel
@@ -100,6 +101,33 @@ def test_the_end_of_serve_lets_a_handler_clean_up(node_home, m, jobs):
     seen, tasks = [], fill(m, jobs, 1)
     asyncio.run(main())
     assert (seen, stages(m, tasks)) == (["began", "cleaned"], ["ready"])
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_a_plain_call_that_the_end_of_serve_cuts_off_raises_stopped(
+    node_home, m, jobs, backend, monkeypatch
+):
+    async def hang(*_):
+        is_waiting.set()
+        await anyio.sleep_forever()
+
+    def handler(task):
+        try:
+            task.progress(50)
+        except Exception as error:  # noqa: BLE001 - its class is what is tested
+            raised.append(type(error))
+
+    async def main():
+        async with mesh.connect(home=node_home) as own, anyio.create_task_group() as group:
+            monkeypatch.setattr(own, "progress", hang)
+            group.start_soon(partial(own.serve, handler, under=jobs))
+            await anyio.to_thread.run_sync(is_waiting.wait)
+            group.cancel_scope.cancel()
+
+    raised, is_waiting, _ = [], threading.Event(), fill(m, jobs, 1)
+    anyio.run(main, backend=backend)
+    eventually(lambda: raised)
+    assert raised == [mesh.Stopped]
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])
