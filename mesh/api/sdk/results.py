@@ -255,7 +255,7 @@ class ResultWaits:
     async def _explain_quiet_waits(self) -> None:
         self._explained_s = anyio.current_time()
         quiet = [it for it in self._blocked if self._is_quiet(it) or it.raises_if_stuck]
-        await self.explain([task for awaited in quiet for task in awaited.open])
+        await self.explain(sorted(task for awaited in quiet for task in awaited.open))
 
     async def explain(self, tasks: list[str]) -> None:
         """Ask the node why *tasks* have not ended, and tell those who wait for them."""
