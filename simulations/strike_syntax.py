@@ -3,6 +3,8 @@ The parser for the fault specifications of `--strike`, whose syntax matches how 
 
     flapping at eu,us-west for 60m
     4 drift (50000) for 60m
+    loss (5%)
+    slow_link (150ms) at eu,us-west
     2 power_loss
     kill at 0,3 from 5m for 90s
 
@@ -14,25 +16,40 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from decimal import Decimal
 from random import Random
 from typing import Final
 
 from attrs import frozen
 
 from mesh.core.errors import UsageError
-from mesh.worknode.text import parse_duration
+from mesh.worknode.text import parse_duration, parse_microseconds
 from simulations.faults import FAULTS
 from simulations.faults.sampling import AS_NAMED, REGIONAL
 from simulations.strike import SECOND_US, STRIKES_MAX, Fault, Strike
 
 _SYNTAX: Final = re.compile(
-    r"(?:(?P<count>\d{1,4}) +)?(?P<kind>\w+)(?: +\((?P<amount>-?\d{1,12})\))?"
+    r"(?:(?P<count>\d{1,4}) +)?(?P<kind>\w+)(?: +\((?P<amount>[^()]{1,24})\))?"
     r"(?: +at +(?P<hosts>[\w,-]+))?(?: +from +(?P<begin>\w+))?(?: +for +(?P<span>\w+))?"
 )
 #: Enough hosts to find out how many a kind affects.
 _MANY: Final = 12
 #: Below these amounts, simulated time or a host's clock would stop, or no byte would ever be sent.
 _AMOUNT_MIN: Final = {"flapping": 1, "restart_loop": 0, "drift": -999_999, "bandwidth": 1}
+_PLAIN: Final = re.compile(r"-?\d{1,12}")
+_PERCENTAGE: Final = re.compile(r"(-?[0-9]{1,3}(?:\.[0-9]{1,6})?) *%")
+#: For the kinds whose amount is a rate: the amount that means 1 %.
+_PER_PERCENT: Final = {
+    **dict.fromkeys(("loss", "drop", "duplicate", "reorder", "flip"), 100),
+    "drift": 10_000,
+}
+#: For those whose amount is a time: its unit in µs.
+_UNIT_US: Final = {
+    **dict.fromkeys(("slow_link", "heavy_tail", "slow_disk"), 1),
+    **dict.fromkeys(("flapping", "restart_loop", "step"), 1_000),
+}
+#: Only a clock can go backwards.
+_SIGNED: Final = frozenset({"drift", "step"})
 
 
 @frozen
@@ -93,8 +110,9 @@ def _strikes(text: str, context: StrikeContext, random: Random) -> list[Strike]:
     kind = parts["kind"]
     if kind not in FAULTS:
         raise ValueError(f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}")
+    given = None if parts["amount"] is None else _amount(kind, parts["amount"])
     least = _AMOUNT_MIN.get(kind)
-    if least is not None and parts["amount"] and int(parts["amount"]) < least:
+    if least is not None and given is not None and given < least:
         raise ValueError(f"the amount in {text!r} is too small; {kind} needs at least {least}")
     span_us, begin_us = _time_us(parts["span"]), _time_us(parts["begin"])
     if (begin_us or 0) + (span_us or 0) > context.duration_us:
@@ -108,9 +126,42 @@ def _strikes(text: str, context: StrikeContext, random: Random) -> list[Strike]:
         for_us = drawn.for_us if span_us is None else span_us
         latest_us = max(0, context.duration_us - for_us)
         at_us = round(latest_us * random.random()) if begin_us is None else begin_us
-        amount = AS_NAMED if targets and kind in REGIONAL else int(parts["amount"] or drawn.amount)
+        amount = drawn.amount if given is None else given
+        if targets and kind in REGIONAL:
+            amount = AS_NAMED
         strikes.append(Strike(at_us, for_us, kind, targets or drawn.hosts, amount))
     return strikes
+
+
+def _amount(kind: str, text: str) -> int:
+    """Return an amount in its kind's own unit, given in that, as a percentage, or as a time."""
+    if _PLAIN.fullmatch(text):
+        return int(text)
+    exact = _percentage(kind, text) if kind in _PER_PERCENT else _time(kind, text)
+    if exact is None:
+        example = "a percentage such as 5%" if kind in _PER_PERCENT else "a time such as 150ms"
+        takes = f"{example}, or " if kind in _PER_PERCENT or kind in _UNIT_US else ""
+        raise ValueError(f"invalid amount {text!r}; {kind} takes {takes}a whole number")
+    if exact < 0 and kind not in _SIGNED:
+        raise ValueError(f"the amount {text!r} is negative; {kind} needs at least 0")
+    if exact and not round(exact):
+        raise ValueError(f"the amount {text!r} is too small for {kind} to have an effect")
+    return round(exact)
+
+
+def _percentage(kind: str, text: str) -> Decimal | None:
+    if (found := _PERCENTAGE.fullmatch(text)) is None:
+        return None
+    if Decimal(found[1]) > 100 and kind not in _SIGNED:
+        raise ValueError(f"the amount {text!r} is too large; {kind} takes at most 100%")
+    return Decimal(found[1]) * _PER_PERCENT[kind]
+
+
+def _time(kind: str, text: str) -> Decimal | None:
+    try:
+        return Decimal(parse_microseconds(text)) / _UNIT_US[kind] if kind in _UNIT_US else None
+    except UsageError:
+        return None
 
 
 def _time_us(text: str | None) -> int | None:

@@ -38,6 +38,8 @@ _PAIRS: Final = tuple(a + b for a in _DIGITS for b in _DIGITS)
 _SHIFTS: Final = tuple(range(120, -1, -10))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FRACTION: Final = re.compile(r"[.,](\d+)")
+_MICROSECONDS: Final = {"us": 1, "µs": 1, "ms": 1_000, "s": 1_000_000}
+_SHORT_DURATION: Final = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) *(us|µs|ms|s)")
 _DURATION: Final = re.compile(
     r"([0-9]{1,20}(?:\.[0-9]{1,9})?)\s*(s|m|h|d|w)"
     r"(?:(?<=s)ec(?:ond)?s?|(?<=m)in(?:ute)?s?|(?<=h)(?:ou)?rs?|(?<=d)ays?|(?<=w)(?:ee)?ks?)?"
@@ -109,6 +111,24 @@ def parse_duration(text: str) -> int:
     if rest or not spans or seconds > _SECONDS_MAX:
         raise UsageError(f"{text!r:.80} is not a duration", hint="write 2h, 30m, 1h 30m or 3d")
     return seconds
+
+
+def parse_microseconds(text: str) -> int:
+    """
+    Parse a short or negative duration, such as `150ms`, `0.5s` or `-2m`, into µs.
+
+    Raises:
+        UsageError: It is invalid.
+    """
+    sign, rest = (-1, text.strip()[1:]) if text.strip().startswith("-") else (1, text.strip())
+    if short := _SHORT_DURATION.fullmatch(rest):
+        return sign * round(Decimal(short[1]) * _MICROSECONDS[short[2]])
+    try:
+        return sign * parse_duration(rest) * _MICROSECONDS["s"]
+    except UsageError:
+        raise UsageError(
+            f"{text!r:.80} is not a duration", hint="write 500us, 150ms, 1.5s or 2m"
+        ) from None
 
 
 # -- decimals -----------------------------------------------------------------------------------

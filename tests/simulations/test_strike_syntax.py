@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shlex
+from contextlib import suppress
+from random import Random
 
 import click
 import pytest
@@ -30,6 +32,37 @@ def test_specified_parts_are_kept() -> None:
     (strike,) = parse_strikes(["flapping (5000) at eu,us-west from 5m for 50m"], HOUR)
     hosts = (0, 2, 4, 1, 3, 5)
     assert strike == Strike(300 * SECOND_US, 3_000 * SECOND_US, "flapping", hosts, 5_000)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_an_amount_with_a_unit_equals_the_plain_number(seed: int) -> None:
+    random = Random(seed)
+    for _ in range(30):
+        n, sign = random.randint(1, 9_999), random.choice(["", "-"])
+        for kind, text, plain in [
+            (random.choice(["loss", "drop", "duplicate", "reorder", "flip"]), f"{n / 100}%", n),
+            ("drift", f"{sign}{n / 100} %", f"{sign}{n}00"),
+            (random.choice(["slow_link", "heavy_tail", "slow_disk"]), f"{n}ms", f"{n}000"),
+            ("slow_link", f"{n / 1000}ms", n),
+            (random.choice(["flapping", "restart_loop"]), f"{n / 1000}s", n),
+            ("step", f"{sign}{n}m", f"{sign}{n * 60_000}"),
+        ]:
+            expected = parse_strikes([f"{kind} ({plain})"], HOUR)
+            assert parse_strikes([f"{kind} ({text})"], HOUR) == expected
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_any_amount_is_a_number_or_an_explained_error(seed: int) -> None:
+    random, accepted = Random(seed), 0
+    pieces = [*"0159.-% ()e²٣", "ms", "us", "µs", "s", "m", "h", "nan", "9" * 11]
+    for _ in range(1_000):
+        text = "".join(random.choices(pieces, k=random.randint(1, 4)))
+        kind = random.choice(["loss", "drift", "slow_link", "step", "flapping", "kill"])
+        with suppress(ValueError):
+            (strike,) = parse_strikes([f"{kind} ({text})"], HOUR)
+            assert type(strike.amount) is int
+            accepted += 1
+    assert 30 < accepted < 500
 
 
 def test_omitted_parts_are_drawn_within_the_run() -> None:
@@ -71,6 +104,13 @@ def test_every_kind_can_be_requested(kind: str) -> None:
         ("bandwidth (0)", "is too small; bandwidth needs at least 1"),
         ("drift (-1000000)", "is too small; drift needs at least -999999"),
         ("restart_loop (-1500)", "is too small; restart_loop needs at least 0"),
+        ("loss (150ms)", "loss takes a percentage such as 5%, or a whole number"),
+        ("slow_link (5%)", "slow_link takes a time such as 150ms, or a whole number"),
+        ("bandwidth (5%)", "bandwidth takes a whole number"),
+        ("loss (101%)", "loss takes at most 100%"),
+        ("loss (0.001%)", "too small for loss to have an effect"),
+        ("slow_link (-1ms)", "is negative"),
+        ("drift (-100%)", "is too small; drift needs at least -999999"),
         ("kill for 3x", "'3x' is not a duration"),
         (
             "kill from 30m for 31m",
