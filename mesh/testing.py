@@ -1,4 +1,4 @@
-"""`Cluster`: real nodes in one process, on which to test agents under partitions and crashes."""
+"""`Cluster`: real nodes in one process, on which to test agents under delays, cuts and crashes."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import ExitStack, asynccontextmanager
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Final, Self, TypeVar
 
 import trio
+from attrs import evolve
 
 from crdt.classes import field, frozen
 from mesh.api.embedded import Node, with_services
@@ -20,33 +22,47 @@ from mesh.api.sdk.connection import Connection
 from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
 from mesh.features.runs.claim_reaper import release_claims_of
-from mesh.node.clock import wall_ms
+from mesh.node.clock import THREAD_OFFSET, wall_ms
+from mesh.node.links import Links
 from mesh.node.node import open_node
 from mesh.node.setup import init_mesh, prepare_join
-from mesh.transport.routes import TCP_ONLY, Greet, Routes
-from mesh.transport.tcp import DialError
+from mesh.transport.routes import DIRECT, Greet, Routes
+from mesh.transport.shaped_stream import Shape, ShapedStream
+from mesh.transport.tcp import DialError, dial
+from mesh.worknode.text import parse_microseconds
 
 __all__ = ["Cluster"]
 
 _LOOPBACK: Final = (("127.0.0.1", 0),)
 _POLL_S: Final = 0.05
+_CUT: Final = "the test has cut this connection"
+_UNSHAPED: Final = Shape()
+#: A guess: far beyond any test, and far below the end of timestamps.
+_SPAN_S_MAX: Final = 365 * 86_400
 _T = TypeVar("_T")
 
 
 @frozen
 class _Switch(Routes):
-    """TCP to those addresses that a node `reaches`."""
+    """TCP to those nodes that one may dial, in the shapes that the test has set."""
 
-    reaches: Callable[[Address], bool] = field(kw_only=True)
+    #: Returns the name of the node at an address; None if this one may not dial it.
+    callee: Callable[[Address], str | None] = field(kw_only=True)
+    shaped: Callable[[trio.abc.Stream, str], ShapedStream] = field(kw_only=True)
 
     async def connect(self, address: Address, greet: Greet[_T]) -> tuple[trio.abc.Stream, _T, str]:
-        if self.reaches(address):
-            opened = await TCP_ONLY.connect(address, greet)
+        if (name := self.callee(address)) is None:
+            raise DialError(_CUT)
+        stream = self.shaped(await dial(address), name)
+        try:
+            greeted = await greet(stream)
             # A partition may have begun during the handshake.
-            if self.reaches(address):
-                return opened
-            await trio.aclose_forcefully(opened[0])
-        raise DialError("the test has cut this connection")
+            if self.callee(address) is None:
+                raise DialError(_CUT)  # noqa: TRY301 - the stream is closed as after any failure
+        except BaseException:
+            await trio.aclose_forcefully(stream)
+            raise
+        return stream, greeted, DIRECT
 
 
 class Cluster:
@@ -76,6 +92,10 @@ class Cluster:
         self._running: dict[str, NodeThread] = {}
         self._nodes: dict[str, Node] = {}
         self._sides: dict[str, int] = {}
+        #: By (from, to): the dials that are refused, and what happens to the bytes.
+        self._refused: frozenset[tuple[str, str]] = frozenset()
+        self._shapes: dict[tuple[str, str], Shape] = {}
+        self._skews_ms: dict[str, int] = {}
         self._stack = ExitStack()
         self._folder: Path | None = None
 
@@ -99,6 +119,7 @@ class Cluster:
 
     def _close(self) -> None:
         running, self._running, self._sides, self._folder = self._running, {}, {}, None
+        self._refused, self._shapes, self._skews_ms = frozenset(), {}, {}
         with ExitStack() as stack:
             for thread in running.values():
                 thread.stop(at_once=True)
@@ -137,14 +158,71 @@ class Cluster:
         self._rewire()
 
     def heal(self) -> None:
-        """End the partition. `converge` waits until the nodes have exchanged their writes."""
+        """
+        End the partition and all silent cuts. Delays stay, and so does what `unlink` has done.
+
+        `converge` waits until the nodes have exchanged their writes.
+        """
+        self._shapes = {pair: evolve(it, is_silent=False) for pair, it in self._shapes.items()}
         self.partition()
+
+    def link(
+        self,
+        a: str | Iterable[str],
+        b: str | Iterable[str],
+        *,
+        delay: float | str | timedelta | None = None,
+        silent: bool = False,
+        one_way: bool = False,
+    ) -> None:
+        """
+        Let *a* and *b* dial each other, and shape the traffic between them, also on open links.
+
+        Args:
+            a: The name of a node or region, or a list of those.
+            b: Likewise.
+            delay: How long bytes travel in each direction, such as `"75ms"`. None keeps it.
+            silent: Whether nothing arrives, while no connection is closed or refused.
+            one_way: Whether all this concerns only the dials and bytes from *a* to *b*.
+        """
+        pairs = self._pairs(a, b, one_way=one_way)
+        delay_s = None if delay is None else _seconds(delay, "delay")
+        if delay_s is not None and delay_s < 0:
+            raise UsageError(f"the delay {delay!r} is negative", hint="pass 0 for none")
+        for pair in pairs:
+            before_s = self._shapes.get(pair, _UNSHAPED).delay_s
+            self._shapes[pair] = Shape(before_s if delay_s is None else delay_s, silent)
+        self._refused -= pairs
+        self._rewire()
+
+    def unlink(
+        self, a: str | Iterable[str], b: str | Iterable[str], *, one_way: bool = False
+    ) -> None:
+        """
+        Close the connections between *a* and *b*, and refuse new ones. Others still relay data.
+
+        With *one_way*, only *a* cannot dial *b*, as if *b* were behind NAT.
+        """
+        self._refused |= self._pairs(a, b, one_way=one_way)
+        self._rewire()
+
+    def skew(self, name: str, by: float | str | timedelta) -> None:
+        """
+        Set the wall clock of a node or region to the true time plus *by*, such as `"-30s"`.
+
+        That lasts across restarts. The clock of your handlers does not change.
+        """
+        by_ms = round(1_000 * _seconds(by, "clock offset"))
+        for meant in self._meant_by(name):
+            self._skews_ms[meant] = by_ms
+            if meant in self._running:
+                self._running[meant].call(partial(self._set_clock, meant))
 
     def kill(self, name: str) -> None:
         """Stop a node without a word to its peers. Its claims stay, and its sessions fail."""
         thread = self._thread(name)
         del self._running[name]
-        thread.call(partial(self._connect_as_allowed, name))
+        thread.call(partial(self._close_forbidden, name))
         self._rewire()
         thread.stop(at_once=True)
         thread.ended.result()
@@ -158,7 +236,7 @@ class Cluster:
 
     def converge(self, timeout_s: float = 60.0) -> None:
         """
-        Wait until the running nodes of each side are connected and have the same data.
+        Wait until the running nodes that reach each other, also through others, have the same data.
 
         Raises:
             Unavailable: They still differ after *timeout_s*, as when agents never stop writing.
@@ -170,7 +248,7 @@ class Cluster:
                 f"{one} and {other}"
                 for one, (data, is_linked) in states.items()
                 for other in states
-                if self._are_joined(one, other) and not (is_linked and data == states[other][0])
+                if self._can_talk(one, other) and not (is_linked and data == states[other][0])
             ]
             if not apart:
                 return
@@ -197,43 +275,120 @@ class Cluster:
         self.home(word)
         return [word]
 
-    def _are_joined(self, one: str, other: str) -> bool:
-        are_running = one in self._running and other in self._running
-        return are_running and one != other and self._sides.get(one) == self._sides.get(other)
+    def _pairs(
+        self, a: str | Iterable[str], b: str | Iterable[str], *, one_way: bool
+    ) -> frozenset[tuple[str, str]]:
+        sources, targets = (
+            [it for word in _names(end) for it in self._meant_by(word)] for end in (a, b)
+        )
+        pairs = {(source, target) for source in sources for target in targets if source != target}
+        if not pairs:
+            raise UsageError(
+                f"there is no link between {a!r:.60} and {b!r:.60}", hint="name two different nodes"
+            )
+        return frozenset(pairs if one_way else pairs | {pair[::-1] for pair in pairs})
 
-    def _neighbours(self, name: str) -> list[Node]:
+    def _may_dial(self, name: str, other: str) -> bool:
+        are_running = name in self._running and other in self._running
+        is_same_side = self._sides.get(name) == self._sides.get(other)
+        return are_running and name != other and is_same_side and (name, other) not in self._refused
+
+    def _shape(self, source: str, target: str) -> Shape:
+        return self._shapes.get((source, target), _UNSHAPED)
+
+    def _can_talk(self, one: str, other: str) -> bool:
+        is_silent = self._shape(one, other).is_silent or self._shape(other, one).is_silent
+        return not is_silent and (self._may_dial(one, other) or self._may_dial(other, one))
+
+    def _callees(self, name: str) -> dict[str, Node]:
         # Each node's thread reads this while the test's thread changes it.
-        return [node for other, node in self._nodes.copy().items() if self._are_joined(name, other)]
+        nodes = self._nodes.copy()
+        return {other: node for other, node in nodes.items() if self._may_dial(name, other)}
+
+    def _switch(self, name: str, nursery: trio.Nursery) -> _Switch:
+        def callee(address: Address) -> str | None:
+            callees = self._callees(name).items()
+            return next((other for other, it in callees if address in it.listen_addresses), None)
+
+        def shaped(stream: trio.abc.Stream, other: str) -> ShapedStream:
+            outward, inward = partial(self._shape, name, other), partial(self._shape, other, name)
+            return ShapedStream(stream, nursery, outward=outward, inward=inward)
+
+        return _Switch(callee=callee, shaped=shaped)
 
     @asynccontextmanager
     async def _opened(self, name: str, home: Path) -> AsyncIterator[Node]:
-        def reaches(address: Address) -> bool:
-            return any(address in node.listen_addresses for node in self._neighbours(name))
+        await self._set_clock(name)
+        async with _background() as wires:
+            opening = open_node(
+                home, listen=_LOOPBACK, mdns=False, region=self._regions[name], beat_s=self._beat_s,
+                peers=[node.listen_addresses[0] for node in self._callees(name).values()][:1],
+                routes=self._switch(name, wires),
+            )  # fmt: skip
+            async with with_services(opening, serve=True, housekeeping=True) as node:
+                await release_claims_of(node, os.getpid())
+                self._nodes[name] = node
+                yield node
 
-        opening = open_node(
-            home, listen=_LOOPBACK, mdns=False, region=self._regions[name], beat_s=self._beat_s,
-            peers=[node.listen_addresses[0] for node in self._neighbours(name)[:1]],
-            routes=_Switch(reaches=reaches),
-        )  # fmt: skip
-        async with with_services(opening, serve=True, housekeeping=True) as node:
-            await release_claims_of(node, os.getpid())
-            self._nodes[name] = node
-            yield node
+    async def _set_clock(self, name: str, _: Node | None = None) -> None:
+        THREAD_OFFSET.ms = self._skews_ms.get(name, 0)
 
     def _rewire(self) -> None:
         for name, thread in self._running.items():
-            thread.call(partial(self._connect_as_allowed, name))
+            thread.call(partial(self._close_forbidden, name))
+        for name, thread in self._running.items():
+            thread.call(partial(self._dial_missing, name))
 
-    async def _connect_as_allowed(self, name: str, node: Node) -> None:
-        links = node._parts.links  # noqa: SLF001 - the cluster is the node's network
-        allowed = {other.node_key: other for other in self._neighbours(name)}
-        for link in links.open.values():
-            if link.peer not in allowed:
-                link.abort("the test has cut this connection")
+    async def _close_forbidden(self, name: str, node: Node) -> None:
+        names = {other.node_key: other_name for other_name, other in self._nodes.copy().items()}
+        for link in _links(node).open.values():
+            other = names.get(link.peer, "")
+            if not (self._may_dial(name, other) if link.outbound else self._may_dial(other, name)):
+                link.abort(_CUT)
+
+    async def _dial_missing(self, name: str, node: Node) -> None:
         # The node would redial by itself, but only after its backoff, and at the old address.
-        for key, other in allowed.items():
-            if key < node.node_key and key not in links.peer_routes():
-                links.try_also(other.listen_addresses, key)
+        links = _links(node)
+        for other_name, other in self._callees(name).items():
+            is_caller = other.node_key < node.node_key or not self._may_dial(other_name, name)
+            is_missing = other.node_key not in links.peer_routes()
+            if is_caller and is_missing and self._can_talk(name, other_name):
+                links.try_also(other.listen_addresses, other.node_key)
+
+
+def _links(node: Node) -> Links:
+    return node._parts.links  # noqa: SLF001 - the cluster is the node's network
+
+
+@asynccontextmanager
+async def _background() -> AsyncIterator[trio.Nursery]:
+    """Yield a nursery whose tasks end with the block, and that does not wrap the block's error."""
+    failure: Exception | None = None
+    async with trio.open_nursery() as nursery:
+        try:
+            yield nursery
+        except Exception as error:  # noqa: BLE001 - raised below
+            failure = error
+        nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
+
+
+def _seconds(span: object, name: str) -> float:
+    """Return a duration that may be negative. Raises UsageError, which calls it *name*."""
+    seconds = span.total_seconds() if isinstance(span, timedelta) else span
+    if isinstance(span, str):
+        seconds = parse_microseconds(span) / 1e6
+    if (
+        isinstance(seconds, int | float)
+        and not isinstance(span, bool)
+        and abs(seconds) <= _SPAN_S_MAX
+    ):
+        return seconds
+    raise UsageError(
+        f"invalid {name}: {span!r:.40}",
+        hint='pass up to a year as seconds, a timedelta, or text like "75ms"',
+    )
 
 
 def _names(names: str | Iterable[str]) -> list[str]:

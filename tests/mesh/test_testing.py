@@ -2,6 +2,8 @@
 
 import os
 import threading
+import time
+from datetime import datetime, timedelta
 
 import pytest
 
@@ -91,3 +93,76 @@ def test_two_clusters_stay_apart_and_leave_nothing_behind():
     assert not home.exists() and len(os.listdir("/dev/fd")) <= descriptors  # noqa: PTH208
     threads = threading.enumerate
     wait_until("no node", lambda: all(it.name != "mesh node" for it in threads()), within_s=60)
+
+
+def peers_of(cluster, name):
+    with cluster.connect(name) as session:
+        return sorted(it["name"] for it in session.ask("peers") if it["state"] == "connected")
+
+
+def arrival_s(cluster, source, target, title):
+    began_s = time.monotonic()
+    create(cluster, source, title)
+    wait_until(f"{title} arrives", lambda: title in titles(cluster, target), within_s=60)
+    return time.monotonic() - began_s
+
+
+@pytest.mark.full
+def test_nodes_behind_nat_meet_only_through_their_hub_and_with_its_delay():
+    with Cluster({"hub": "", "a": "homes", "b": "homes"}) as cluster:
+        cluster.unlink("homes", "homes")
+        cluster.unlink("hub", "homes", one_way=True)
+        cluster.link("homes", "hub", delay="200ms", one_way=True)
+        cluster.link("hub", "b", delay=0.1, one_way=True)
+        cluster.kill("a")
+        cluster.restart("a")
+        cluster.converge()
+        assert arrival_s(cluster, "a", "b", "x") >= 0.3
+        assert [peers_of(cluster, name) for name in "ab"] == [["hub"], ["hub"]]
+        cluster.link("a", "b")
+        wait_until("a direct link", lambda: peers_of(cluster, "a") == ["b", "hub"], within_s=60)
+
+
+@pytest.mark.full
+def test_a_silent_cut_is_noticed_only_by_a_timeout_and_loses_nothing():
+    with Cluster(["a", "b"]) as cluster:
+        cluster.link("a", "b", silent=True, one_way=True)
+        assert peers_of(cluster, "a") == ["b"]
+        create(cluster, "a", "x")
+        arrival_s(cluster, "b", "a", "y")
+        wait_until("the link times out", lambda: not peers_of(cluster, "b"), within_s=60)
+        assert titles(cluster, "b") == "y"
+        cluster.heal()
+        cluster.converge()
+        assert titles(cluster, "b") == "xy"
+
+
+@pytest.mark.full
+def test_a_skewed_clock_dates_only_its_own_nodes_writes_also_after_a_restart():
+    def offset_s(name):
+        with cluster.connect(name) as session:
+            created = session.ask("show", node=session.create("x").id)["created"]["at"]
+        return datetime.fromisoformat(created).timestamp() - time.time()
+
+    with Cluster({"a": "eu", "b": "us"}) as cluster:
+        cluster.partition("eu")
+        cluster.skew("eu", "10m")
+        assert offset_s("a") == pytest.approx(600, abs=20)
+        cluster.skew("a", timedelta(minutes=20))
+        cluster.kill("a")
+        cluster.restart("a")
+        assert offset_s("a") == pytest.approx(1_200, abs=20)
+        assert offset_s("b") == pytest.approx(0, abs=20)
+
+
+@pytest.mark.full
+def test_mistaken_links_are_refused_and_change_nothing():
+    with Cluster(["a", "b"]) as cluster:
+        for delay in (-1, "-5ms", "soon", True, float("nan"), 1e18, [1]):
+            with pytest.raises(UsageError):
+                cluster.link("a", "b", delay=delay, silent=True)
+        with pytest.raises(UsageError):
+            cluster.unlink("a", "a")
+        with pytest.raises(NotFound):
+            cluster.skew("c", 1)
+        arrival_s(cluster, "a", "b", "x")
