@@ -400,6 +400,17 @@ DRILLS: Final[dict[str, Drill]] = {
         ),
         ("shares kept",),
     ),
+    "absences ignored": Drill(
+        "a side whose share has run out takes the other's (`mesh.engine.absences`)",
+        plant("mesh.engine.absences:Absences", "reserved", always_return(None)),
+        evolve(
+            _HELPING,
+            regions=("eu",),
+            strikes=(Strike(40 * SECOND_US, 120 * SECOND_US, "halves", (0, 1)),),
+            load=evolve(_HELPING.load, tasks=(("eu", 40),), work_s=10.0, is_shared=True),
+        ),
+        ("paid once",),
+    ),
     "progress not gossiped": Drill(
         "task progress reaches peers only through the log (`mesh.swarm.progress`)",
         plant("mesh.swarm.progress:Progress", "handle", always_return([])),

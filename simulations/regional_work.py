@@ -35,6 +35,7 @@ from simulations.checkers.starts import FewLostClaims, SharesKept, StartedOnce
 from simulations.delegation import DelegationLoad, may_claim
 from simulations.homes import swarm_of
 from simulations.latency import WAN_MS
+from simulations.shared_swarm import SharedSwarm
 from simulations.watch import Watcher
 
 if TYPE_CHECKING:
@@ -77,6 +78,8 @@ class WorkSharingLoad(Watcher):
     delegation: DelegationLoad | None = None
     #: If set, agents report their progress while they work.
     progress_checker: FreshProgress | None = None
+    #: If set, the tasks are in a swarm with `when_apart=share`.
+    swarm: SharedSwarm | None = None
     random: Random = field(init=False)
     is_stopped: bool = False
     #: (agent's region, task's region) → the number of tasks first completed that way.
@@ -109,6 +112,8 @@ class WorkSharingLoad(Watcher):
             self.world.watch.add(self.progress_checker)
         if self.delegation is not None:
             self.delegation.start()
+        if self.swarm is not None:
+            self.swarm.start()
         for host in self.world.hosts:
             self._waiting[host.number] = IdleAgents()
             self._idle[host.number] = {}
@@ -135,6 +140,8 @@ class WorkSharingLoad(Watcher):
         for region, count in self.tasks.items():
             host = next(host for host in self.world.hosts if region in {"", host.region})
             root = swarm_of(host, region) if self.delegation else host.running.replica.store.root
+            if self.swarm is not None:
+                root = self.swarm.id_on(host)
             for number in range(count):
                 key = f"{region} {number}".encode()
                 task = worknode_id(root, CLASS_SHARED, key)
@@ -189,7 +196,7 @@ class WorkSharingLoad(Watcher):
             waiting.found_none(agent.session, now.mono_ms)
             if self.delegation is not None:
                 self.delegation.checker.idle(host, backlog)
-            elif not self.stays_home:
+            elif not self.stays_home and self.swarm is None:
                 self._idle_checker.check(host, backlog)
             self._go_idle(agent, POLL_S)
         else:
@@ -210,6 +217,9 @@ class WorkSharingLoad(Watcher):
             offers.wanted = lambda task: not offers.is_elsewhere(task)
         elif self.delegation is not None:
             offers.wanted = partial(may_claim, host)
+        elif self.swarm is not None:
+            absences = self.swarm.absences(host)
+            offers.wanted = lambda task: absences.reserved(backlog, task) is None
         return offers
 
     def _claim(self, agent: RegionalAgent, task: WorknodeId, backlog: Backlog) -> None:
@@ -272,6 +282,8 @@ class WorkSharingLoad(Watcher):
         if self._is_holder(agent):
             self.starts.begin(agent.host, agent.task)
             self.shares.begin(agent.host, agent.task, self.backlog(agent.host))
+            if self.swarm is not None:
+                self.swarm.checker.begin(agent.host, agent.task)
             work_s = self.work_s * self.random.uniform(0.8, 1.2)
             self.world.after(round(work_s * 1_000_000), self._end, agent)
             self._report(agent, agent.task, 1)

@@ -24,6 +24,7 @@ from simulations.files import FileLoad
 from simulations.intruder import Intruder
 from simulations.pruning.members import PruningLoad
 from simulations.regional_work import WorkSharingLoad
+from simulations.shared_swarm import SharedSwarm
 from simulations.watch import Watcher
 from simulations.writes import WriteGenerator
 
@@ -83,6 +84,8 @@ class Load:
     stays_home: bool = False
     #: Whether regions need a grant to run each other's tasks; see `simulations.delegation`.
     is_confined: bool = False
+    #: Whether their tasks are in a swarm with `when_apart=share`.
+    is_shared: bool = False
     #: Files that hosts fetch from each other; see `simulations.files`.
     files: int = 0
     #: Whether the regional agents report their progress.
@@ -148,6 +151,7 @@ class Workload(Watcher):
             )
             self.work_sharing.delegation = DelegationLoad(self.world) if load.is_confined else None
             self.work_sharing.progress_checker = FreshProgress(self.world) if load.reports else None
+            self.work_sharing.swarm = SharedSwarm(self.world) if load.is_shared else None
             self.work_sharing.start()
         if self.load.prune_every_s:
             self._pruning = PruningLoad(self.world, self.load.prune_every_s)

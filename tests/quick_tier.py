@@ -70,6 +70,7 @@ COSTLY = (
     "simulations/test_files.py",
     "simulations/test_report.py",
     "simulations/test_startup_rows.py",
+    "simulations/test_when_apart.py",
     "worst/",
 )
 KEPT = (

@@ -174,6 +174,8 @@ class Backlog:
     _with_rules: set[WorknodeId] = field(factory=set, repr=False)
     #: Swarms that set `expires_after` for their tasks.
     _expiring: set[WorknodeId] = field(factory=set, repr=False)
+    #: Swarms with `when_apart=share`.
+    _shared: set[WorknodeId] = field(factory=set, repr=False)
     _budgeted: set[WorknodeId] = field(factory=set, repr=False)
     _urgency: dict[WorknodeId, int] = field(factory=dict, repr=False)
     #: The ready tasks of each region, sorted by urgency.
@@ -346,6 +348,16 @@ class Backlog:
         self.refresh()
         live = (at for at in self._budgeted if self._rows[at].is_open or not self._rows[at].is_task)
         return sorted(at for at in live if at == self.store.root or self._is_in_tree(at))
+
+    def has_shared_swarms(self) -> bool:
+        """Return whether an unarchived swarm has `when_apart=share`."""
+        self.refresh()
+        return any(map(self._is_in_tree, self._shared))
+
+    def shared_since_ms(self, items: Iterable[WorknodeId]) -> int | None:
+        """Return since when one of *items* has had `when_apart=share`; None if none has."""
+        times = (self._rows[at].shared_since_ms or 0 for at in self._shared.intersection(items))
+        return min(times, default=None)
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
         """Return the unarchived tasks claimed by these nodes (or any), most urgent first."""
@@ -752,6 +764,7 @@ class Backlog:
                 _unlink(self._held_below, old.parent, node)
         (self._parked.add if new and new.parked else self._parked.discard)(node)
         (self._budgeted.add if new and new.has_budget else self._budgeted.discard)(node)
+        (self._shared.add if new and new.shared_since_ms else self._shared.discard)(node)
         (self._goals.add if new and new.is_goal and new.is_open else self._goals.discard)(node)
         if new is None:
             self._rows.pop(node, None)

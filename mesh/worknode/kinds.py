@@ -187,6 +187,13 @@ _SWARM: Final = (
         choices=("never", "auto", "always"),
         help="whether a majority vote decides who claims a task below it",
     ),
+    Field(
+        "when_apart",
+        "register",
+        "choice",
+        choices=("continue", "share"),
+        help="whether machines that are apart start all of its tasks, or only their own shares",
+    ),
 )
 
 

@@ -13,7 +13,9 @@ from typing import Final, TypedDict
 from capability.ids import CLASS_OWN, CLASS_SHARED, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_SELF
 from crdt.cells import REGISTER, RegisterCell
+from crdt.hlc import milliseconds
 from mesh.worknode.store import Store
+from mesh.worknode.text import id_bytes, to_json
 
 #: The agents folder.
 FOLDER: Final = "agents"
@@ -23,6 +25,8 @@ NO_SESSION: Final = bytes(16)
 NAME: Final = "_name"
 #: When a node has permanently left the mesh.
 LEFT: Final = "_left"
+#: Maps the process of each worker to its subtree, which gives the machine its shares.
+WORKERS: Final = "_budget_workers"
 #: Cached profile ids, since listings name the same authors repeatedly. A guess.
 _PROFILES_MAX: Final = 1_024
 
@@ -48,6 +52,20 @@ def has_left(store: Store, author: NodeKey) -> bool:
     """Return whether a node has announced that it has permanently left the mesh."""
     cell = store.cell(profile_id(store.root, author), (NS_SELF, LEFT, REGISTER))
     return isinstance(cell, RegisterCell) and cell.value is not None
+
+
+def published_workers(store: Store, author: NodeKey) -> dict[str, WorknodeId]:
+    """Return the subtree of each worker that a node has published, by process."""
+    cell = store.cell(profile_id(store.root, author), (NS_SELF, WORKERS, REGISTER))
+    stored = to_json(cell.value) if isinstance(cell, RegisterCell) else None
+    pairs = stored.items() if isinstance(stored, dict) else ()
+    return {process: under for process, text in pairs if (under := id_bytes(str(text)))}
+
+
+def workers_published_ms(store: Store, author: NodeKey) -> int:
+    """Return when a node last published its workers; 0 if never."""
+    cell = store.cell(profile_id(store.root, author), (NS_SELF, WORKERS, REGISTER))
+    return milliseconds(cell.hlc) if isinstance(cell, RegisterCell) else 0
 
 
 class MemberRef(TypedDict):

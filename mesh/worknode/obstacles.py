@@ -70,6 +70,8 @@ class WaitReason(Enum):
     UNTRUSTED = auto()
     #: Concurrent edits of its instructions conflict, and the caller is an unattended agent.
     CONFLICTING_EDITS = auto()
+    #: Under `when_apart=share`, it is left to a member that is out of reach.
+    APART = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.

@@ -95,6 +95,9 @@ _INITIAL_STATE: Final = TaskState(_no_order)
 BUDGET: Final = (NS_PLAN, "_budget")
 #: Marks the budget as hard. It repeats the limits, which a released node's `budget set` drops.
 HARD_BUDGET: Final = (NS_PLAN, "_hard_budget")
+#: A swarm's setting, and the value by which machines that are apart start only their own shares.
+WHEN_APART: Final = "when_apart"
+SHARE: Final = "share"
 
 
 @frozen
@@ -148,6 +151,8 @@ class Row:
     has_budget: bool
     is_goal: bool
     has_race: bool
+    #: Of a swarm: when it was given `when_apart=share`.
+    shared_since_ms: int | None = None
     is_stub: bool = False
     #: Needs that were added since the last pruning. One that is missing has yet to get its stub.
     late_needs: frozenset[WorknodeId] = frozenset()
@@ -230,6 +235,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         claims_max=claims_max(record),
         capacity=real_capacity(record) if kind == "swarm" else None,
         task_lifetime_s=_duration(cells, "expires_after") if kind == "swarm" else None,
+        shared_since_ms=_shared_since_ms(cells) if kind == "swarm" else None,
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),
         not_before_ms=not_before_ms,
         stops=stops,
@@ -307,6 +313,13 @@ def _duration(cells: dict[CellKey, Cell], name: str) -> int | None:
         return parse_duration(value) if isinstance(value, str) else _number(cells, name)
     except UsageError:
         return None
+
+
+def _shared_since_ms(cells: dict[CellKey, Cell]) -> int | None:
+    cell = cells.get((NS_PLAIN, WHEN_APART, REGISTER))
+    if isinstance(cell, RegisterCell) and cell.value == SHARE:
+        return milliseconds(cell.hlc)
+    return None
 
 
 def _region(cells: dict[CellKey, Cell]) -> str:

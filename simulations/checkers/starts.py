@@ -29,6 +29,10 @@ REPEATED_SHARE_MAX: Final = 0.05
 _JUDGED_MIN: Final = 40
 #: The time in which a node notices a partition: two heartbeats, and a late one.
 _NOTICED_S: Final = 45.0
+#: The time in which a closed link is noticed, and a claim that waited for it is confirmed.
+LINK_NOTICED_S: Final = 8.0
+#: A claim may still be on its way through others this long after its work has begun.
+_IN_FLIGHT_S: Final = 1.0
 
 
 def components_of(world: World) -> dict[int, int]:
@@ -146,3 +150,35 @@ class SharesKept(Checker):
             is_few = self.repeated < REPEATED_SHARE_MAX * max(self.count, _JUDGED_MIN)
             what = f"{self.repeated} of {self.count} tasks were also started beyond a partition"
             self.require(host, what, that=is_few)
+
+
+@define(eq=False)
+class PaidOnce(Checker):
+    """
+    Checks that under `when_apart=share` all starts of a task but one are at the time of a fault.
+
+    It judges by the agents' own starts, not by the claims in any log.
+    """
+
+    NAME: ClassVar[str] = "paid once"
+
+    #: Whether a share has been freed, after which its tasks may be started again.
+    is_freed: bool = False
+    #: The times at which each task was started.
+    ledger: dict[WorknodeId, list[float]] = field(factory=dict)
+    _faults_s: list[float] = field(factory=list)
+
+    def fault_injected(self, what: str) -> None:
+        self._faults_s.append(self.world.now_s)
+
+    def begin(self, host: Host, task: WorknodeId) -> None:
+        """Record that an agent on *host* starts *task*."""
+        starts = self.ledger.setdefault(task, [])
+        starts.append(self.world.now_s)
+        # The task's owner cannot know of a start beyond the cut, and may begin at any later time.
+        unexcused = [at_s for at_s in starts if not self._is_at_a_fault(at_s)]
+        what = f"task {task.hex()[:8]} was started at {starts[0]:.1f} s, and now again"
+        self.require(host, what, that=len(unexcused) <= 1 or self.is_freed)
+
+    def _is_at_a_fault(self, at_s: float) -> bool:
+        return any(-_IN_FLIGHT_S <= at_s - fault_s <= LINK_NOTICED_S for fault_s in self._faults_s)

@@ -16,14 +16,11 @@ from typing import Final, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field
-from mesh.features.agents.registry import profile_field
 from mesh.node.node import Node
 from mesh.replica.transient import forgotten, is_ephemeral, lasting_members
 from mesh.worknode.gates import lineage
-from mesh.worknode.text import id_bytes
+from mesh.worknode.node_profile import published_workers
 
-#: The field of a node's profile that maps the process of each worker to its subtree.
-WORKERS: Final = "_budget_workers"
 #: A machine is apart after this many periods of silence, which leaves half a period to stop runs.
 APART_BEATS: Final = 1.5
 _APART_S_MIN: Final = 2.0
@@ -48,9 +45,7 @@ class _Contact(NamedTuple):
 
 
 def workers_of(node: Node, member: NodeKey) -> dict[str, WorknodeId]:
-    stored = profile_field(node.replica, member, WORKERS)
-    pairs = stored.items() if isinstance(stored, dict) else ()
-    return {process: under for process, text in pairs if (under := id_bytes(str(text)))}
+    return published_workers(node.replica.store, member)
 
 
 def silence_s_max(node: Node, member: NodeKey) -> float:

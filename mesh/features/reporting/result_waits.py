@@ -90,7 +90,9 @@ class _Explainer:
         """Return a key that is equal for tasks which wait for the same thing."""
         backlog = self._node.tasks
         obstacle = backlog.obstacle(task, self._now_ms)
-        return backlog.parent(task), obstacle and (obstacle.reason, obstacle.on)
+        apart = self._waits.apart(task)
+        held_by = obstacle and (obstacle.reason, obstacle.on)
+        return backlog.parent(task), held_by, apart and apart.subject
 
     def cause(self, task: WorknodeId) -> Cause:
         """Explain *task*; by one of the tasks that it waits for, if that needs a person."""
@@ -116,6 +118,8 @@ class _Explainer:
     def _own_cause(self, task: WorknodeId) -> Cause:
         replica, backlog = self._node.replica, self._node.tasks
         short, stage = short_id(replica, task), backlog.stage(task, self._now_ms)
+        if stage in {Stage.READY, Stage.RUNNING} and (apart := self._waits.apart(task)):
+            return _cause(f"{short}: {apart.wait['message']}", apart.wait["hint"] or None)
         if stage is Stage.RUNNING:
             return _cause(f"{short} is running")
         stop = backlog.barrier(task, stops.OFFER)

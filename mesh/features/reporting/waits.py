@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from functools import cache, cached_property, partial
 from typing import Final, NamedTuple
@@ -9,10 +10,12 @@ from typing import Final, NamedTuple
 from capability.ids import WorknodeId
 from crdt.hlc import milliseconds
 from mesh.core.waits import Wait, began_before, new_wait
+from mesh.engine.absences import FREED_MS
 from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
     is_check_due,
+    is_lease_expired,
     standing_failure,
 )
 from mesh.features.agents.questions import questions_of
@@ -23,6 +26,7 @@ from mesh.features.policy.budgets import reported_fraction, share_view, warning_
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
+from mesh.features.policy.when_apart import absences, apart_obstacle, member_name
 from mesh.features.reporting.late_writes import LATE, stub_wait
 from mesh.features.reporting.untaken import UNTAKEN, file_away, untaken
 from mesh.features.runs.paused_workers import (
@@ -53,6 +57,7 @@ from mesh.worknode.text import id_text, iso
 #: A lander that has had a delivery this long probably hangs. A guess: above most checks' limits.
 STALLED_MS: Final = 3 * 3_600_000
 HELD: Final = "held"
+APART: Final = "apart"
 _BEFORE_A_RUN: Final = frozenset({Stage.WAITING, Stage.READY, Stage.RUNNING, Stage.REVIEW})
 #: For the waits that each task has of its own: the heading of their list, and the next step.
 KINDS: Final = {
@@ -126,7 +131,7 @@ class Waits:
     def __init__(self, context: Context) -> None:
         self._context, self._replica = context, context.node.replica
         self._takers, self._file_away = Takers(context), cache(partial(file_away, context))
-        self._rates = ReachedRates(context)
+        self._rates, self._absences = ReachedRates(context), absences(context.node)
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
 
     def of(self, task: WorknodeId) -> Found | None:
@@ -142,6 +147,8 @@ class Waits:
             return self._own("conflicting_edits", task, why)
         if stage in {Stage.REVIEW, Stage.LANDING}:
             return self._delivered(task, stage)
+        if stage in {Stage.READY, Stage.RUNNING} and (apart := self.apart(task)):
+            return apart
         if stage is Stage.READY:
             over = over_budget(self._context, task)
             spent = self._over_budget(task, over.on[0]) if over else None
@@ -156,6 +163,31 @@ class Waits:
         is_waiting = stage in {Stage.WAITING, Stage.PAUSED, Stage.FAILED}
         obstacle = node.tasks.obstacle(task, now_ms) if is_waiting else None
         return None if obstacle is None else self._obstructed(task, stage, obstacle)
+
+    def apart(self, task: WorknodeId) -> Found | None:
+        """Explain a ready or claimed task that is left to a member that is out of reach."""
+        node = self._context.node
+        reserved = self._absences.reserved(node.tasks, task)
+        if reserved is None:
+            return None
+        if node.tasks.current_claim(task) and not is_lease_expired(self._context, task):
+            return None
+        why = f"it {apart_obstacle(self._context, reserved).why}"
+        if reserved.absent_ms is None:
+            return Found(new_wait(APART, why, "", needs_person=False))
+        name = member_name(self._context, reserved.member)
+        hint = (
+            f"reconnect {name}; or, if it is gone, free its share: mesh forget {shlex.quote(name)} "
+            f"--everywhere; otherwise that happens at {iso(reserved.absent_ms + FREED_MS)}"
+        )
+        wait = new_wait(
+            APART,
+            why,
+            hint,
+            needs_person=node.now().wall_ms - reserved.absent_ms > LASTING_MS,
+            since=iso(reserved.absent_ms),
+        )
+        return Found(wait, f"{reserved.member.hex()} {reserved.why.name.lower()}")
 
     def lacks_worker(self, task: WorknodeId) -> bool:
         """Whether no worker runs for a ready task's linked project, however briefly."""

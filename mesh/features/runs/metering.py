@@ -1,7 +1,8 @@
 """
 The node's part in metering: it takes its workers' readings, gossips them, and logs them rarely.
 
-It also publishes where its workers work, which gives this machine its shares of hard budgets.
+It also publishes where its workers work, which gives this machine its shares of hard budgets,
+and of the swarms with `when_apart=share`.
 """
 
 from __future__ import annotations
@@ -22,10 +23,11 @@ from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.registry import profile_writes
 from mesh.features.agents.usage import Reported, report_write
 from mesh.features.index.service import index_of
-from mesh.features.policy.budget_shares import WORKERS, BudgetShares, silence_s_max, workers_of
+from mesh.features.policy.budget_shares import BudgetShares, silence_s_max, workers_of
 from mesh.features.policy.budgets import usage_report
 from mesh.features.policy.running_totals import LOG_MS, Reading, RunningTotals
 from mesh.features.policy.spending import hard_budgets, is_hard, spending_on
+from mesh.features.policy.when_apart import absences
 from mesh.features.runs import takers
 from mesh.features.runs.run_stops import stop_reason
 from mesh.features.tasks.claim_outcomes import claim_state
@@ -38,6 +40,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.storage.worker_registry import registrations
 from mesh.worknode.gates import lineage
+from mesh.worknode.node_profile import WORKERS
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
 
@@ -101,7 +104,8 @@ async def _publish_workers(node: Node) -> None:
     killed = {it.process.text() for it in registrations(node.home.path)} if ended else set()
     for text in set(ended) - killed:
         del workers[text]
-    wanted = dict([*workers.items()][-_WORKERS_MAX:]) if hard_budgets(node) else {}
+    has_shares = hard_budgets(node) or node.tasks.has_shared_swarms()
+    wanted = dict([*workers.items()][-_WORKERS_MAX:]) if has_shares else {}
     if wanted != workers_of(node, node.node_key):
         value = {process: id_text(under) for process, under in wanted.items()}
         try:
@@ -112,6 +116,8 @@ async def _publish_workers(node: Node) -> None:
         except Denied:
             BudgetShares.of(node).is_unpublished = True
         await node.settled()
+        # The others may learn at once that a share was given back, so it no longer counts.
+        absences(node)
 
 
 async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:
@@ -169,6 +175,7 @@ async def settle(node: Node) -> None:
     for subtree in hard_budgets(node):
         # This notes the contacts with other machines.
         spending_on(node, subtree)
+    absences(node)
     await node.metered(totals.own)
 
 

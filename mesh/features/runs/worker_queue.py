@@ -349,7 +349,7 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
         row = backlog.row(task)
         if row and row.is_task and row.is_open and not is_lease_expired(context, task):
             return False
-    if any(offered(context, evolve(task_filter, ignores_rates=True))):
+    if any(offered(context, evolve(task_filter, includes_later=True))):
         return False
     counts = count(context, task_filter)
     return not (counts["ready"] or counts["claimed"] or counts["later"])

@@ -18,12 +18,14 @@ from capability.permissions import APPROVE, CLAIM
 from crdt.cells import SET
 from crdt.classes import define, field, frozen
 from mesh.core.workers import is_job_session
+from mesh.engine.absences import Absences
 from mesh.features.agents.assignment import assignees, ownership_filter
 from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
 from mesh.features.policy.gates import is_own_delivery, review_gates
 from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import Spending, spending_on
+from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.tasks.breakdown import goal_obstacle
 from mesh.features.tasks.delegation import grant_lasts
 from mesh.features.tasks.hard_budgets import hard_obstacle, is_free
@@ -62,7 +64,8 @@ class TaskFilter:
         trust: Whose instructions the caller takes; empty for anyone's.
         accept: A further condition on the task's id.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
-        ignores_rates: Whether to include the tasks that wait for nothing but a rate.
+        includes_later: Whether to include the tasks that wait for nothing but a rate, or for a
+            member that is out of reach.
     """
 
     under: str | None = None
@@ -76,7 +79,7 @@ class TaskFilter:
     trust: tuple[str, ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
     remembers: bool = False
-    ignores_rates: bool = False
+    includes_later: bool = False
 
     @classmethod
     def of(cls, args: Mapping[str, object]) -> TaskFilter:
@@ -151,6 +154,7 @@ class Eligibility:
     _skills: frozenset[str] | None = field(init=False)
     _trust: Trust | None = field(init=False)
     _rates: ReachedRates | None = field(init=False)
+    _absences: Absences | None = field(init=False)
     _may_claim: _TaskPredicate = field(init=False)
     _grant_lasts: _TaskPredicate = field(init=False)
     _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
@@ -161,7 +165,8 @@ class Eligibility:
         self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
         names = self.task_filter.trust
         self._trust = Trust.of(self.context, names) if names else None
-        self._rates = None if self.task_filter.ignores_rates else ReachedRates(self.context)
+        self._rates = None if self.task_filter.includes_later else ReachedRates(self.context)
+        self._absences = None if self.task_filter.includes_later else absences(self.context.node)
         token = self.context.token
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
@@ -248,8 +253,13 @@ class Eligibility:
             or turn_obstacle(self.context, task_id)
             or over_budget(self.context, task_id)
             or (self._trust.obstacle(task_id) if self._trust else None)
+            or self._apart(task_id)
             or (self._rates.obstacle(task_id) if self._rates else None)
         )
+
+    def _apart(self, task_id: WorknodeId) -> Obstacle | None:
+        reserved = self._absences and self._absences.reserved(self.context.node.tasks, task_id)
+        return apart_obstacle(self.context, reserved) if reserved else None
 
     def _conflict(self, task_id: WorknodeId) -> Obstacle | None:
         replica = self.context.node.replica

@@ -21,6 +21,7 @@ from mesh.features.agents.claim_views import (
     describe_obstacle,
     is_lease_expired,
 )
+from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.breakdown import is_settling
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
@@ -77,17 +78,22 @@ async def list_ready(
     """Return the JSON documents of up to *limit* tasks that the caller can claim now."""
     tasks = [(0, task_id) for task_id in islice(offered(context, task_filter), limit)]
     if not tasks:
-        _warn_if_over_budget(context, task_filter)
+        _warn_if_held_back(context, task_filter)
     build_view = short_line if context.is_short else Views.view
     return [view async for _, view in each_view(context, tasks, make=build_view)]
 
 
-def _warn_if_over_budget(context: Context, task_filter: TaskFilter) -> None:
+def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
     """Reports count such tasks as ready, so an empty list needs its reason."""
     node, eligibility = context.node, Eligibility(context, task_filter)
     ready = node.tasks.ready(node.now().wall_ms, under=eligibility.under)
     task = next(filter(eligibility.selects, ready), None)
-    if task is not None and (obstacle := over_budget(context, task)):
+    if task is None:
+        return
+    obstacle = over_budget(context, task)
+    if obstacle is None and (reserved := absences(node).reserved(node.tasks, task)):
+        obstacle = apart_obstacle(context, reserved)
+    if obstacle is not None:
         context.warn(f"the next task {describe_obstacle(node.replica, obstacle)}")
 
 
@@ -148,11 +154,11 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     Count the unfinished tasks by state: ready, claimed, later (deferred), waiting or stuck.
 
     With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
-    waits only for a rate is counted as `later`.
+    waits only for a rate or for an absent member is counted as `later`.
     """
     backlog, now_ms = context.node.tasks, context.node.now().wall_ms
-    eligibility = Eligibility(context, evolve(task_filter or ALL_TASKS, ignores_rates=True))
-    rates = ReachedRates(context)
+    eligibility = Eligibility(context, evolve(task_filter or ALL_TASKS, includes_later=True))
+    rates, away = ReachedRates(context), absences(context.node)
     free = set(backlog.ready(now_ms))
     counts = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
     for task_id in filter(eligibility.selects, backlog.open()):
@@ -163,7 +169,8 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
             column = "claimed"
         elif task_id in free or (is_held and is_lease_expired(context, task_id)):
             if task_filter is None or eligibility.accepts(task_id):
-                column = "later" if rates.obstacle(task_id) else "ready"
+                is_later = rates.obstacle(task_id) or away.reserved(backlog, task_id)
+                column = "later" if is_later else "ready"
             else:
                 column = "waiting"
         elif is_held:

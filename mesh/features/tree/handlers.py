@@ -32,6 +32,7 @@ from mesh.features.files.views import FileView, file_view
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.edits import speaks_for_person
 from mesh.features.policy.quotas import check_quota
+from mesh.features.policy.when_apart import warn_of_older_members
 from mesh.features.query.durations import expected_s
 from mesh.features.query.listing import parse_context
 from mesh.features.tree.task_history import Costs, TaskHistory, costs_of, history_of
@@ -167,6 +168,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
         check_quota(context, parent, args["kind"])
         reject_dependency_cycles(context, composed.writes, parent)
         await _submit_creation(context, composed.node, writes, args["attach"], value)
+        warn_of_older_members(context, writes)
         if args["follow_up"]:
             context.warn("it is a follow-up: it starts only once approved, and your task goes on")
         else:
@@ -328,6 +330,7 @@ async def _update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumm
     )
     _warn_if_ineffective(context, worknode_id, writes)
     _warn_of_conflicts(context, worknode_id)
+    warn_of_older_members(context, writes)
     return context.response(worknode_id)
 
 

@@ -3,6 +3,7 @@
 import re
 import runpy
 import sys
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -84,3 +85,13 @@ def test_the_handler_that_asks_gets_its_answer(m, jobs):
 
 def test_the_guides_own_test_passes():
     runpy.run_path("test_labels.py")["test_work_that_was_done_offline_arrives"]()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("setting", ["share", pytest.param("continue", marks=pytest.mark.slow)])
+def test_the_test_across_two_regions_passes_only_with_shares(setting):
+    [code] = BLOCK.findall((ROOT / "docs/guides/simulations.md").read_text())
+    exec(code.replace('"share"', repr(setting)), names := {})
+    with nullcontext() if setting == "share" else pytest.raises(AssertionError):
+        names["test_a_batch_survives_a_silent_cut"]()
+    assert (len(names["calls"]) <= 44) is (setting == "share")

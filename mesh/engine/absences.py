@@ -1,0 +1,316 @@
+"""
+The rule of `when_apart=share`: the tasks that a node leaves to members that it cannot reach.
+
+A worker gives its machine a *share* in the tasks of its subtree. Each task belongs to one of those
+machines by rendezvous hashing, and only the side on which that machine is may start it. Two sides
+never both own a task if each counts every share that the other may rely on. So a side counts all
+shares of the absent members, but of its own only those that the absent members are sure to know.
+A task on which the sides disagree waits on both.
+
+`Contacts` notes what each member knew when it was last reachable, and yields `Absences`, which
+judges tasks. A link closes some seconds after a cut, and until then the usual rules apply. The loss
+of a member without a link shows much later, so its share is open to others only for as many seconds
+after each sign of life.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from capability.entry import LANE_DATA
+from capability.ids import NodeKey, WorknodeId
+from crdt.cells import dot_entry
+from crdt.classes import define, field, frozen
+from crdt.hlc import milliseconds
+from mesh.core.inputs import Now
+from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
+from mesh.replica.replica import Replica
+from mesh.replica.transient import forgotten, lasting_members
+from mesh.swarm.heartbeats import Beats
+from mesh.swarm.shares import weight
+from mesh.worknode.backlog import Backlog
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.node_profile import published_workers, workers_published_ms
+
+#: An absent member's share and claims are freed after this time.
+FREED_MS: Final = 86_400_000
+#: The notes on reachable members must be stored this often, to date a cut after a restart.
+SAVE_MS: Final = 10_000
+#: A member without a link is absent after this many periods of silence.
+_ABSENT_BEATS: Final = 1.5
+#: The time in which an entry reaches all connected members. An estimate.
+_SPREAD_MS: Final = 1_000
+#: A member that returns through others is trusted this much later, since its heartbeat overtakes
+#: what it wrote meanwhile. A guess: one round of anti-entropy.
+_RETURN_MS: Final = 5_000
+
+
+class Share(NamedTuple):
+    """A member that has a worker, and the subtree of that worker."""
+
+    member: NodeKey
+    subtree: WorknodeId
+
+
+@frozen
+class Contact:
+    """
+    The last contact with a member, in wall ms.
+
+    Attributes:
+        known: The shares that the member is sure to know of.
+        heard_ms: Its last sign of life.
+        reachable_ms: Until when it counted as reachable. What both sides know is no later.
+        absent_ms: When this node noticed its absence; None while it is reachable.
+    """
+
+    known: frozenset[Share]
+    heard_ms: int
+    reachable_ms: int
+    absent_ms: int | None = None
+
+
+class Why(Enum):
+    """Why a task is left to an absent member."""
+
+    SHARE = auto()
+    CLAIM = auto()
+    #: It was created on that member's side, and someone has carried it over.
+    CREATED_THERE = auto()
+    #: This node has no share, and hears no other lasting member.
+    CUT_OFF = auto()
+    #: It is in the share of a member that has no link, and is expected to be heard again.
+    QUIET = auto()
+
+
+class Reserved(NamedTuple):
+    """A task is left to *member*, which has been absent since *absent_ms*, unless it is quiet."""
+
+    why: Why
+    member: NodeKey
+    absent_ms: int | None
+
+
+class _Absent(NamedTuple):
+    contact: Contact
+    subtrees: frozenset[WorknodeId]
+    #: It cannot know a task that was created after this wall time.
+    horizon_ms: int
+
+
+@frozen
+class Absences:
+    """The lasting members at one moment. Quiet ones are `absent`, and freed ones are left out."""
+
+    present: frozenset[NodeKey]
+    absent: Mapping[NodeKey, _Absent]
+    is_alone: bool
+
+    def reserved(self, backlog: Backlog, task: WorknodeId) -> Reserved | None:
+        """Return to whom a free or abandoned task is left, if to anyone. Cost: O(members)."""
+        if not self.absent:
+            return None
+        store, row = backlog.store, backlog.row(task)
+        above, creation = {*ancestors_of(store, task)}, store.creation(task)
+        set_ms = backlog.shared_since_ms(above)
+        if set_ms is None or row is None or creation is None:
+            return None
+        if row.holder and (author := store.order(dot_entry(row.holder.at))[0]) in self.absent:
+            return self._for(Why.CLAIM, author)
+        created_ms = milliseconds(creation[1].hlc)
+        informed = {key: it for key, it in self.absent.items() if created_ms <= it.horizon_ms}
+        rivals = [key for key, it in informed.items() if not it.subtrees.isdisjoint(above)]
+        if rivals:
+            return self._divided(task, created_ms, above, rivals)
+        # Nobody beyond the cut had a worker, but one may have been started there since.
+        others = [key for key, it in informed.items() if set_ms <= it.horizon_ms]
+        if others and self.is_alone and not any(self._known_to(it, above) for it in others):
+            return self._for(Why.CUT_OFF, max(others, key=lambda it: informed[it].horizon_ms))
+        return None
+
+    def _divided(
+        self,
+        task: WorknodeId,
+        created_ms: int,
+        above: Collection[WorknodeId],
+        rivals: list[NodeKey],
+    ) -> Reserved | None:
+        for rival in rivals:
+            if created_ms > self.absent[rival].contact.reachable_ms:
+                return self._for(Why.CREATED_THERE, rival)
+        own = set.intersection(*(self._known_to(rival, above) for rival in rivals))
+        owner = min((*own, *rivals), key=lambda member: weight(member, task))
+        if owner in own:
+            return None
+        is_quiet = self.absent[owner].contact.absent_ms is None
+        return self._for(Why.QUIET if is_quiet else Why.SHARE, owner)
+
+    def _known_to(self, member: NodeKey, above: Collection[WorknodeId]) -> set[NodeKey]:
+        """Return those on this side to whom an absent member leaves a share below *above*."""
+        known = self.absent[member].contact.known
+        return {it.member for it in known if it.subtree in above and it.member in self.present}
+
+    def _for(self, why: Why, member: NodeKey) -> Reserved:
+        return Reserved(why, member, self.absent[member].contact.absent_ms)
+
+
+NOBODY_ABSENT: Final = Absences(frozenset(), {}, is_alone=False)
+
+
+@define(eq=False)
+class Contacts:
+    """
+    One node's notes on the other lasting members.
+
+    Call `observe` about once a second, and whenever this node's own shares have changed. Store
+    `by_member` when `has_changed` is set, and every `SAVE_MS`.
+    """
+
+    by_member: dict[NodeKey, Contact] = field(factory=dict)
+    has_changed: bool = False
+    #: When each current share was first seen, in monotonic ms.
+    _shares: dict[Share, int] = field(factory=dict)
+    _members: list[NodeKey] = field(factory=list)
+    _read_at: tuple[bytes, int] | None = None
+    #: When each absent member was first heard again, in monotonic ms.
+    _returning: dict[NodeKey, int] = field(factory=dict)
+
+    def observe(self, replica: Replica, beats: Beats, now: Now) -> Absences:
+        """Update the notes. Cost: O(members × shares)."""
+        self._read(replica, now)
+        linked, marks = {*beats.links.values()}, forgotten(replica)
+        # No task that this node knows is later than its logical clock, whatever its author's is.
+        clock_ms = max(now.wall_ms, milliseconds(replica.entry_store.clock.last))
+        present, absent, contacts = {replica.author}, {}, {}
+        for member in self._members:
+            if member == replica.author:
+                continue
+            before = self.by_member.get(member)
+            if member in linked or self._is_heard_through_others(replica, beats, member, now):
+                contact = self._reached(beats, member, now, clock_ms, is_linked=member in linked)
+                if member in linked or now.wall_ms < contact.heard_ms + KEEPALIVE_TIMEOUT_MS:
+                    present.add(member)
+                else:
+                    absent[member] = _Absent(contact, self._subtrees(member), clock_ms)
+            else:
+                contact = self._missed(replica, beats, member, now, clock_ms)
+                assert contact.absent_ms is not None
+                is_forgotten = marks.get(member, 0) > contact.heard_ms
+                if not is_forgotten and now.wall_ms < contact.absent_ms + FREED_MS:
+                    absent[member] = self._absent(replica, beats, member, contact)
+            contacts[member] = contact
+            if not before or (before.known, before.absent_ms) != (contact.known, contact.absent_ms):
+                self.has_changed = True
+        self.by_member = contacts
+        is_alone = all(contact.absent_ms is not None for contact in contacts.values())
+        return Absences(frozenset(present), absent, is_alone)
+
+    def _read(self, replica: Replica, now: Now) -> None:
+        if self._read_at != replica.log_version:
+            self._members, self._read_at = lasting_members(replica.entry_store), replica.log_version
+            shares = (
+                Share(member, subtree)
+                for member in self._members
+                for subtree in published_workers(replica.store, member).values()
+            )
+            self._shares = {share: self._shares.get(share, now.mono_ms) for share in shares}
+
+    def _is_heard_through_others(
+        self, replica: Replica, beats: Beats, member: NodeKey, now: Now
+    ) -> bool:
+        heard_ms = _heard_ms(beats, member)
+        if (
+            heard_ms is None
+            or not beats.links
+            or beats.is_cut_off(member, now)
+            or now.mono_ms - heard_ms > _silence_ms_max(beats, member)
+        ):
+            self._returning.pop(member, None)
+            return False
+        contact = self.by_member.get(member)
+        if contact is None and beats.delay_ms(member) <= KEEPALIVE_TIMEOUT_MS:
+            # It has not been missed, and its last sign of life was no replay.
+            return True
+        if contact is not None and contact.absent_ms is None and member in self._returning:
+            return True
+        if abs(now.wall_ms - _latest_entry_ms(replica, member)) <= 2 * _SPREAD_MS:
+            # Its log is a chain, so nothing earlier is missing.
+            return True
+        # A new link also replays the last heartbeats of members that have gone since.
+        return heard_ms >= self._returning.setdefault(member, heard_ms) + _RETURN_MS
+
+    def _reached(
+        self, beats: Beats, member: NodeKey, now: Now, clock_ms: int, *, is_linked: bool
+    ) -> Contact:
+        heard_ms = beats.heard[member].heard_ms if member in beats.heard else now.mono_ms
+        self._returning.setdefault(member, heard_ms)
+        # A silent link would have closed.
+        sure_ms = max(heard_ms, now.mono_ms - KEEPALIVE_TIMEOUT_MS) if is_linked else heard_ms
+        before = self.by_member.get(member)
+        known = frozenset(
+            share
+            for share, seen_ms in self._shares.items()
+            if seen_ms + _SPREAD_MS <= sure_ms or (before is not None and share in before.known)
+        )
+        return Contact(known, now.wall_ms - (now.mono_ms - heard_ms), clock_ms)
+
+    def _missed(
+        self, replica: Replica, beats: Beats, member: NodeKey, now: Now, clock_ms: int
+    ) -> Contact:
+        before = self.by_member.get(member)
+        if before is None:
+            return self._never_reached(replica, beats, member, now, clock_ms)
+        if before.absent_ms is not None:
+            return before
+        # This node may have slept or been off, some time after it had stored the note.
+        reachable_ms = min(clock_ms, before.reachable_ms + 2 * SAVE_MS)
+        known = before.known.intersection(self._shares)
+        return Contact(known, before.heard_ms, reachable_ms, now.wall_ms)
+
+    def _never_reached(
+        self, replica: Replica, beats: Beats, member: NodeKey, now: Now, clock_ms: int
+    ) -> Contact:
+        """Estimate the last contact from the log, as a new member must."""
+        heard_ms = _latest_sign_ms(replica, beats, member)
+        known = frozenset(
+            share
+            for share in self._shares
+            if workers_published_ms(replica.store, share.member) + _SPREAD_MS <= heard_ms
+        )
+        if self._subtrees(member):
+            return Contact(known, heard_ms, clock_ms, now.wall_ms)
+        return Contact(known, heard_ms, heard_ms, heard_ms)
+
+    def _absent(self, replica: Replica, beats: Beats, member: NodeKey, contact: Contact) -> _Absent:
+        horizon_ms, latest_ms = contact.reachable_ms, _latest_sign_ms(replica, beats, member)
+        if latest_ms > horizon_ms:
+            # Someone has met it since, and may have stayed until its next heartbeat was due.
+            horizon_ms = latest_ms + _silence_ms_max(beats, member)
+        return _Absent(contact, self._subtrees(member), horizon_ms)
+
+    def _subtrees(self, member: NodeKey) -> frozenset[WorknodeId]:
+        return frozenset(share.subtree for share in self._shares if share.member == member)
+
+
+def _heard_ms(beats: Beats, member: NodeKey) -> int | None:
+    known = beats.heard.get(member)
+    return None if known is None else known.heard_ms
+
+
+def _silence_ms_max(beats: Beats, member: NodeKey) -> int:
+    beat = beats.last_beat(member)
+    period_ms = beat.beat_ms if beat else beats.beat_ms
+    return max(KEEPALIVE_TIMEOUT_MS, round(_ABSENT_BEATS * period_ms))
+
+
+def _latest_sign_ms(replica: Replica, beats: Beats, member: NodeKey) -> int:
+    """Return the time of a member's latest known entry or heartbeat, by its own clock."""
+    beat = beats.last_beat(member)
+    return max(_latest_entry_ms(replica, member), beat.wall_ms if beat else 0)
+
+
+def _latest_entry_ms(replica: Replica, member: NodeKey) -> int:
+    lane = replica.entry_store.ledger.lane(member, LANE_DATA)
+    return milliseconds(lane.stamp) if lane else 0
