@@ -56,7 +56,7 @@ def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, A
             value += [] if file is None else [[argument.file, file]]
         elif (argument.is_multiple or argument.is_any_of) and value is not None:
             # Send a single value as such: the result is then no list, and older nodes accept it.
-            value = value[0] if len(value) == 1 else list(value)
+            value = value[0] if len(value) == 1 else list(value) or None
         elif argument.type == "texts":
             value = list(value or ())
         elif file is not None:

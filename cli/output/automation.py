@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 from cli.output.render import done, elapsed, one_line, or_dash, seconds_since, short, table
+from cli.output.steps import answer_command
 from mesh.core.durations import span
 from mesh.core.report_texts import by_machine
 
@@ -98,10 +100,14 @@ def answer(data: dict[str, Any]) -> str:
 
 def questions(data: list[dict[str, Any]]) -> str:
     """Render each question that awaits a person's answer in full, below its task's title."""
-    lines = []
+    lines, counts = [], Counter(question["task"]["id"] for question in data)
     for question in data:
         task, age = question["task"], elapsed(seconds_since(question["at"]))
         asked = f"asked {age} ago by {by_machine(one_line(question['by']))}"
         lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
         lines += [f"    {line}" for line in question["text"].splitlines()]
-    return "\n".join([*lines, "answer with: mesh answer TASK TEXT"]) if data else "no questions"
+        if counts[task["id"]] > 1 or question.get("confirmation") or question.get("deadline"):
+            lines.append(f"    → {answer_command(task, question)}")
+    is_general = not all(question.get("confirmation") for question in data)
+    lines += ["answer with: mesh answer TASK TEXT"] * is_general
+    return "\n".join(lines) if data else "no questions"

@@ -51,7 +51,8 @@ def upgrade(data: dict[str, Any]) -> str:
         (
             one_line(member["name"]) or member["node_id"][:8],
             member["version"] or "not connected",
-            "; ".join(member["problems"]) or (UNKNOWN if member["version"] is None else "works"),
+            "; ".join([*member["problems"], *member.get("limits", ())])
+            or (UNKNOWN if member["version"] is None else "works"),
         )
         for member in data["members"]
     ]

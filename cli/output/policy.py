@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any, Final
 
 from cli.output.render import done, one_line, short, truncate
+from cli.output.steps import question_lines, step_lines
 from mesh.core.durations import span
 
 _REQUIREMENTS: Final = {
@@ -139,22 +140,35 @@ def budget_line(budget: Mapping[str, Any]) -> str:
         if limits[unit] is not None
     ]
     if limits["cost_usd"] is not None:
-        cost = f"{_cost(used['cost_usd'], budget)} of {_usd(limits['cost_usd'])}"
+        counted = _cost(used["cost_usd"], budget if budget.get("hard") else {})
+        cost = f"{counted} of {usd(limits['cost_usd'])}"
         parts.append(cost + _unpriced(budget["unpriced_runs"]))
     period = f"in the last {span(budget['period_s'])}" if budget["period_s"] else "in total"
     state = "" if budget["state"] == "ok" else f" ({budget['state']})"
     kind = ", hard limit" if budget.get("hard") else ""
     if per_task := budget.get("per_task_usd"):
-        kind += f", {_usd(per_task)} a task"
+        kind += f", {usd(per_task)} a task"
     line = f"{budget['percent']} % used: {', '.join(parts)} {period}{kind}{state}"
     if resumes_at := budget.get("resumes_at"):
         line += f"\n    work resumes at {datetime.fromisoformat(resumes_at).astimezone():%F %H:%M}"
-    return "\n    ".join([line, *map(_share_line, budget.get("out_of_reach", ()))])
+    shares = map(_share_line, budget.get("out_of_reach", ()))
+    return "\n    ".join([line, *_uncounted_lines(budget), *shares])
+
+
+def _uncounted_lines(budget: Mapping[str, Any]) -> Iterator[str]:
+    if not budget.get("hard") and (estimate := budget.get("estimated_cost_usd")):
+        yield f"with estimates, it is {usd(estimate)}; only a hard budget counts those"
+    if unreported := budget.get("failed_without_usage"):
+        runs, tasks = unreported["runs"], ", ".join(map(short, unreported["tasks"]))
+        yield (
+            f"{runs:,} run{'' if runs == 1 else 's'} failed without reporting usage, as in {tasks} "
+            "→ call task.spend for each response as it arrives"
+        )
 
 
 def costliest_lines(tasks: list[dict[str, Any]]) -> list[str]:
     lines = [
-        f"  {short(task)}  {_usd(task['estimated_cost_usd']):>8}  {truncate(task['title'], 56)}"
+        f"  {short(task)}  {usd(task['estimated_cost_usd']):>8}  {truncate(task['title'], 56)}"
         for task in tasks
     ]
     return ["costliest tasks:", *lines] if lines else []
@@ -162,7 +176,7 @@ def costliest_lines(tasks: list[dict[str, Any]]) -> list[str]:
 
 def _share_line(share: Mapping[str, Any]) -> str:
     amounts = {unit: amount for unit, amount in share["amounts"].items() if amount is not None}
-    parts = (_usd(n) if unit == "cost_usd" else f"{n:,} {unit}" for unit, n in amounts.items())
+    parts = (usd(n) if unit == "cost_usd" else f"{n:,} {unit}" for unit, n in amounts.items())
     return one_line(
         f"{', '.join(parts)} set aside for {share['name']}, which is out of reach → {share['hint']}"
     )
@@ -170,7 +184,7 @@ def _share_line(share: Mapping[str, Any]) -> str:
 
 def _cost(reported: float | None, document: Mapping[str, Any]) -> str:
     cost = document.get("estimated_cost_usd", reported)
-    return _usd(cost) if cost == reported else f"an estimated {_usd(cost)}"
+    return usd(cost) if cost == reported else f"an estimated {usd(cost)}"
 
 
 def usage_line(usage: Mapping[str, Any]) -> str:
@@ -193,7 +207,7 @@ def _amounts(usage: Mapping[str, Any]) -> str:
     return ", ".join(parts)
 
 
-def _usd(amount: float) -> str:
+def usd(amount: float) -> str:
     return f"${amount:.4f}" if 0 < amount < 0.1 else f"${amount:,.2f}"
 
 
@@ -207,13 +221,10 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
 
     Older nodes send none of this data.
     """
-    lines = []
-    unanswered = [question for question in item.get("questions", ()) if not question["answer"]]
-    lines += [f"  question  {one_line(question['text'])}" for question in unanswered]
-    if unanswered:
-        lines.append(f"            answer with: mesh answer {short(dict(item))} TEXT")
-    for alert in item.get("escalations", ()):
-        lines.append(f"  escalated {short(alert)}  {one_line(alert['title'])}")
+    lines = question_lines(item)
+    lines += (
+        f"  escalated {short(it)}  {one_line(it['title'])}" for it in item.get("escalations", ())
+    )
     for correction in item.get("corrections", ())[-_CORRECTIONS_MAX:]:
         lines += _correction_lines(correction)
     has_recovered = item.get("status") == "completed" or item.get("stage") in {"review", "landing"}
@@ -226,6 +237,10 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
     if attempts and not (is_plain and attempts[0]["agent"] is None):
         lines += ["  runs", *(line for attempt in attempts for line in _attempt_lines(attempt))]
     lines += (line for session in item.get("sessions", ()) for line in _session_lines(session))
+    lines += step_lines(item)
+    if mapped := item.get("mapped"):
+        used = f"; {usage_line(mapped['usage'])}" if mapped["usage"]["runs"] else ""
+        lines.append(f"  mapped    {mapped['done']:,} of {mapped['tasks']:,} tasks done{used}")
     usage = item.get("usage")
     if usage and usage["runs"] and not (is_plain and usage["tokens"] is usage["cost_usd"] is None):
         lines.append(f"  usage     {usage_line(usage)}")

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Callable
 from typing import Any, Final
 
+from cli.output.batches import batch_lines
 from cli.output.policy import budget_line, costliest_lines, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
@@ -47,6 +48,7 @@ def report(data: dict[str, Any]) -> str:
     when = f" since {data['since'][:10]}" if data["since"] else ""
     lines = [*warning, f"{plain(data['of']['title'])}: {counted(work['tasks'], 'task')}{percent}"]
     lines += [progress(work)] if "work" in data and work["tasks"] else []
+    lines += (line for batch in data.get("batches", ()) for line in batch_lines(batch))
     lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:

@@ -18,7 +18,7 @@ from cli.output.render import (
     truncate,
 )
 from cli.output.reporting import stale_lines, wait_lines
-from mesh.core.report_texts import by_machine
+from mesh.core.report_texts import by_machine, counted
 
 _COMMIT_CHARACTERS: Final = 10
 _DECISIONS: Final = {
@@ -334,6 +334,9 @@ def _built_on(data: dict[str, Any]) -> list[str]:
 
 
 def cancel(data: dict[str, Any]) -> str:
+    if batch := data.get("batch"):
+        tasks = counted(batch["cancelled"], "task")
+        return f"✓ cancelled the batch {one_line(batch['key'])} of {short(data)}, with {tasks}"
     reverts = [data["revert"], *data["earlier_reverts"]] if "revert" in data else []
     lines = (f"  {short(it)}  {truncate(it['title'], 50)}  takes it back" for it in reverts)
     return "\n".join([confirmation("cancelled", data), *lines, *_built_on(data)])

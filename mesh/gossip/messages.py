@@ -80,6 +80,11 @@ class Hello:
     def can_prune(self) -> bool:
         return (EXT_PRUNES, True) in self.ext
 
+    def is_older_than(self, major: int, minor: int) -> bool:
+        """Whether the sender's software is of an earlier version, or of an unknown one."""
+        numbers = self.software.rpartition("/")[2].split(".")[:2]
+        return tuple(int(it) if it.isdecimal() else 0 for it in numbers) < (major, minor)
+
     @property
     def roots(self) -> tuple[bytes, bytes]:
         """The sender's frontier roots, of the authority lanes and of the data lanes."""

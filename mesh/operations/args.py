@@ -23,6 +23,8 @@ class AgentsArgs(TypedDict):
 class AnswerArgs(TypedDict):
     node: str
     text: str
+    question: str | None
+    from_run: bool
 
 
 class ApproveArgs(TypedDict):
@@ -167,9 +169,11 @@ class BudgetShowArgs(TypedDict):
 
 
 class CancelArgs(TypedDict):
-    node: str
+    node: str | None
     reason: str | None
     revert: bool
+    batch: str | None
+    under: str | None
 
 
 class CausesArgs(TypedDict):
@@ -244,6 +248,8 @@ class CreateArgs(TypedDict):
     after: tuple[str, ...]
     key: str | None
     input: str | None
+    batch: str | None
+    batch_size: int | None
     acceptance: tuple[str, ...]
     attach: tuple[str, ...]
     follow_up: bool
@@ -840,6 +846,7 @@ class ListArgs(TypedDict):
     description: str | tuple[str, ...] | None
     stage: str | tuple[str, ...] | None
     due: str | None
+    batch: str | None
     brief: bool
     sort: str | None
     fields: str | None
@@ -1118,6 +1125,8 @@ class RedactArgs(TypedDict):
 
 class RedriveArgs(TypedDict):
     node: str | None
+    fresh: bool
+    batch: str | None
 
 
 class RegionsArgs(TypedDict):
@@ -1205,6 +1214,15 @@ class RolesArgs(TypedDict):
     pass
 
 
+class ScheduleArgs(TypedDict):
+    cron: str
+    title: str
+    key: str
+    under: str | None
+    input: str | None
+    timezone: str | None
+
+
 class SearchArgs(TypedDict):
     text: str
     under: str | None
@@ -1222,6 +1240,7 @@ class SearchArgs(TypedDict):
     description: str | tuple[str, ...] | None
     stage: str | tuple[str, ...] | None
     due: str | None
+    batch: str | None
     brief: bool
     sort: str | None
     fields: str | None
@@ -1270,6 +1289,31 @@ class StealArgs(TypedDict):
     branch: str | None
     allow: str | None
     deny: str | None
+
+
+class StepsLoadArgs(TypedDict):
+    node: str
+
+
+class StepsMadeArgs(TypedDict):
+    node: str
+    items: tuple[str, ...]
+    era: str | None
+
+
+class StepsQuestionArgs(TypedDict):
+    node: str
+    key: str
+    era: str
+    text: str | None
+    confirmation: bool
+    seconds: float | None
+
+
+class StepsWaitArgs(TypedDict):
+    node: str
+    attempt: int
+    under: str | None
 
 
 class StopArgs(TypedDict):

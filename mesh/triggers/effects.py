@@ -34,6 +34,7 @@ from mesh.triggers.trigger import Trigger
 from mesh.worknode.compose import create_writes
 from mesh.worknode.folders import folder_named
 from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.inputs import INPUT
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
 from mesh.worknode.parsing import ParseContext
@@ -54,6 +55,8 @@ ESCALATES: Final = "_escalates"
 PERSON: Final = "@"
 #: The set of projects in whose clones a trigger was added.
 PROJECTS: Final = "_projects"
+#: An action of its own, so that an older node creates nothing rather than a task without its input.
+CREATE_WITH_INPUT: Final = "create_with_input"
 _TITLE_CHARACTERS: Final = 120
 _GENERATION: Final = "_generation"
 
@@ -96,7 +99,7 @@ def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effec
         LocalError: A field of a new item is invalid or refers to something missing.
     """
     action = trigger.action
-    if isinstance(create := action.get("create"), dict):
+    if isinstance(create := action.get(CREATE_WITH_INPUT) or action.get("create"), dict):
         yield _create(replica, trigger, cause, create)
     if isinstance(notify := action.get("notify"), dict):
         yield _notify(replica, trigger, cause, notify)
@@ -145,6 +148,8 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, J
         key=key_of(trigger, cause, "create"),
     )
     writes = [*composed.writes, *_origin_writes(replica, trigger, cause, composed.node)]
+    if isinstance(text := spec.get("input"), str):
+        writes.append(SetRegister(composed.node, NS_PLAIN, INPUT, text))
     # An id depends on the first parent. Older nodes know no projects, so a task that was created
     # in its project would get a twin from them.
     if (project := _project_for(replica, trigger, cause)) is not None:

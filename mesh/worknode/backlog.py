@@ -343,6 +343,29 @@ class Backlog:
                 held.update(ancestors_of(self.store, task))
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
 
+    def exceeds_limit(self, task: WorknodeId) -> bool:
+        """
+        Whether earlier claims fill a limited subtree in which *task* is claimed too.
+
+        All nodes that have the same claims agree on this. Cost: O(claimed tasks) below a limit.
+        """
+        self.refresh()
+        limited = (
+            self._limited.intersection(ancestors_of(self.store, task)) if self._limited else ()
+        )
+        if not limited or (rank := self._claim_rank(task)) is None:
+            return False
+        earlier = Counter[WorknodeId]()
+        for parent, tasks in self._held_below.items():
+            if self._is_in_tree(parent):
+                count = sum((self._claim_rank(other) or rank) < rank for other in tasks)
+                earlier.update(dict.fromkeys((parent, *ancestors_of(self.store, parent)), count))
+        return any(earlier[at] >= (self._rows[at].slots or 0) for at in limited)
+
+    def _claim_rank(self, task: WorknodeId) -> tuple[int, WorknodeId] | None:
+        row = self._rows.get(task)
+        return None if row is None or row.holder is None else (row.holder.hlc, task)
+
     def budgeted(self) -> list[WorknodeId]:
         """Return the unarchived items on which a budget has been set, except finished tasks."""
         self.refresh()
@@ -785,7 +808,7 @@ class Backlog:
             self._blockers[other].add(node)
         if new.parent is not None and new.is_task:
             self._tasks_below[new.parent].add(node)
-        if new.parent is not None and new.holder is not None:
+        if new.parent is not None and new.holder is not None and not new.is_waiting_for_children:
             self._held_below[new.parent].add(node)
         self.claims.change(node, old.holder if old else None, new.holder)
 

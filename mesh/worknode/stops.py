@@ -320,6 +320,15 @@ def lift(writer: HistoryWriter, *kinds: type[Stop]) -> list[Write]:
     return [*_set_writes(writer, (*PAUSES, Cancelled), kept), *_show_pauses(writer, kept)]
 
 
+def lift_questions(writer: HistoryWriter, *, besides: Collection[str]) -> list[Write]:
+    """Like `lift` for questions, but leave those whose text is among *besides*."""
+    standing_now = _questions(writer.store, writer.task, _status(writer.store, writer.task))
+    kept = [stop for stop in standing_now if isinstance(stop, Asked) and stop.text in besides]
+    if not kept:
+        return lift(writer, Asked)
+    return [*_set_writes(writer, (Asked,), kept), *_show_question(writer, kept[-1].text)]
+
+
 def copy_pauses(writer: HistoryWriter, original: WorknodeId) -> list[Write]:
     """Return the writes that give a new task the pauses of the one that it replaces."""
     pauses = {stop for stop in standing(writer.store, original) if isinstance(stop, PAUSES)}

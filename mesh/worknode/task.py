@@ -32,9 +32,10 @@ from mesh.worknode.gates import checked_task, gate_cells
 from mesh.worknode.goals import is_goal
 from mesh.worknode.lifecycle.history import History, history_of, is_plain
 from mesh.worknode.lifecycle.status import standing_status, status_of
+from mesh.worknode.made_tasks import WAITING_ATTEMPT, has_mapped
 from mesh.worknode.markers import MARKER_KINDS
 from mesh.worknode.pruned import is_stub, late_dependencies
-from mesh.worknode.record import CLAIMABLE, CLOSED, STUB
+from mesh.worknode.record import CLAIMABLE, CLOSED, STUB, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.stops import (
     PAUSES,
@@ -119,6 +120,9 @@ class Row:
     #: Its own region; if empty, that of the nearest ancestor with one applies.
     region: str
     holder: Step | None
+    #: Its holder waits for the children of a `task.map`, and so takes no slot of its swarm.
+    is_waiting_for_children: bool
+    has_mapped: bool
     takeovers: int
     #: It is not offered before the first time or after the second; 0 and None mean no limit.
     retry_ms: int
@@ -227,6 +231,8 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         skills=_texts(cells, "skills"),
         region=_region(cells),
         holder=task_state.holder,
+        is_waiting_for_children=_is_waiting(record, task_state.holder),
+        has_mapped=has_mapped(record),
         takeovers=task_state.takeovers,
         retry_ms=max(retry_ms(task_state), _in_transit_ms(status, task_state), not_before_ms),
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
@@ -252,6 +258,10 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         is_duplicated=len(task_state.claims) > 1 and duplication(record, task_state) is not None,
     )
     return _after_pruning(store, node, row, kind) if store.manifest else row
+
+
+def _is_waiting(record: Worknode, holder: Step | None) -> bool:
+    return holder is not None and holder.attempt == _number(record.cells, WAITING_ATTEMPT)
 
 
 def _after_pruning(store: Store, node: WorknodeId, row: Row, kind: str) -> Row:

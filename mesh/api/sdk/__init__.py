@@ -6,7 +6,7 @@ the command line, and `blocking` offers them without `await`. Its parts call thr
 
 The worker's side: a `loop` takes tasks from the `queues`, and pauses if it is broken. Each task of
 `work` has a `run`, which `claims` tells of news, and which ends by the rules of `mesh.runs`.
-`serving` calls a handler for many tasks at once.
+`steps` stores what a run has finished, and `serving` calls a handler for many tasks at once.
 
 The submitter's side is `mapping` and `results`. `values` converts what passes between the two,
 `trace` writes and reads logs, and `events` is a resumable event stream.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
@@ -13,7 +13,7 @@ from mesh.api.sdk.blocking_verbs import BlockingAliases
 from mesh.api.sdk.documents import Event, Named, name_of
 from mesh.api.sdk.errors import session_closed
 from mesh.api.sdk.helpers import require_process
-from mesh.api.sdk.mapping import Batch, Outcome, refuse_extra
+from mesh.api.sdk.mapping import Batch, Outcome, refuse_extra, task_options
 from mesh.api.sdk.termination import TERMINATION
 from mesh.api.sdk.values import Duration
 from mesh.api.sdk.work import BlockingTask
@@ -100,11 +100,16 @@ class Blocking(BlockingAliases):
         *extra: Never,
         under: Named | None = None,
         key: str | None = None,
+        timeout: Duration | None = None,
+        retries: int | None = None,
+        priority: int | str | None = None,
+        set: Mapping[str, Any] | None = None,  # noqa: A002 - as for `create`
     ) -> Iterator[Outcome]:
         """Create a task for each input, and yield each as it ends; see `Session.map`."""
         refuse_extra(extra)
         state = self.session.state
-        batch = Batch(state.waits, state.link, inputs, name_of(under), key)
+        options = task_options(timeout=timeout, retries=retries, priority=priority, fields=set)
+        batch = Batch(state.waits, state.link, inputs, name_of(under), key, options=options)
         return self._outcomes(batch, iter(inputs))
 
     def _outcomes(self, batch: Batch, inputs: Iterator[Any]) -> Iterator[Outcome]:

@@ -142,9 +142,9 @@ class Unsupported(Precondition):
     """A SQLite file or an older node lacks a feature. No task is to blame, so it ends a loop."""
 
     @classmethod
-    def of(cls, feature: str) -> Unsupported:
+    def of(cls, feature: str, version: str = "0.6.0") -> Unsupported:
         return cls(
-            f"{feature} needs a node of version 0.6.0 or later",
+            f"{feature} needs a node of version {version} or later",
             hint="restart an older node: mesh down, mesh up; for a SQLite file: mesh migrate FILE",
         )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TypeVar
 
-from mesh.api.sdk.errors import Fail, Halted, Snooze, Unsupported
+from mesh.api.sdk.errors import Fail, Halted, Snooze, TaskFailed, Unsupported
 from mesh.runs.outcomes import Outcome, Report
 
 _Error = TypeVar("_Error", bound=BaseException)
@@ -35,8 +35,8 @@ def is_contained(error: BaseException | None, task: str) -> bool:
 
 
 def is_meant(error: BaseException) -> bool:
-    """Whether the handler has chosen this failure."""
-    return _find(Fail, error) is not None
+    """Whether the handler has chosen this failure, or passes on that of another task."""
+    return any(isinstance(member, Fail | TaskFailed) for member in members(error))
 
 
 def report_of(error: BaseException) -> Report:

@@ -12,17 +12,18 @@ import shutil
 import sys
 import time
 from collections import deque
-from collections.abc import AsyncIterable, Iterable, Mapping, Sized
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sized
 from typing import Any, Final, NamedTuple, Self
 
 import anyio
 
 from crdt.classes import field, frozen
+from mesh.api.sdk.documents import pairs
 from mesh.api.sdk.errors import Unsupported, error_of, log_warning
 from mesh.api.sdk.helpers import RETRY_S, masked
 from mesh.api.sdk.link import Link
 from mesh.api.sdk.results import WAIT_S, Awaited, ResultWaits, value_of
-from mesh.api.sdk.values import json_text
+from mesh.api.sdk.values import json_text, task_fields
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
 
 #: The open tasks of one map, and the size of their inputs, which every node keeps in memory.
@@ -65,22 +66,33 @@ class _Input(NamedTuple):
     position: int
     value: Any
     text: str
+    number: int
 
 
 class Batch:
     """The tasks of one map. Its owner reads the inputs, on the thread that made them."""
 
     def __init__(
-        self, waits: ResultWaits, link: Link, inputs: object, under: str | None, key: object
+        self,
+        waits: ResultWaits,
+        link: Link,
+        inputs: object,
+        under: str | None,
+        key: object,
+        *,
+        options: Mapping[str, Any],
+        name: str | None = None,
+        number_of: Callable[[str], int] | None = None,
     ) -> None:
+        """
+        Prepare a batch; *options* are from `task_options`.
+
+        *name* replaces the key in its titles. *number_of* gives the number in a task's key from
+        its input as JSON; by default, that is the input's position.
+        """
         self._is_unused = False
         self._awaited = Awaited(waits, _warn)
-        is_iterable = isinstance(inputs, Iterable | AsyncIterable)
-        if not is_iterable or isinstance(inputs, str | bytes):
-            raise UsageError(
-                f"the inputs are a {type(inputs).__name__}",
-                hint="pass a list or another iterable, with one value for each task",
-            )
+        check_inputs(inputs)
         if key is not None and not (isinstance(key, str) and key):
             raise UsageError(
                 f"invalid key: {key!r:.40}", hint="pass a name for this batch, or None"
@@ -88,8 +100,8 @@ class Batch:
         self.outcomes: deque[Outcome] = deque()
         self.is_read = False
         self._link, self._under = link, under
-        self._name = str(key or "")
-        self._key = self._name or os.urandom(12).hex()
+        self._name, self._options, self._number_of = name or str(key or ""), options, number_of
+        self._key = str(key or "") or os.urandom(12).hex()
         self._total = len(inputs) if isinstance(inputs, Sized) else None
         self._unsent: list[_Input] = []
         self._open: dict[str, _Input] = {}
@@ -124,7 +136,8 @@ class Batch:
     def add(self, value: object) -> None:
         self._is_unused = False
         text = json_text(value, f"input {self._read}")
-        self._unsent.append(_Input(self._read, value, text))
+        number = self._read if self._number_of is None else self._number_of(text)
+        self._unsent.append(_Input(self._read, value, text, number))
         self._read += 1
         self._unsent_characters += len(text)
 
@@ -150,7 +163,10 @@ class Batch:
     async def _create(self) -> None:
         if not await self._link.has_values():
             raise Unsupported.of("map")
-        tasks = [self._creation(it) for it in self._unsent]
+        # The children of `task.map` are shown and cancelled with their task.
+        is_recorded = self._number_of is None and await self._link.has_runs()
+        batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
+        tasks = [self._creation(it, batch) for it in self._unsent]
         response = await self._link.repeated("values_create", tasks=tasks, answer="short")
         created = response["created"]
         if any(task["kind"] == "pruned_task" for task in created):
@@ -170,22 +186,25 @@ class Batch:
             self._open_characters += len(sent.text)
             self._unsent_characters -= len(sent.text)
         del self._unsent[: len(created)]
+        if response.get("is_batch_cancelled"):
+            count = self._read - len(self._unsent)
+            _warn(f"the batch is cancelled, so this map ends after {count:,} of its inputs")
+            self._read, self._unsent = count, []
+            self.end_inputs()
         # A swarm that is at its limit of open tasks has room again when some have ended.
         if response["refusal"] and not isinstance(
             error := error_of(response["refusal"]), BackPressure
         ):
             raise error
 
-    def _creation(self, sent: _Input) -> list[Any]:
+    def _creation(self, sent: _Input, batch: Mapping[str, Any]) -> list[Any]:
         arguments = masked({"input": sent.text})
         title = f"{self._name[:30]} {sent.position}: {arguments['input'][:_TITLE_CHARACTERS_MAX]}"
         title = "".join(c if c.isprintable() else " " for c in title).strip()
         if len(title) > _TITLE_CHARACTERS_MAX:
             title = title[: _TITLE_CHARACTERS_MAX - 1] + "…"
-        return [
-            title,
-            {**arguments, "under": self._under, "key": f"map:{self._key}:{sent.position}"},
-        ]
+        key = f"map:{self._key}:{sent.number}"
+        return [title, {**self._options, **batch, **arguments, "under": self._under, "key": key}]
 
     def _collect(self, ended: list[dict[str, Any]]) -> None:
         if not self.is_read and any("swarm" in end for end in ended):
@@ -226,11 +245,30 @@ def _draw(line: str) -> None:
     sys.stderr.flush()
 
 
+def check_inputs(inputs: object) -> None:
+    if not isinstance(inputs, Iterable | AsyncIterable) or isinstance(inputs, str | bytes):
+        raise UsageError(
+            f"the inputs are a {type(inputs).__name__}",
+            hint="pass a list or another iterable, with one value for each task",
+        )
+
+
+def task_options(
+    *, timeout: object, retries: object, priority: object, fields: Mapping[str, Any] | None
+) -> dict[str, Any]:
+    """Return the arguments of `create` that all the tasks of a map share."""
+    given = {
+        "set": pairs(task_fields(timeout=timeout, retries=retries, fields=fields) or None),
+        "priority": None if priority is None else str(priority),
+    }
+    return masked({name: value for name, value in given.items() if value is not None})
+
+
 def refuse_extra(arguments: tuple[object, ...]) -> None:
     """The `map` of most other libraries takes a function first."""
     if arguments:
         raise UsageError(
-            "map takes only the inputs, and `under` and `key` by name",
+            "map takes only the inputs, and its options by name",
             hint="give the function to m.serve(handler), and the inputs to m.map(inputs)",
         )
 

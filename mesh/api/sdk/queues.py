@@ -151,6 +151,9 @@ class PolledQueue:
     async def spend(self, _task: str, _attempt: int, _spent: list[list[Any]]) -> News:
         raise Unsupported.of("task.spend")
 
+    async def step(self, _task: str, _attempt: int, **_: Any) -> News:
+        raise Unsupported.of("task.step", "0.7.0")
+
     async def end(self, call: Call, _attempt: int) -> ClaimState | None:
         """End a loop's run; return the claim's state if it was lost. Then only a result counts."""
         task = call.arguments["node"]
@@ -264,6 +267,9 @@ class NodeQueue:
 
     async def spend(self, task: str, attempt: int, spent: list[list[Any]]) -> News:
         return News.of(await self._report(task, attempt=attempt, spent=spent))
+
+    async def step(self, task: str, attempt: int, **facts: Any) -> News:
+        return News.of(await self._report(task, attempt=attempt, **facts))
 
     async def end(self, call: Call, attempt: int) -> ClaimState | None:
         """End a loop's run. The node decides whether a lost claim may still report."""

@@ -8,8 +8,8 @@ news and the program's calls, interrupts the code, and reports the outcome.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from enum import Enum, auto
 from functools import partial
@@ -25,6 +25,7 @@ from mesh.api.sdk.interruption import CLEAN_UP_S, Interruption
 from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.queues import Watched
 from mesh.api.sdk.spending import Spending
+from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.trace import Trace
 from mesh.api.sdk.values import result_arguments
 from mesh.core.errors import Conflict, Denied, MeshError, Precondition, UsageError
@@ -55,6 +56,8 @@ class Run:
 
     Attributes:
         on_termination: Is called when the run is first asked to end.
+        lending_job: Under `serve`, a block in which another task may use this run's job.
+        scope: Encloses all its steps.
     """
 
     def __init__(self, view: dict[str, Any], claims: Claims) -> None:
@@ -64,8 +67,13 @@ class Run:
         self.attempt = Attempt(0.0, is_cooperative=True)
         self.trace = Trace(self.link.home, self.id, self.number)
         self.on_termination: Callable[[], object] = bool
+        self.lending_job: Callable[[], AbstractAsyncContextManager[None]] | None = None
+        self.scope = Scope()
         self.is_settled = self.has_met_stop = False
-        self._spent = Spending()
+        self._was_cancelled = False
+        #: The calls under way after which a stop leaves time to store what has been paid for.
+        self._sparing = 0
+        self.spent = Spending()
         self._interruption: Interruption | None = None
         self._began_s: float | None = None
         #: The news that is kept back, while any is.
@@ -85,6 +93,10 @@ class Run:
     @property
     def is_from_loop(self) -> bool:
         return self.origin is not Origin.CLAIM
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self._was_cancelled or bool(self._interruption and self._interruption.was_felt)
 
     def _handle(self, event: events.Event) -> None:
         # None of a handler's deadlines is the attempt's, so it needs no time.
@@ -127,9 +139,18 @@ class Run:
         """Record that the program has ended the claim by itself."""
         self._handle(events.Concluded(state))
 
-    def note_archived(self) -> None:
-        """Record that the run has archived its own task, which does not withdraw its work."""
-        self._has_archived_itself = True
+    def note_archived(self, items: Iterable[Mapping[str, Any]]) -> None:
+        """Record what the run has archived. If that is its own task, it still completes it."""
+        self._has_archived_itself |= any(item["id"] == self.id for item in items)
+
+    async def note_made(self, items: list[str]) -> None:
+        """Have the items that the run has created under a key kept for its task's later runs."""
+        era = self.scope.innermost().era
+        # An agent that may not write to its task can still create items.
+        with suppress(Denied) if era is None else nullcontext():
+            await even_if_cancelled(
+                partial(self.link.repeated, "steps_made", node=self.id, items=items, era=era)
+            )
 
     def lose(self, state: ClaimState = ClaimState.SUPERSEDED) -> None:
         # The result of a claim by hand is always sent, so that the program gets the refusal.
@@ -143,7 +164,7 @@ class Run:
         was_running = not self.attempt.must_terminate
         self._handle(event)
         if self.attempt.must_terminate and self._interruption is not None:
-            self._interruption.cancel()
+            (self._interruption.cancel_later if self._sparing else self._interruption.cancel)()
         if self.attempt.must_terminate and was_running:
             self.on_termination()
 
@@ -165,31 +186,63 @@ class Run:
         """Return the exception with which a call of the program ends the run."""
         self.has_met_stop = True
         self._handle(events.Interrupted())
+        for scope in self.scope.innermost().lineage():
+            scope.is_spoilt = True
         if self._interruption is not None:
             self._interruption.cancel_later()
+            if self.attempt.must_terminate:
+                self._interruption.cancel()
         return Stopped(message, hint=STOPPED_HINT)
 
     @contextmanager
-    def halting(self) -> Iterator[None]:
+    def halting(self, *, at_once: bool = False) -> Iterator[None]:
         """Around a call on the task: end code that has ignored `Stopped` before, for certain."""
-        has_ignored_stop = self.has_met_stop
+        is_for_certain = at_once or self.has_met_stop
         try:
             yield
         except Stopped as stop:
-            if has_ignored_stop and CURRENT.get() is self and not self.is_settled:
+            if is_for_certain and CURRENT.get() is self and not self.is_settled:
                 raise Halted(self.id, stop.message) from None
             raise
 
-    async def spend(self, model: str, amounts: dict[str, Any], *, last: bool) -> None:
-        self._spent.add(model, amounts)
+    async def report_spending(self, *, last: bool) -> None:
+        """Report `spent`, to which a call has just been added."""
         is_cancelled = self._interruption is not None and self._interruption.has_begun
         self._handle(events.Paid(is_last=last and not is_cancelled))
-        await even_if_cancelled(self._send_spending)
+        # A step that ends after this call is stored first, so that the call is not made again.
+        step = self.scope.innermost()
+        may_finish = step is not self.scope and not step.was_spared
+        with self._spared() if may_finish else nullcontext():
+            await even_if_cancelled(self._send_spending)
+        if may_finish and not step.is_spoilt:
+            step.was_spared = self.attempt.must_terminate or self.attempt.is_interrupted
+        else:
+            self.raise_if_stopped()
+
+    @contextmanager
+    def _spared(self) -> Iterator[None]:
+        self._sparing += 1
+        try:
+            yield
+        finally:
+            self._sparing -= 1
+
+    def begin_step(self) -> None:
+        """Raise Stopped if no further step may be computed."""
+        self._handle(events.Paid(is_last=False))
         self.raise_if_stopped()
+
+    async def send_step(self, step: Mapping[str, Any], *, is_alone: bool) -> None:
+        """Store a step. If no other is under way, the run may be told to make way for others."""
+        with self._spared():
+            queue = await self.claims.queue()
+            given = {name: value for name, value in step.items() if value is not None}
+            news = await queue.step(self.id, self.number, step=given, between_steps=is_alone)
+            self.note_state(*news)
 
     async def _send_spending(self) -> None:
         queue = await self.claims.queue()
-        self.note_state(*await queue.spend(self.id, self.number, self._spent.spent))
+        self.note_state(*await queue.spend(self.id, self.number, self.spent.spent))
 
     # -- the code -------------------------------------------------------------------------------
 
@@ -211,6 +264,7 @@ class Run:
         finally:
             self._interruption = None
             if interruption.was_felt:
+                self._was_cancelled = True
                 self._handle(events.Interrupted())
             if interruption.has_overrun:
                 self._warn_of_overrun()
@@ -361,7 +415,7 @@ class Run:
             await self.claims.polled.end_directly(call)
 
 
-async def even_if_cancelled(send: Callable[[], Awaitable[None]]) -> None:
+async def even_if_cancelled(send: Callable[[], Awaitable[object]]) -> None:
     """Send what has been paid for. A cancellation waits only briefly for that."""
     try:
         await send()

@@ -6,9 +6,9 @@ import contextvars
 import inspect
 import math
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import CancelledError
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -17,7 +17,8 @@ import anyio.lowlevel
 from anyio.abc import TaskGroup
 from anyio.from_thread import BlockingPortal
 
-from mesh.api.sdk.errors import Halted, Stopped, Unsupported, log_warning
+from crdt.classes import define
+from mesh.api.sdk.errors import Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import members
 from mesh.api.sdk.helpers import asyncio_task
 from mesh.api.sdk.interruption import CLEAN_UP_S
@@ -35,6 +36,9 @@ HELD_S: Final = CLEAN_UP_S + 2
 #: claims for others. More would make the batches smaller.
 _REQUESTS_MAX: Final = 3
 _SIGNAL_POLL_S: Final = 0.2
+#: The runs that wait in `task.map` without a job. A further one is deferred for a while. Guesses.
+WAITING_MAX: Final = 1_000
+_DEFERRED_S: Final = 30
 
 
 class Served(Protocol):
@@ -66,6 +70,9 @@ class Server:
         self._loop, self._wanted, self._handler, self._new_task = loop, wanted, handler, new_task
         self._is_async = any(map(inspect.iscoroutinefunction, (handler, type(handler).__call__)))
         self._jobs, self._free, self._grace_s = jobs, jobs, grace_s
+        #: `_free` jobs may ask for tasks. `_busy` ones run a handler, which one that waits in
+        #: `task.map` does not count as.
+        self._busy = self._waiting = 0
         self._freed, self._finished, self._ended = anyio.Event(), anyio.Event(), anyio.Event()
         self._scope = anyio.CancelScope()
         self._takers = {anyio.CancelScope() for _ in range(min(jobs, _REQUESTS_MAX))}
@@ -158,7 +165,7 @@ class Server:
     async def _take(self, group: TaskGroup, scope: anyio.CancelScope) -> None:
         with scope:
             while True:
-                while not self._free:
+                while self._free <= 0:
                     await self._freed.wait()
                 reserved, self._free = self._free, 0
                 claims = await self._loop.take(self._wanted, reserved)
@@ -180,7 +187,9 @@ class Server:
         """Run the handler in this task of the event loop, which is the job's own."""
         run = task._run  # noqa: SLF001 - hidden only from handlers
         run.on_termination = partial(self._note_termination, run)
+        run.lending_job = _Loan(self._lend, self._reclaim).during
         try:
+            await self._become_busy()
             await task._prepare(Origin.SERVE, self._loop, claim.input)  # noqa: SLF001 - likewise
             await anyio.lowlevel.checkpoint_if_cancelled()
             run.begin()
@@ -193,7 +202,26 @@ class Server:
         finally:
             self._runs.discard(run)
             self._held_at_s.pop(run, None)
+        self._busy -= 1
         self._give_back(1)
+
+    async def _become_busy(self) -> None:
+        """Wait for a turn. Runs that return from a wait may have taken the job that was free."""
+        try:
+            while self._busy >= self._jobs:
+                await self._freed.wait()
+        finally:
+            self._busy += 1
+
+    def _lend(self) -> None:
+        if self._waiting >= WAITING_MAX:
+            raise Snooze(_DEFERRED_S)
+        self._waiting, self._busy = self._waiting + 1, self._busy - 1
+        self._give_back(1)
+
+    async def _reclaim(self) -> None:
+        self._waiting, self._free = self._waiting - 1, self._free - 1
+        await self._become_busy()
 
     async def _handle(self, task: Served, run: Run) -> None:
         CURRENT.set(run)
@@ -251,6 +279,31 @@ class Server:
             return True
         # At its end, `asyncio.run` cancels each task directly.
         return self._host.cancelling() > self._host_cancellations
+
+
+@define
+class _Loan:
+    """Lends one run's job for as long as any of its maps waits."""
+
+    _lend: Callable[[], None]
+    _reclaim: Callable[[], Awaitable[None]]
+    _maps: int = 0
+
+    @asynccontextmanager
+    async def during(self) -> AsyncIterator[None]:
+        if not self._maps:
+            self._lend()
+        self._maps += 1
+        has_ended_well = False
+        try:
+            yield
+            has_ended_well = True
+        finally:
+            self._maps -= 1
+            if not self._maps:
+                # A run that is ending does not wait for its turn.
+                with anyio.move_on_after(None if has_ended_well else 0):
+                    await self._reclaim()
 
 
 def _thread_context() -> contextvars.Context:

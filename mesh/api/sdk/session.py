@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from abc import abstractmethod
-from collections.abc import AsyncIterable, Callable, Iterable
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
 from pathlib import Path
@@ -18,7 +18,7 @@ from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.events import Checkpoint, Events, Stream
 from mesh.api.sdk.interruption import CLEAN_UP_S
 from mesh.api.sdk.link import Caller
-from mesh.api.sdk.mapping import Batch, Map, refuse_extra
+from mesh.api.sdk.mapping import Batch, Map, refuse_extra, task_options
 from mesh.api.sdk.queues import Wanted
 from mesh.api.sdk.results import result_of
 from mesh.api.sdk.run import CURRENT, RELEASE_S_MAX, Origin, Run
@@ -34,6 +34,7 @@ from mesh.operations.specs import OPERATIONS
 
 #: The operations that can return a task that they have claimed.
 _CLAIMING_OPERATIONS: Final = frozenset({"claim", "ready", "steal", "done"})
+_OF_A_RUN: Final = frozenset({"archive", "answer", "create", "values_create"})
 _Task = TypeVar("_Task", bound=ClaimedTask)
 
 
@@ -57,8 +58,8 @@ class Session(Aliases):
             return await self._ask_unknown(operation, args)
         if operation == "prune" and "MESH_TASK_ID" in os.environ:
             raise Denied("a task's program may not prune", hint="a person can run `mesh prune`")
-        if operation == "archive" and (run := CURRENT.get()) is not None:
-            return await self._archive_during(run, args)
+        if operation in _OF_A_RUN and (run := CURRENT.get()) is not None and not run.is_settled:
+            return await self._ask_during(run, operation, args)
         with self.state.claims.performing(operation, str(args.get("node"))):
             result = await self.perform(operation, args)
         if operation in _CLAIMING_OPERATIONS:
@@ -68,13 +69,23 @@ class Session(Aliases):
                         await self.state.claims.note_claimed(task)
         return result
 
-    async def _archive_during(self, run: Run, args: dict[str, Any]) -> Any:
-        """A block may tidy its own task away, and still completes it."""
-        with run.holding_news():
-            result = await self.perform("archive", args)
-            archived = result if isinstance(result, list) else [result]
-            if any(view["id"] == run.id for view in archived):
-                run.note_archived()
+    async def _ask_during(self, run: Run, operation: str, args: dict[str, Any]) -> Any:
+        """Perform an operation that means more when a task's handler or block calls it."""
+        if operation == "archive":
+            with run.holding_news():
+                result = await self.perform(operation, args)
+                run.note_archived(result if isinstance(result, list) else [result])
+            return result
+        if not await self.state.link.has_runs():
+            return await self.perform(operation, args)
+        if operation == "answer":
+            return await self.perform(operation, {**args, "from_run": True})
+        result = await self.perform(operation, args)
+        creations = [more for _, more in args["tasks"]] if "tasks" in args else [args]
+        created = result["created"] if "tasks" in args else [result]
+        keyed = [it["id"] for it, more in zip(created, creations, strict=False) if more.get("key")]
+        if keyed and run.link.home == self.state.link.home:
+            await run.note_made(keyed)
         return result
 
     async def _ask_unknown(self, operation: str, args: dict[str, Any]) -> Any:
@@ -196,6 +207,10 @@ class Session(Aliases):
         *extra: Never,
         under: Named | None = None,
         key: str | None = None,
+        timeout: Duration | None = None,
+        retries: int | None = None,
+        priority: int | str | None = None,
+        set: Mapping[str, Any] | None = None,  # noqa: A002 - as for `create`
     ) -> Map:
         """
         Create a task for each input, and yield an `Outcome` as each ends.
@@ -208,9 +223,15 @@ class Session(Aliases):
             under: The parent of the tasks.
             key: A name for the batch. A later call with the same parent and key finds its tasks
                 and yields all their outcomes. It raises Conflict at an input that differs.
+            timeout: As for `create`.
+            retries: As for `create`.
+            priority: As for `create`.
+            set: As for `create`.
         """
         refuse_extra(extra)
-        return Map(Batch(self.state.waits, self.state.link, inputs, name_of(under), key), inputs)
+        options = task_options(timeout=timeout, retries=retries, priority=priority, fields=set)
+        waits, link = self.state.waits, self.state.link
+        return Map(Batch(waits, link, inputs, name_of(under), key, options=options), inputs)
 
     async def result(
         self, task: Named, timeout_s: float | None = None, *, raise_if_stuck: bool = False

@@ -11,12 +11,15 @@ from typing import Any, Final
 
 from attrs import define, field
 
+from mesh.api.sdk.errors import log_warning
+from mesh.api.sdk.responses import calls_of
 from mesh.core.errors import UsageError
 from mesh.core.tariffs import Tariff, zero_cost_warning
 from mesh.operations.arguments import check
-from mesh.operations.specs.policy import SPENT
+from mesh.operations.specs.policy import COUNT_MAX, SPENT
 
 _GIT_S_MAX: Final = 5
+_warned: Final[set[str]] = set()
 
 
 @cache
@@ -43,24 +46,47 @@ class Spending:
             for (tariff, _), part in self._parts.items()
         ]
 
-    def add(self, model: str, amounts: Mapping[str, Any]) -> None:
+    def add_response(self, response: object, model: str, provider: str) -> None:
+        """Add the calls that *response* reports; *model* and *provider* replace its own."""
+        for call in calls_of(response):
+            if call.doubt:
+                counted = " and ".join(f"{n:,} {kind}" for kind, n in call.amounts.items())
+                _warn_once(
+                    f"{call.doubt}, so task.spend has counted it cautiously",
+                    f", as {counted.replace('_', ' ')}; pass a whole response (of a stream, the "
+                    "final one, with its usage), or `cost`",
+                )
+            amounts = {name: min(count, COUNT_MAX) for name, count in call.amounts.items()}
+            self.add(model or call.model, amounts, provider or call.provider)
+
+    def add(self, model: str, amounts: Mapping[str, Any], provider: str = "") -> None:
         """Add one call. Raises UsageError."""
         check(SPENT, given := dict(amounts))
         if not given:
-            raise UsageError("task.spend was given no amount", hint="pass `cost`, or tokens")
-        fresh = given.get("input_tokens", 0)
-        written = max(given.get("cache_write_tokens", 0), given.get("cache_write_1h_tokens", 0))
-        if written > fresh:
             raise UsageError(
-                f"{written} tokens were written to the cache, but input_tokens is {fresh}",
-                hint="include the written tokens in input_tokens",
+                "task.spend was given no amount", hint="pass a response, `cost`, or tokens"
             )
+        written = max(given.get("cache_write_tokens", 0), given.get("cache_write_1h_tokens", 0))
+        if written > given.get("input_tokens", 0):
+            # Anthropic counts them apart. The call has been paid for, so this is no time to raise.
+            _warn_once(
+                "task.spend has added cache_write_tokens to input_tokens, which omitted them",
+                "; pass the provider's response in place of its counts",
+            )
+            given["input_tokens"] = min(given.get("input_tokens", 0) + written, COUNT_MAX)
         given["cache_write_tokens"] = written
         if model and model in free_models():
             given["cost"] = 0
         elif given.get("cost") == 0 and any(given.values()):
             del given["cost"]
             warnings.warn(zero_cost_warning(model), stacklevel=1)
-        tariff = Tariff.of(model, fresh + given.get("cached_tokens", 0))
+        name = f"{provider}/{model}" if provider and model else model
+        tariff = Tariff.of(name, given.get("input_tokens", 0) + given.get("cached_tokens", 0))
         totals = self._parts.setdefault((tariff, "cost" in given), {})
         totals.update({name: totals.get(name, 0) + amount for name, amount in given.items()})
+
+
+def _warn_once(cause: str, rest: str) -> None:
+    if cause not in _warned:
+        _warned.add(cause)
+        log_warning(cause + rest)

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
+import inspect
 import json
 import math
 import sys
 from collections.abc import Mapping
 from datetime import date, time, timedelta
 from decimal import Decimal
+from enum import Enum
+from functools import cache, partial
 from pathlib import PurePath
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from uuid import UUID
 
 import attrs
@@ -18,6 +21,9 @@ import attrs
 from mesh.api.sdk.errors import log_warning
 from mesh.core.errors import UsageError
 from mesh.core.json_values import JSON, NESTING_MAX, TEXT, VALUE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from cattrs import Converter
 
 #: Seconds, or text such as `"30s"`.
 Duration: TypeAlias = str | float | timedelta
@@ -28,13 +34,53 @@ _HINT: Final = (
 )
 
 
-def json_text(value: object, name: str) -> str:
-    """Return *value* as JSON. Raises UsageError, which calls it *name*, if it has no such form."""
+def json_text(value: object, name: str, *, is_lenient: bool = False) -> str:
+    """
+    Return *value* as JSON. Raises UsageError, which calls it *name*, if it has no such form.
+
+    With *is_lenient*, dates, UUIDs, decimals, paths and enums get their usual form.
+    """
     try:
-        text = json.dumps(_plain(value, (name,)), ensure_ascii=False)
+        text = json.dumps(_plain(value, (name,), is_lenient=is_lenient), ensure_ascii=False)
     except (TypeError, ValueError) as error:
         raise UsageError(f"{name} has no JSON form: {error}", hint=_HINT) from error
     return _storable(text, name)
+
+
+def restored(text: str, kind: Any, name: str) -> Any:
+    """Return the value of the step *name* from its JSON; as an instance of *kind*, if given."""
+    value = json.loads(text)
+    if kind is None:
+        return value
+    from cattrs import transform_error  # noqa: PLC0415 - slow to import
+
+    try:
+        return _converter().structure(value, kind)
+    except Exception as error:
+        problems = "; ".join(transform_error(error)) if isinstance(error, ExceptionGroup) else error
+        wanted = getattr(kind, "__name__", kind)
+        raise UsageError(
+            f"the result of step {name!r} does not fit {wanted}: {problems}",
+            hint="if the class has changed, rename the step, or: mesh redrive --fresh TASK",
+        ) from error
+
+
+@cache
+def _converter() -> Converter:
+    from cattrs.preconf.json import make_converter  # noqa: PLC0415 - as above
+
+    converter: Converter = make_converter()
+    converter.register_structure_hook(UUID, lambda value, _: UUID(value))
+    converter.register_structure_hook(Decimal, lambda value, _: Decimal(value))
+    converter.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
+    converter.register_structure_hook_func(lambda kind: hasattr(kind, "model_dump"), _validated)
+    return converter
+
+
+def _validated(value: Any, model: Any) -> Any:
+    """Return a Pydantic model. Its dump has the names of its fields, and not their aliases."""
+    takes_names = "by_name" in inspect.signature(model.model_validate_json).parameters
+    return model.model_validate_json(json.dumps(value), **{"by_name": True} if takes_names else {})
 
 
 def result_arguments(value: object, *, is_strict: bool) -> dict[str, str]:
@@ -44,7 +90,7 @@ def result_arguments(value: object, *, is_strict: bool) -> dict[str, str]:
     if isinstance(value, str):
         return {"result": _storable(str.__str__(value), "the result"), "result_type": TEXT}
     if is_strict:
-        return {"result": json_text(value, "the result"), "result_type": JSON}
+        return {"result": json_text(value, "the result", is_lenient=True), "result_type": JSON}
     lossy: set[str] = set()
 
     def convert(other: object) -> object:
@@ -98,7 +144,8 @@ def _unpacked(value: Any) -> Any:
     return value
 
 
-def _plain(value: object, path: tuple[object, ...]) -> object:
+def _plain(value: object, path: tuple[object, ...], *, is_lenient: bool) -> object:
+    plain = partial(_plain, is_lenient=is_lenient)
     if len(path) > NESTING_MAX:
         raise _refusal(path[:1], f"contains itself, or nests more than {NESTING_MAX} levels deep")
     if isinstance(value, float) and not math.isfinite(value):
@@ -106,15 +153,26 @@ def _plain(value: object, path: tuple[object, ...]) -> object:
     if isinstance(value, str | int | float | None):
         return value
     if isinstance(value, list | tuple):
-        return [_plain(member, (*path, index)) for index, member in enumerate(value)]
+        return [plain(member, (*path, index)) for index, member in enumerate(value)]
     if isinstance(value, Mapping):
         for key in value:
             if not isinstance(key, str):
                 raise _refusal(path, f"has the {type(key).__name__} key {key!r:.40}, not a string")
-        return {key: _plain(member, (*path, key)) for key, member in value.items()}
-    if (form := _unpacked(value)) is value:
+        return {key: plain(member, (*path, key)) for key, member in value.items()}
+    if (form := _unpacked(value)) is value and is_lenient:
+        form = _usual_form(value)
+    if form is value:
         raise _refusal(path, f"is of type {type(value).__name__}, which has no JSON form")
-    return _plain(form, path)
+    return plain(form, path)
+
+
+def _usual_form(value: object) -> object:
+    """Return what Pydantic and most JSON libraries make of a value; itself if they refuse it."""
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, date | time):
+        return value.isoformat()
+    return str(value) if isinstance(value, _TEXTUAL) else value
 
 
 def _refusal(path: tuple[object, ...], problem: str) -> UsageError:
@@ -140,3 +198,25 @@ def seconds_of(duration: object, name: str) -> float:
             hint='pass seconds, a timedelta, or text like "30s"',
         )
     return seconds
+
+
+def task_fields(
+    *, timeout: object, retries: object, fields: Mapping[str, Any] | None
+) -> dict[str, Any]:
+    """Return a new task's *fields*, with those for which `timeout` and `retries` stand."""
+    given = dict(fields or {})
+    seconds = None if timeout is None else math.ceil(seconds_of(timeout, "timeout"))
+    if seconds == 0:
+        raise UsageError(f"invalid timeout: {timeout!r:.40}", hint="pass a second or more, or None")
+    if retries is not None and (type(retries) is not int or retries < 0):
+        raise UsageError(f"invalid retries: {retries!r:.40}", hint="pass a whole number from 0")
+    options = {
+        "timeout": ("max_duration", seconds and f"{seconds}s"),
+        "retries": ("max_retries", retries),
+    }
+    for option, (name, value) in options.items():
+        if value is not None and name in given:
+            raise UsageError(f"`{option}` and set={{{name!r}: …}} are the same", hint="pass one")
+        if value is not None:
+            given[name] = value
+    return given

@@ -12,8 +12,8 @@ from typing import Any, TypeAlias
 from mesh.api.sdk.documents import Named, Worknode, as_json, assigned, joined, name_of, pairs
 from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import masked
-from mesh.api.sdk.values import json_text
-from mesh.core.errors import Conflict
+from mesh.api.sdk.values import Duration, json_text, task_fields
+from mesh.core.errors import Conflict, UsageError
 
 # `list` is a method below.
 Worknodes: TypeAlias = list[Worknode]
@@ -47,6 +47,9 @@ class Verbs:
         after: Iterable[Named] = (),
         key: str | None = None,
         input: Any = None,  # noqa: A002 - as `task.input`
+        timeout: Duration | None = None,
+        retries: int | None = None,
+        attach: Iterable[str | Path] | str | Path = (),
     ) -> Worknode:
         """
         Create a task or other item; *kind* is its type, and *after* lists its dependencies.
@@ -54,14 +57,19 @@ class Verbs:
         *key* makes the call idempotent: if the parent has a child with that key, it is returned
         unchanged. *input* is a value for the task's worker, which reads it as `task.input`. If it
         differs from the input of that child, Conflict is raised.
+
+        *timeout* limits each run, and *retries* how often a failed one is repeated. The files in
+        *attach* are there before any worker starts.
         """
+        fields = task_fields(timeout=timeout, retries=retries, fields=set)
         arguments = {
             "title": title,
             "kind": kind,
             "under": name_of(under),
             "priority": None if priority is None else str(priority),
             "due": as_json(due),
-            "set": pairs(set),
+            "set": pairs(fields or set),
+            "attach": _absolute_paths(attach) or None,
             "after": [name_of(other) for other in after],
             "key": key,
         }
@@ -94,6 +102,7 @@ class Verbs:
         archived: bool = False,
         past: Named | None = None,
         limit: int | None = None,
+        batch: str | None = None,
     ) -> Worknodes:
         """List items in tree order. For the next page, pass the last item received as *past*."""
         result = await self.ask(
@@ -105,6 +114,7 @@ class Verbs:
             archived=archived,
             past=name_of(past),
             limit=limit,
+            batch=batch,
         )
         return [Worknode(view) for view in result]
 
@@ -189,22 +199,63 @@ class Verbs:
         """
         return Worknode(await self.ask("ask", node=name_of(node), text=text))
 
-    async def answer(self, node: Named, text: str) -> Worknode:
+    async def answer(self, node: Named, text: str, *, question: str | None = None) -> Worknode:
         """
         Answer the question that an agent asked about a task, so that the task can resume.
 
-        `show` lists the question and the answer under `questions`.
+        *question* is the `id` of one of several open questions. `show` lists the questions and
+        their answers under `questions`.
         """
-        return Worknode(await self.ask("answer", node=name_of(node), text=text))
+        return Worknode(await self.ask("answer", node=name_of(node), text=text, question=question))
 
     async def questions(self, *, under: Named | None = None) -> Documents:
-        """List the open questions, each with its `task` and `text`."""
+        """List the open questions, each with its `id`, `task` and `text`."""
         result: Documents = await self.ask("questions", under=name_of(under))
         return result
 
-    async def cancel(self, node: Named, *, reason: str | None = None) -> Worknode:
-        """Cancel a task, which also stops its run."""
-        return Worknode(await self.ask("cancel", node=name_of(node), reason=reason))
+    async def cancel(
+        self, node: Named | None = None, *, reason: str | None = None, batch: str | None = None
+    ) -> Worknode:
+        """
+        Cancel a task, which also stops its run.
+
+        With *batch*, cancel the tasks of the `map` with that key, below *node* if that is given.
+        """
+        place = {"node" if batch is None else "under": name_of(node)}
+        return Worknode(await self.ask("cancel", **place, reason=reason, batch=batch))
+
+    async def redrive(
+        self, node: Named | None = None, *, batch: str | None = None, fresh: bool = False
+    ) -> Worknodes:
+        """
+        Run the failed tasks at and below *node* again, or those of the `map` with the key *batch*.
+
+        With *fresh*, their steps are discarded.
+        """
+        if node is None and batch is None:
+            raise UsageError("m.redrive needs an item or a batch", hint='"/" means every task')
+        result = await self.ask("redrive", node=name_of(node), batch=batch, fresh=fresh or None)
+        return [Worknode(view) for view in result]
+
+    async def schedule(
+        self,
+        cron: str,
+        title: str,
+        *,
+        key: str,
+        under: Named | None = None,
+        input: Any = None,  # noqa: A002 - as `task.input`
+        timezone: str | None = None,
+    ) -> Worknode:
+        """
+        Create the task *title* at the times of the expression *cron*, once among all machines.
+
+        This returns the trigger. A later call with the same *under* and *key* replaces it.
+        *timezone*, such as `"Europe/Berlin"`, is by default that of the node.
+        """
+        given = masked({"input": None if input is None else json_text(input, "the input")})
+        arguments = {"cron": cron, "title": title, "key": key, "timezone": timezone, **given}
+        return Worknode(await self.ask("schedule", under=name_of(under), **arguments))
 
     async def agents(self) -> Documents:
         """List the agents and the tasks that they are working on."""
@@ -237,8 +288,7 @@ class Verbs:
         pin: bool = False,
     ) -> Documents:
         """Attach one or more local files to a task."""
-        paths = [files] if isinstance(files, str | Path) else files
-        absolute = [_absolute(path) for path in paths]
+        absolute = _absolute_paths(files)
         result: Documents = await self.ask(
             "attach", node=name_of(node), files=absolute, name=name, role=role, pin=pin
         )
@@ -265,6 +315,10 @@ class Verbs:
         folder = None if save is None else _absolute(save)
         result: Documents = await self.ask("artifacts", node=name_of(node), save=folder)
         return result
+
+
+def _absolute_paths(files: Iterable[str | Path] | str | Path) -> list[str]:
+    return [_absolute(path) for path in ([files] if isinstance(files, str | Path) else files)]
 
 
 def _absolute(path: str | Path) -> str:

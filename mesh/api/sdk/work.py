@@ -6,15 +6,17 @@ These are classes rather than generators, because trio forbids yielding inside a
 
 from __future__ import annotations
 
+import inspect
 import json
 import logging
 import math
 import os
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager
 from decimal import Decimal
+from functools import partial
 from numbers import Integral, Real
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
@@ -22,11 +24,15 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 import anyio
 
 from mesh.api.sdk.documents import Named, Worknode, joined, name_of
-from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported
+from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.helpers import masked, require_process
 from mesh.api.sdk.loop import Loop
+from mesh.api.sdk.mapping import check_inputs, task_options
 from mesh.api.sdk.queues import Wanted
 from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
+from mesh.api.sdk.step_scopes import SCOPE
+from mesh.api.sdk.steps import Steps
+from mesh.api.sdk.values import Duration, restored, seconds_of
 from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.core.workers import ClaimState
 
@@ -45,7 +51,10 @@ _log: Final = logging.getLogger("mesh")
 class ClaimedTask(Worknode):
     """A task that this agent has claimed, with the `result` to submit when the work ends."""
 
-    __slots__ = ("_has_values", "_input", "_outer", "_run", "reported_s", "result", "session")
+    __slots__ = (
+        "_answered", "_has_values", "_input", "_outer", "_run", "_steps", "reported_s", "result",
+        "session",
+    )  # fmt: skip
 
     def __init__(self, found: dict[str, Any], session: Session) -> None:
         super().__init__(found)
@@ -54,6 +63,9 @@ class ClaimedTask(Worknode):
         self.result: Any = None
         self.reported_s = -math.inf
         self._run = Run(found, session.state.claims)
+        self._steps = Steps(self._run, session.state.waits)
+        #: How often `ask` has returned the stored answer to each text.
+        self._answered: dict[str, int] = {}
         self._input: Any = None
         self._has_values = True
         #: The run inside whose block this one's began.
@@ -150,9 +162,63 @@ class ClaimedTask(Worknode):
             run.lose()
         run.raise_if_stopped()
 
-    async def _spend(self, model: str | None, *, last: bool, **amounts: Any) -> None:
+    async def _spend(
+        self, model: str | None, provider: str | None, *, last: bool, **amounts: Any
+    ) -> None:
+        spent, names = self._run.spent, (str(model or ""), str(provider or ""))
         given = {name: _number(value) for name, value in amounts.items() if value is not None}
-        await self._run.spend(str(model or ""), given, last=last)
+        if isinstance(given.get("cost", 0), Real | str):
+            spent.add(names[0], given, names[1])
+        else:
+            spent.add_response(given.pop("cost"), *names)
+            if given:
+                log_warning(f"task.spend was given a response, so it ignores {', '.join(given)}")
+        await self._run.report_spending(last=last)
+
+    def _question(
+        self, text: str, *, again: bool, timeout: Duration | None, default: Any
+    ) -> Callable[[], Awaitable[Any]]:
+        """Number a call of `ask`, and return what performs it."""
+        if default is not None and timeout is None:
+            raise UsageError("`default` is the answer after a timeout", hint="pass `timeout` too")
+        if not again and timeout is None:
+            return partial(self._ask, text)
+        ask = self._step_question("ask", text, timeout)
+
+        async def answer() -> Any:
+            return default if (given := await ask()) is None else given
+
+        return answer
+
+    def _confirmation(self, text: str, timeout: Duration | None) -> Callable[[], Awaitable[bool]]:
+        ask = self._step_question("confirm", text, timeout)
+
+        async def is_confirmed() -> bool:
+            return await ask() == "yes"
+
+        return is_confirmed
+
+    def _step_question(
+        self, kind: str, text: str, timeout: Duration | None
+    ) -> Callable[[], Awaitable[str | None]]:
+        timeout_s = None if timeout is None else seconds_of(timeout, "timeout")
+        scope, is_confirmation = self._steps.scope(kind, text), kind == "confirm"
+        return partial(
+            self._steps.question, scope, text, is_confirmation=is_confirmation, timeout_s=timeout_s
+        )
+
+    def _mapping(
+        self, name: str, inputs: Iterable[Any], under: Named, options: Mapping[str, Any]
+    ) -> Callable[[], Awaitable[list[Any]]]:
+        check_inputs(inputs)
+        if (parent := name_of(under)) is None:
+            raise UsageError("task.map needs `under`", hint="name an item outside the task")
+        scope = self._steps.scope("map", name)
+        return partial(self._steps.map, scope, name, list(inputs), parent, options)
+
+    async def _halting(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
+        with self._run.halting(at_once=at_once):
+            return await call()
 
     async def _ask(self, text: str) -> str:
         run = self._run
@@ -161,12 +227,22 @@ class ClaimedTask(Worknode):
             raise Unsupported.of("task.ask")
         asked = str(masked({"text": text})["text"]).strip()
         for question in reversed((await self.session.show(self)).get("questions", ())):
-            if question["text"] == asked and question["answer"]:
+            answer = question["answer"] if not question.get("confirmation") else None
+            if question["text"] == asked and answer and not answer.get("timed_out"):
+                self._warn_if_repeated(asked)
                 return str(question["answer"]["text"])
         run.raise_if_stopped()
         await run.link.repeated("ask", node=self.id, text=text)
         run.conclude(ClaimState.BLOCKED)
         raise run.stopped(f"task {self.short} waits for an answer")
+
+    def _warn_if_repeated(self, text: str) -> None:
+        self._answered[text] = self._answered.get(text, 0) + 1
+        if self._answered[text] == 2:
+            log_warning(
+                f"task {self.short} has asked {text!r:.80} again, and gets the same stored answer "
+                "without a person; use task.confirm, or task.ask(text, again=True)"
+            )
 
     async def _add_to_log(self, text: object) -> None:
         self._run.trace.add(str(text))
@@ -217,9 +293,10 @@ class Task(ClaimedTask):
 
     async def spend(
         self,
-        cost: float | None = None,
+        cost: float | object | None = None,
         *,
         model: str | None = None,
+        provider: str | None = None,
         input_tokens: int | None = None,
         cached_tokens: int | None = None,
         output_tokens: int | None = None,
@@ -230,7 +307,9 @@ class Task(ClaimedTask):
         """
         Add one model call to the task's usage. Then raise Stopped if the run must end.
 
-        *cost* is in US dollars. Without it, a hard budget estimates it from *model* and the tokens.
+        *cost* is in US dollars, or is a response of OpenAI, Anthropic, Gemini or PydanticAI, whose
+        tokens are then priced. Without either, it is estimated from *model* and the tokens.
+        *provider*, such as `"groq"`, names the host whose prices apply.
         *last* says that the run is about to return. Neither a budget nor the brake then stops it,
         so the answer that was paid for is kept.
         *input_tokens* are those not read from the cache. They include *cache_write_tokens*, which
@@ -239,6 +318,7 @@ class Task(ClaimedTask):
         with self._run.halting():
             await self._spend(
                 model,
+                provider,
                 cost=cost,
                 input_tokens=input_tokens,
                 cached_tokens=cached_tokens,
@@ -248,15 +328,77 @@ class Task(ClaimedTask):
                 cache_write_1h_tokens=cache_write_1h_tokens,
             )
 
-    async def ask(self, text: str) -> str:
+    def ask(
+        self,
+        text: str,
+        *,
+        again: bool = False,
+        timeout: Duration | None = None,
+        default: Any = None,
+    ) -> Coroutine[Any, Any, Any]:
         """
         Return a person's answer to the question *text*.
 
         Without an answer, this asks the question and raises Stopped. Once it is answered, the task
-        runs again from its start.
+        runs again from its start, and each call with that text returns the answer.
+
+        Args:
+            text: The question.
+            again: Make each call a question of its own.
+            timeout: Like *again*, and close the question after this long.
+            default: What is returned after the timeout.
         """
-        with self._run.halting():
-            return await self._ask(text)
+        return self._halting(self._question(text, again=again, timeout=timeout, default=default))
+
+    def confirm(self, text: str, timeout: Duration | None = None) -> Coroutine[Any, Any, bool]:
+        """
+        Return whether a person has said yes to *text*; False after *timeout*.
+
+        Each call is a question of its own. Until it is answered, this ends the run, by an exception
+        that `except Exception` does not catch. The task then runs again from its start, so put the
+        action, and whatever the text is made from, into steps.
+        """
+        return self._halting(self._confirmation(text, timeout), at_once=True)
+
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any = None,
+        **kwargs: Any,
+    ) -> Coroutine[Any, Any, Any]:
+        """
+        Call *function* with the other arguments, and store its result with the task.
+
+        When the task runs again, on any machine, this returns the stored result instead. A step is
+        known by *name*, and by how often that name has been used; its arguments are not compared.
+        Every run gets the result in its JSON form, or as an instance of the class *returns*.
+        """
+        scope, call = self._steps.scope("step", name), _step_call(function, args, kwargs)
+        return self._halting(partial(self._steps.compute, scope, call, returns))
+
+    def map(
+        self,
+        name: str,
+        inputs: Iterable[Any],
+        *,
+        under: Named,
+        timeout: Duration | None = None,
+        retries: int | None = None,
+        priority: int | str | None = None,
+        set: Mapping[str, Any] | None = None,  # noqa: A002 - as for `create`
+    ) -> Coroutine[Any, Any, list[Any]]:
+        """
+        Create a task below *under* for each input, and return their results in that order.
+
+        This is a step. Until it has finished, a later run reuses the tasks whose inputs are
+        unchanged. Under `serve`, the run's job is free meanwhile. The other arguments are those of
+        `m.map`. Raises TaskFailed once all have ended, if one has no result.
+        """
+        options = task_options(timeout=timeout, retries=retries, priority=priority, fields=set)
+        return self._halting(self._mapping(name, inputs, under, options))
 
     def is_report_due(self, percent: int) -> bool:
         """Whether `report` would send this value now. If so, the time is recorded."""
@@ -316,22 +458,29 @@ class BlockingTask(ClaimedTask):
         self._loop_thread = threading.current_thread()
 
     def _call(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:
+        return self._perform(partial(function, *args, **more))
+
+    def _perform(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
         require_process(self._pid)
         if self._run.is_settled and self._run.origin is Origin.SERVE:
             raise Stopped(f"the run of task {self.short} has ended", hint=STOPPED_HINT)
         if self._is_awaited():
-            return self._awaited(function(*args, **more))  # type: ignore[return-value]
-        with self._run.halting():
-            result: _T = self._call_loop(function, *args, **more)
+            return self._halting(call, at_once=at_once)  # type: ignore[return-value]
+        scope = SCOPE.get()
+
+        async def in_scope() -> _T:
+            # Not every event loop passes on the calling thread's context.
+            CURRENT.set(self._run)
+            SCOPE.set(scope)
+            return await call()
+
+        with self._run.halting(at_once=at_once):
+            result: _T = self._call_loop(in_scope)
         return result
 
     def _is_awaited(self) -> bool:
         """Whether a plain handler, such as a lambda, has passed its task on to a coroutine."""
         return self._run.origin is Origin.SERVE and threading.current_thread() is self._loop_thread
-
-    async def _awaited(self, call: Awaitable[_T]) -> _T:
-        with self._run.halting():
-            return await call
 
     def progress(self, percent: int, note: str | None = None) -> None:
         """Record the task's progress. Raises Conflict if this agent no longer has the claim."""
@@ -349,9 +498,10 @@ class BlockingTask(ClaimedTask):
 
     def spend(
         self,
-        cost: float | None = None,
+        cost: float | object | None = None,
         *,
         model: str | None = None,
+        provider: str | None = None,
         input_tokens: int | None = None,
         cached_tokens: int | None = None,
         output_tokens: int | None = None,
@@ -363,6 +513,7 @@ class BlockingTask(ClaimedTask):
         return self._call(
             self._spend,
             model,
+            provider,
             cost=cost,
             input_tokens=input_tokens,
             cached_tokens=cached_tokens,
@@ -372,9 +523,60 @@ class BlockingTask(ClaimedTask):
             cache_write_1h_tokens=cache_write_1h_tokens,
         )
 
-    def ask(self, text: str) -> str:
+    def ask(
+        self,
+        text: str,
+        *,
+        again: bool = False,
+        timeout: Duration | None = None,
+        default: Any = None,
+    ) -> Any:
         """Return a person's answer to the question *text*; see `Task.ask`."""
-        return self._call(self._ask, text)
+        return self._call(self._question(text, again=again, timeout=timeout, default=default))
+
+    def confirm(self, text: str, timeout: Duration | None = None) -> bool:
+        """Return whether a person has said yes to *text*; see `Task.confirm`."""
+        return self._perform(self._confirmation(text, timeout), at_once=True)
+
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any = None,
+        **kwargs: Any,
+    ) -> Any:
+        """Call *function* in this thread, unless its result is stored; see `Task.step`."""
+        steps = self._steps
+        scope, call = steps.scope("step", name), _step_call(function, args, kwargs)
+        if self._is_awaited():
+            return self._call(steps.compute, scope, call, returns)
+        if (text := self._call(steps.begin, scope)) is None:
+            outer = SCOPE.get()
+            SCOPE.set(scope)
+            try:
+                text = self._call(steps.store, scope, _without_await(call()))
+            finally:
+                SCOPE.set(outer)
+                if not self._run.is_settled:
+                    self._call_loop(steps.end, scope)
+        return restored(text, returns, scope.name)
+
+    def map(
+        self,
+        name: str,
+        inputs: Iterable[Any],
+        *,
+        under: Named,
+        timeout: Duration | None = None,
+        retries: int | None = None,
+        priority: int | str | None = None,
+        set: Mapping[str, Any] | None = None,  # noqa: A002 - as for `create`
+    ) -> list[Any]:
+        """Create a task for each input, and return their results; see `Task.map`."""
+        options = task_options(timeout=timeout, retries=retries, priority=priority, fields=set)
+        return self._call(self._mapping(name, inputs, under, options))
 
     def __enter__(self) -> Self:
         if self._run.origin is not Origin.SERVE:
@@ -395,6 +597,29 @@ class BlockingTask(ClaimedTask):
             return False
         self._leave_block()
         return self._call(self._run.settle, error, self.result)
+
+
+def _step_call(
+    function: object, args: tuple[Any, ...], kwargs: Mapping[str, Any]
+) -> Callable[[], Any]:
+    if callable(function):
+        return partial(function, *args, **kwargs)
+    if inspect.iscoroutine(function):
+        function.close()
+    raise UsageError(
+        f"a step needs a function, and got a {type(function).__name__}",
+        hint='do not call it yourself: task.step("name", function, argument)',
+    )
+
+
+def _without_await(value: Any) -> Any:
+    if not inspect.isawaitable(value):
+        return value
+    if inspect.iscoroutine(value):
+        value.close()
+    raise UsageError(
+        "a step of plain code cannot await its function", hint="make the handler an async function"
+    )
 
 
 def task_filters(under: Named | None, skills: Iterable[str] | None) -> dict[str, Any]:

@@ -55,7 +55,7 @@ UNKNOWN_RATES: Final = Rates(6.25, 0.5, 30.0, 6.25, 10.0)
 
 
 def rates_of(tariff: Tariff) -> Rates | None:
-    """Return the rates in the table, if it has the model. The first call takes about a second."""
+    """Return the rates in the table, if it has a price. The first call takes about a second."""
     return _rates_at(tariff, _this_hour())
 
 
@@ -68,7 +68,9 @@ def _this_hour() -> datetime:
 def _rates_at(tariff: Tariff, hour: datetime) -> Rates | None:
     for provider, model in _names(tariff.model):
         with suppress(LookupError, ValueError):
-            return _look_up(provider, tariff._replace(model=model), hour)
+            # A model that its maker serves for nothing costs money at other hosts.
+            if any(rates := _look_up(provider, tariff._replace(model=model), hour)):
+                return rates
     return None
 
 

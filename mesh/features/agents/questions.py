@@ -4,14 +4,20 @@ Questions and answers on a task.
 Both are stored as comments with a `type`, so nodes of earlier versions show them too. An answer
 names the open questions that its author's node had, and applies only to those. One of a node up to
 0.5.0 names none, and applies to all unanswered questions before it.
+
+A *step question* belongs to one call of `task.confirm`, or of `task.ask` with `again` or a timeout.
+It records that call's key, so no other call can use its answer.
 """
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypedDict
+import hashlib
+from base64 import b32encode
+from typing import Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
+from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append, SetRegister
 from mesh.operations.context import Context
@@ -21,37 +27,88 @@ from mesh.worknode.lifecycle.facts import PREFIX_BYTES
 from mesh.worknode.reading import log, register
 from mesh.worknode.text import Json, from_json, iso, to_json
 
-_COMMENTS: Final = "comments"
+COMMENTS: Final = "comments"
 _PREFIXES: Final = {"question": "Question: ", "answer": "Answer: "}
+_ID_CHARACTERS: Final = 6
+TIMED_OUT: Final = "Nobody answered in time."
+#: The start of the year 3000.
+_DEADLINE_MS_MAX: Final = 32_503_680_000_000
 
 
-class Answer(TypedDict):
-    """An answer to a question on a task: its text, author and time."""
+class Said(TypedDict):
+    """A text, its author and its time."""
 
     text: str
     by: str
     at: str
 
 
-class Question(Answer):
+class Answer(Said):
+    """An answer to a question on a task, or the note of a node that has closed it."""
+
+    timed_out: NotRequired[bool]
+
+
+class Terms(TypedDict, total=False):
+    """What only a step question has: that it takes just yes or no, and when it is closed."""
+
+    confirmation: bool
+    deadline: str
+
+
+class Question(Said, Terms):
     """
     A question asked on a task, with its answer if it has one.
 
     `attempt` is the number of the attempt that asked it, or None if the asker had no claim.
     """
 
+    id: str
     attempt: int | None
     answer: Answer | None
 
 
-def question_write(task_id: WorknodeId, text: str, *, author: str, attempt: int | None) -> Append:
-    more = {} if attempt is None else {"attempt": attempt}
+class Reply(NamedTuple):
+    """An answer, and whether it names only the question that has it."""
+
+    answer: Answer
+    is_alone: bool
+
+
+@define
+class Thread:
+    """
+    A question with all its answers, the oldest first.
+
+    Attributes:
+        key: The name by which an answer refers to it.
+        step: The era and key of the call that has asked it, if it is a step question.
+    """
+
+    key: str
+    signer: NodeKey
+    question: Question
+    step: str | None = None
+    deadline_ms: int | None = None
+    replies: list[Reply] = field(factory=list)
+
+    @property
+    def is_confirmation(self) -> bool:
+        return self.question.get("confirmation", False)
+
+
+def question_write(
+    task_id: WorknodeId, text: str, *, author: str, attempt: int | None, **terms: Json
+) -> Append:
+    """*terms* are those of a step question: `step`, `confirmation` and `deadline_ms`."""
+    more = {name: it for name, it in {"attempt": attempt, **terms}.items() if it is not None}
     return _comment(task_id, "question", text, author=author, **more)
 
 
-def answer_write(replica: Replica, task_id: WorknodeId, text: str, *, author: str) -> Append:
-    """Return the write that answers the questions which are open on this node."""
-    keys = [key for key, question in _questions(replica, task_id) if question["answer"] is None]
+def answer_write(task_id: WorknodeId, keys: list[str], text: str | None, *, author: str) -> Append:
+    """Return the write that answers the questions with these *keys*; None is their timeout."""
+    if text is None:
+        return _comment(task_id, "answer", TIMED_OUT, author=author, answers=keys, timed_out=True)
     return _comment(task_id, "answer", text, author=author, answers=keys)
 
 
@@ -59,7 +116,7 @@ def _comment(
     task_id: WorknodeId, kind: Literal["question", "answer"], text: str, **more: Json
 ) -> Append:
     comment = {"type": kind, "text": _PREFIXES[kind] + text, **more}
-    return Append(task_id, NS_COMMENT, _COMMENTS, from_json(comment))
+    return Append(task_id, NS_COMMENT, COMMENTS, from_json(comment))
 
 
 def question_key(hlc: int, signer: NodeKey) -> str:
@@ -75,29 +132,53 @@ def answered_keys(answer: Json) -> list[Json] | None:
 
 def questions_of(context: Context, task_id: WorknodeId) -> list[Question]:
     """Return the questions that were asked on a task, with their first answers, oldest first."""
-    return [question for _, question in _questions(context.node.replica, task_id)]
+    return [thread.question for thread in threads_of(context.node.replica, task_id)]
 
 
-def _questions(replica: Replica, task_id: WorknodeId) -> list[tuple[str, Question]]:
-    questions: list[tuple[str, Question]] = []
-    for hlc, signer, value in log(replica, task_id, NS_COMMENT, _COMMENTS):
+def open_threads(replica: Replica, task_id: WorknodeId) -> list[Thread]:
+    return [thread for thread in threads_of(replica, task_id) if not thread.replies]
+
+
+def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
+    threads: list[Thread] = []
+    for hlc, signer, value in log(replica, task_id, NS_COMMENT, COMMENTS):
         match comment := to_json(value):
             case {"type": "question" | "answer" as kind, "text": str(text), "author": str(by)}:
                 text = text.removeprefix(_PREFIXES[kind])
-                entry = Answer(text=text, by=by, at=iso(milliseconds(hlc)))
+                said = Said(text=text, by=by, at=iso(milliseconds(hlc)))
             case _:
                 continue
         if kind == "question":
-            attempt = comment.get("attempt")
-            attempt = attempt if type(attempt) is int else None
-            asked: Question = {**entry, "attempt": attempt, "answer": None}
-            questions.append((question_key(hlc, signer), asked))
+            threads.append(_thread(question_key(hlc, signer), signer, said, comment))
             continue
+        answer = Answer(text=text, by=by, at=said["at"])
+        if comment.get("timed_out"):
+            answer["timed_out"] = True
         named = answered_keys(comment)
-        for key, question in questions:
-            if question["answer"] is None and (named is None or key in named):
-                question["answer"] = entry
-    return questions
+        for thread in threads:
+            if thread.key in (named or ()) or (named is None and not thread.replies):
+                thread.replies.append(Reply(answer, is_alone=named == [thread.key]))
+                thread.question["answer"] = thread.replies[0].answer
+    return threads
+
+
+def _thread(key: str, signer: NodeKey, said: Said, comment: Json) -> Thread:
+    digest = b32encode(hashlib.blake2b(key.encode(), digest_size=5).digest())
+    attempt, step, deadline_ms = map(comment.get, ("attempt", "step", "deadline_ms"))
+    question: Question = {
+        "text": said["text"],
+        "by": said["by"],
+        "at": said["at"],
+        "id": digest.decode().lower()[:_ID_CHARACTERS],
+        "attempt": attempt if type(attempt) is int else None,
+        "answer": None,
+    }
+    thread = Thread(key, signer, question, step if isinstance(step, str) else None)
+    if thread.step and comment.get("confirmation") is True:
+        question["confirmation"] = True
+    if thread.step and type(deadline_ms) is int and 0 < deadline_ms < _DEADLINE_MS_MAX:
+        thread.deadline_ms, question["deadline"] = deadline_ms, iso(deadline_ms)
+    return thread
 
 
 def question_alert_write(alert: WorknodeId) -> SetRegister:

@@ -50,7 +50,7 @@ class Usage(TypedDict):
     output_tokens: int | None
     cost_usd: float | None
     unpriced_runs: int
-    #: The whole cost with the estimates that were made for hard budgets, if there are any.
+    #: The whole cost with the estimates for tokens without one, if there are any.
     estimated_cost_usd: NotRequired[float]
 
 

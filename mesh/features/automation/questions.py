@@ -8,17 +8,25 @@ it needs no set-up; if escalation contacts are set, they are notified too.
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import TypedDict
 
+import trio
+
 from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN
+from crdt.classes import define, field
 from mesh.core.effects import Log
-from mesh.core.errors import Conflict, Denied, Precondition, UsageError
+from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
+from mesh.features.agents.authority import is_person
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
 from mesh.features.agents.questions import (
     Question,
+    Terms,
+    Thread,
+    open_threads,
     question_alert_write,
     question_write,
     questions_of,
@@ -26,9 +34,10 @@ from mesh.features.agents.questions import (
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
-from mesh.features.tasks import file_requests
+from mesh.features.tasks import file_requests, step_questions
 from mesh.features.tasks.answers import is_waiting, record_answer
-from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs
+from mesh.features.tasks.claim_outcomes import claim_state
+from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs, StepsQuestionArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
@@ -41,7 +50,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import ENDED
-from mesh.worknode.text import id_text, node_value
+from mesh.worknode.text import Json, id_text, node_value
 from mesh.worknode.view import WorknodeSummary, kind_of
 
 
@@ -51,13 +60,26 @@ class TaskQuestions(WorknodeSummary):
     questions: list[Question]
 
 
-class OpenQuestion(TypedDict):
+class StepQuestion(TypedDict):
+    """Whether a step question has an outcome, and its answer; that is None after a timeout."""
+
+    is_closed: bool
+    answer: str | None
+
+
+class OpenQuestion(Terms):
     """An unanswered question that blocks a task, with who asked it and when."""
 
+    id: str
     task: WorknodeRef
     text: str
     by: str
     at: str
+
+
+@define
+class _Asking:
+    lock: trio.Lock = field(factory=trio.Lock)
 
 
 async def ask(context: Context, args: AskArgs) -> TaskQuestions:
@@ -68,14 +90,73 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     the same question has no effect.
     """
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "question")
-    replica, caller = context.node.replica, Caller.of(context)
-    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
-    own = caller.last_claim(replica, task_state)
+    replica = context.node.replica
+    task_state = replica.store.task_state(task_id)
+    own = Caller.of(context).last_claim(replica, task_state)
     is_holder = own is not None and own is task_state.holder
     for earlier in () if is_holder else questions_of(context, task_id):
         is_retry = own is not None and earlier["attempt"] == own.attempt
         if earlier["text"] == text and (is_retry or is_waiting(context, task_id)):
             return _view(context, task_id)
+    await _ask(context, task_id, text, own.attempt if own is not None and is_holder else None)
+    return _view(context, task_id)
+
+
+async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuestion:
+    node, task_id = context.node, _task(context, args["node"])
+    replica, step = node.replica, f"{args['era']} {args['key']}"
+    if (outcome := step_questions.outcome_of(replica, task_id, step)) is not None:
+        return {"is_closed": True, "answer": outcome.answer}
+    if args["text"] is None:
+        return {"is_closed": False, "answer": None}
+    text = _require_text(args["text"], "question")
+    # Several questions of one run arrive together, and the first releases the claim.
+    async with context.services.get(_Asking).lock:
+        await node.settled()
+        own = Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
+        if own is None or claim_state(context, task_id, own.attempt).is_lost:
+            raise Conflict(
+                f"your claim on task {short_id(replica, task_id)} has ended",
+                hint="stop working on it",
+            )
+        if any(thread.step == step for thread in open_threads(replica, task_id)):
+            await _wait_again(context, task_id, text)
+        else:
+            seconds, now_ms = args["seconds"], node.now().wall_ms
+            terms = {
+                "step": step,
+                "confirmation": args["confirmation"] or None,
+                "deadline_ms": None if seconds is None else now_ms + round(1_000 * seconds),
+            }
+            await _ask(context, task_id, text, own.attempt, terms)
+    return {"is_closed": False, "answer": None}
+
+
+async def _wait_again(context: Context, task_id: WorknodeId, text: str) -> None:
+    """Stop a task for a question that is still open, as after a reopening without an answer."""
+    if stops.Asked(text) not in context.node.tasks.stops(task_id):
+        stop = stops.put(writer_for(context, task_id), stops.Asked(text))
+        await context.submit([*stop, *_release(context, task_id)])
+    elif release := _release(context, task_id):
+        await context.submit(release)
+
+
+def _release(context: Context, task_id: WorknodeId) -> list[Write]:
+    replica = context.node.replica
+    holder = replica.store.task_state(task_id).holder
+    is_holder = holder is not None and Caller.of(context).has_made(replica, holder)
+    return [ReleaseTask(task_id)] if is_holder else []
+
+
+async def _ask(
+    context: Context,
+    task_id: WorknodeId,
+    text: str,
+    attempt: int | None,
+    terms: Mapping[str, Json] | None = None,
+) -> None:
+    replica, release = context.node.replica, _release(context, task_id)
+    holder, short = replica.store.task_state(task_id).holder, short_id(replica, task_id)
     if (status := read_fields(replica, task_id).register(*STATUS)) in ENDED:
         raise Precondition(
             f"task {short} is {status}, so it cannot be paused for a question",
@@ -86,29 +167,31 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
             f"the work on {short} was already submitted, so it cannot be paused for a question",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
-    if task_state.holder is not None and not is_holder:
+    if holder is not None and not release:
         raise Conflict(
             f"cannot pause task {short} for a question: it is claimed by "
-            f"{holder_name(context, task_state.holder)}",
+            f"{holder_name(context, holder)}",
             hint=f"send that agent a message: mesh tell {short} TEXT",
         )
-    attempt = own.attempt if own is not None and is_holder else None
-    writes = question_writes(context, task_id, text, attempt)
-    await context.submit([*writes, *([ReleaseTask(task_id)] if is_holder else [])])
+    await context.submit([*question_writes(context, task_id, text, attempt, terms), *release])
     await context.node.settled()
     if file_requests.is_routine(context, task_id):
         await file_requests.settle(context.node)
     else:
         await notify(context, task_id, text)
-    return _view(context, task_id)
 
 
 def question_writes(
-    context: Context, task_id: WorknodeId, text: str, attempt: int | None = None
+    context: Context,
+    task_id: WorknodeId,
+    text: str,
+    attempt: int | None = None,
+    terms: Mapping[str, Json] | None = None,
 ) -> list[Write]:
+    author = caller_name(context)
     return [
         *stops.put(writer_for(context, task_id), stops.Asked(text)),
-        question_write(task_id, text, author=caller_name(context), attempt=attempt),
+        question_write(task_id, text, author=author, attempt=attempt, **(terms or {})),
     ]
 
 
@@ -118,6 +201,10 @@ async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     assert parent is not None, "a task is never the root"
     short = short_id(replica, task_id)
     title, remedy = title_from(f"Question on {short}: {text}"), f"mesh answer {short} TEXT"
+    latest = next(reversed(open_threads(replica, task_id)), None)
+    if latest is not None and latest.step is not None:
+        words = "yes (or no)" if latest.is_confirmation else "TEXT"
+        remedy = f"mesh answer {short} --question {latest.question['id']} {words}"
     if file_requests.requested(context, task_id):
         remedy = f"mesh review {short} --approve, or --reject TEXT"
     node.log(Log("warning", "task.asked", (("task", id_text(task_id)),)))
@@ -167,8 +254,45 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
         )
     if file_requests.requested(context, task_id):
         context.warn("an answer grants no files; `mesh review TASK --approve` does")
-    await record_answer(context, task_id, text)
+    only = _chosen(context, task_id, args["question"])
+    if only is not None and only.is_confirmation:
+        text = _confirmation(context, text, is_from_run=args["from_run"])
+    await record_answer(context, task_id, text, only=only)
     return _view(context, task_id)
+
+
+def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread | None:
+    """Return the question that an answer is for; None if it is for all that are open."""
+    threads = open_threads(context.node.replica, task_id)
+    short = short_id(context.node.replica, task_id)
+    listed = "; ".join(f"{it.question['id']}: {it.question['text']:.60}" for it in threads[:5])
+    hint = f"choose one with mesh answer {short} --question ID TEXT. Open are {listed or 'none'}"
+    if name is not None:
+        for thread in threads:
+            if thread.question["id"] == name.strip().lower():
+                return thread
+        raise NotFound(f"task {short} has no open question {name!r:.40}", hint=hint)
+    if all(thread.step is None for thread in threads):
+        return None
+    if len(threads) > 1:
+        raise UsageError(
+            f"task {short} has {len(threads)} open questions that need an answer each", hint=hint
+        )
+    return threads[0]
+
+
+def _confirmation(context: Context, text: str, *, is_from_run: bool) -> str:
+    if (word := step_questions.yes_or_no(text)) is None:
+        raise UsageError(
+            f"{text!r:.60} does not answer a confirmation",
+            hint="answer yes or no; to say more, use `mesh comment`",
+        )
+    if word == step_questions.YES and (is_from_run or not is_person(context)):
+        raise Denied(
+            "only a person can confirm this, not a handler, a worker's command or a coding agent",
+            hint="answer in a terminal of your own, or in the web UI",
+        )
+    return word
 
 
 async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
@@ -182,17 +306,23 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
         if root in (task_id, *ancestors_of(replica.store, task_id))
     )
     unanswered: list[OpenQuestion] = [
-        {
-            "task": reference(replica, task_id),
-            "text": question["text"],
-            "by": question["by"],
-            "at": question["at"],
-        }
+        _open_question(reference(replica, task_id), question)
         for task_id in parked
         for question in questions_of(context, task_id)
         if question["answer"] is None
     ]
     return sorted(unanswered, key=lambda question: question["at"])
+
+
+def _open_question(task: WorknodeRef, question: Question) -> OpenQuestion:
+    found = OpenQuestion(
+        id=question["id"], task=task, text=question["text"], by=question["by"], at=question["at"]
+    )
+    if "confirmation" in question:
+        found["confirmation"] = question["confirmation"]
+    if "deadline" in question:
+        found["deadline"] = question["deadline"]
+    return found
 
 
 def _task(context: Context, name: str) -> WorknodeId:

@@ -120,12 +120,8 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
                 serves_projects = place == parent and projects_of(replica, node)
                 if serves_projects and (writes := _project_writes(context, node, project)):
                     await context.submit(writes)
-                return {**_view(context, node), "existed": True}
-    if len(existing) >= TRIGGERS_MAX:
-        raise BackPressure(
-            f"the limit of {TRIGGERS_MAX} triggers is reached",
-            hint="remove some: mesh trigger remove",
-        )
+                return {**trigger_view(context, node), "existed": True}
+    require_room(existing)
     composed = create_writes(
         parse_context(context),
         author=replica.author,
@@ -138,7 +134,15 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     _dry_run(context, composed.node, parent, fields)
     links = _project_writes(context, composed.node, project) if parent != project else []
     await context.submit([*composed.writes, *links])
-    return {**_view(context, composed.node), "existed": False}
+    return {**trigger_view(context, composed.node), "existed": False}
+
+
+def require_room(existing: list[WorknodeId]) -> None:
+    if len(existing) >= TRIGGERS_MAX:
+        raise BackPressure(
+            f"the limit of {TRIGGERS_MAX} triggers is reached",
+            hint="remove some: mesh trigger remove",
+        )
 
 
 def _place(context: Context, args: TriggerAddArgs, project: WorknodeId | None) -> WorknodeId:
@@ -284,10 +288,10 @@ def all_triggers(context: Context) -> list[WorknodeId]:
 
 
 async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
-    return [_view(context, node) for node in all_triggers(context)]
+    return [trigger_view(context, node) for node in all_triggers(context)]
 
 
-def _view(context: Context, node: WorknodeId) -> TriggerView:
+def trigger_view(context: Context, node: WorknodeId) -> TriggerView:
     """Describe a trigger for output, with its next run if that is scheduled."""
     replica = context.node.replica
     view, trigger = context.view(node), read_trigger(replica, node, is_any=True)
@@ -345,7 +349,7 @@ async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
         titles += [shlex.join(effect.program.command) for effect in planned if effect.program]
         about = None if cause.about is None else id_text(cause.about)
         firings.append({"at": iso(cause.at_ms), "about": about, "makes": titles})
-    return {**_view(context, node), "firings": firings}
+    return {**trigger_view(context, node), "firings": firings}
 
 
 def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
@@ -389,16 +393,16 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
             "the trigger was removed, so it cannot be paused or resumed",
             hint="add it again: mesh trigger add",
         )
-    view = _view(context, node)
+    view = trigger_view(context, node)
     # Resuming a suspended trigger makes the caller responsible for it.
     if view["problem"] or {view["status"], context.view(node)["status"]} != {status}:
         write = SetRegister(node, NS_WORK, "status", status)
         await context.submit([write])
-    return _view(context, node)
+    return trigger_view(context, node)
 
 
 async def remove(context: Context, args: TriggerRemoveArgs) -> TriggerView:
     """Archive a trigger, together with the messages that it has sent."""
     node = _resolve(context, args["node"])
     await archive(context, {"node": id_text(node)})
-    return _view(context, node)
+    return trigger_view(context, node)

@@ -31,6 +31,7 @@ _MISSING_FEATURE_EFFECTS: Final = {
     FEATURE_PROGRESS: "shows the progress of newer nodes up to two minutes late",
     FEATURE_METERS: "does not stop its runs for a hard budget or `mesh pause --now`",
 }
+_WITHOUT_INPUTS: Final = "its workers run a task without its input"
 
 
 class MemberVersion(MemberRef):
@@ -38,6 +39,8 @@ class MemberVersion(MemberRef):
 
     version: str | None
     problems: list[str]
+    #: What it cannot do, which matters only to those who use that.
+    limits: list[str]
 
 
 class UpgradeResult(TypedDict):
@@ -71,6 +74,7 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
                 "name": replica.label(key) or (hello.name if hello else ""),
                 "version": hello.software.rpartition("/")[2] if hello else None,
                 "problems": incompatibilities(hello) if hello else refused.get(key.hex(), []),
+                "limits": [] if hello is None or hello.can_prune else [_WITHOUT_INPUTS],
             }
         )
     return {"version": VERSION, "rules": RULES_VERSION, "members": members}

@@ -23,6 +23,7 @@ from mesh.features.agents.usage import Run, Used, is_counted, runs_of, took_s
 from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
+from mesh.worknode.batches import batch_of
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
@@ -150,6 +151,8 @@ class Item:
     #: The title, text and error fingerprint for `recall`.
     words: tuple[str, str, str] | None = None
     tags: str = ""
+    #: The key of its batch.
+    batch: str | None = None
     state: State = State.OTHER
     #: It exists to run the gates of its parent.
     is_check: bool = False
@@ -251,6 +254,7 @@ class ItemReader:
             for name in ("labels", "assignees")
             for member in reader.members(NS_PLAIN, name, SET)
         )
+        item.batch = batch.key if (batch := batch_of(replica, task)) else None
         item.is_check = checked_task(store, task) is not None
         item.runs = [self._run(item, task, row, run) for run in runs_of(replica, task)]
         state = store.task_state(task)

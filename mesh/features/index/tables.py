@@ -21,7 +21,7 @@ _ACTORS_CACHED: Final = 16_384
 # A change of this text makes every node rebuild its index. If only the meaning of a column
 # changes, increment the number in the comment.
 _TABLES: Final = f"""
-    CREATE TABLE item (  -- format 5
+    CREATE TABLE item (  -- format 6
         key INTEGER PRIMARY KEY,
         id BLOB NOT NULL UNIQUE,
         parent BLOB,
@@ -44,6 +44,7 @@ _TABLES: Final = f"""
         result_ms INTEGER,
         gates TEXT,
         tags TEXT NOT NULL,
+        batch TEXT,
         facts BLOB NOT NULL
     );
     CREATE INDEX item_place ON item (parent, place);
@@ -79,7 +80,7 @@ _WORDS: Final = """
 #: SQLite before 3.27 has only the mode that keeps the accents of letters with several.
 _UNACCENTED: Final = "remove_diacritics 2"
 _UNACCENTED_MOSTLY: Final = "remove_diacritics 1"
-_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 23)})"
+_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 24)})"
 
 
 def schema() -> list[str]:
@@ -255,6 +256,7 @@ class Tables:
             *((keys[item.result[0]], *item.result[1:]) if item.result else (None, None, None)),
             json.dumps(item.gates) if item.gates else None,
             item.tags,
+            item.batch,
             encode_valid(facts),
         )
 

@@ -15,7 +15,7 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from capability.permissions import PLAN
 from crdt.cells import SET
-from mesh.core.errors import Denied, Precondition
+from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import (
@@ -46,7 +46,8 @@ from mesh.features.landing.revert_records import (
 from mesh.features.landing.role import VIA_MESH
 from mesh.features.policy.authorship import source_write
 from mesh.features.policy.gates import copied_gates, gates_of
-from mesh.features.tasks import shortcuts
+from mesh.features.tasks import batches, shortcuts
+from mesh.features.tasks.batches import CancelledBatch
 from mesh.features.tasks.eligibility import REPOSITORY, REVERT, is_unprepared_revert
 from mesh.features.tasks.stacking import layers_of
 from mesh.features.tree.handlers import reject_dependency_cycles
@@ -141,14 +142,22 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
     }
 
 
-async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary | Reopened:
+async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary | Reopened | CancelledBatch:
+    name, key, reason = args["node"], args["batch"], args["reason"]
+    if key is not None and name is None and not args["revert"]:
+        return await batches.cancel(context, context.subtree(args["under"]), key, reason)
+    if key is not None or name is None:
+        raise UsageError(
+            "name either the items to cancel, or a batch",
+            hint="mesh cancel ITEM, or: mesh cancel --batch KEY --under ITEM",
+        )
     if not args["revert"]:
-        return await shortcuts.cancel(context, args)
+        return await shortcuts.cancel(context, name, reason)
     # The task waits for its revert, so nothing starts it between these two steps.
-    reopened = await reopen(context, args)
+    reopened = await reopen(context, {"node": name, "reason": reason, "revert": True})
     await context.node.settled()
     summary: WorknodeSummary = reopened
-    summary.update(await shortcuts.cancel(context, args))
+    summary.update(await shortcuts.cancel(context, name, reason))
     return reopened
 
 

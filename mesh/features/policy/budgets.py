@@ -27,7 +27,7 @@ from mesh.features.agents.usage import (
 from mesh.features.policy import budget_registers
 from mesh.features.policy.budget_registers import PERIOD
 from mesh.features.policy.budget_shares import Share
-from mesh.features.policy.charges import room_at_ms
+from mesh.features.policy.charges import Unreported, failed_without_usage, room_at_ms
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import (
     UNITS,
@@ -98,10 +98,12 @@ class BudgetView(TypedDict):
     unpriced_runs: int
     percent: int
     state: Literal["ok", "warning", "exhausted"]
+    #: The cost with estimates and running totals, which only a hard budget counts.
+    estimated_cost_usd: NotRequired[float]
+    #: Only in `budget show`, and if there are any: the runs that failed and reported nothing.
+    failed_without_usage: NotRequired[Unreported]
     #: Only a hard budget has these.
     hard: NotRequired[bool]
-    #: The cost that counts, which includes estimates and running totals.
-    estimated_cost_usd: NotRequired[float]
     out_of_reach: NotRequired[list[ShareView]]
     per_task_usd: NotRequired[float | None]
     #: When it has room again, if it is exhausted and that is known.
@@ -187,18 +189,28 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
     Listing all of them costs O(unfinished items).
     """
     if args["node"]:
-        return budgets_on(context, resolve(context.node.replica, args["node"]))
+        item = resolve(context.node.replica, args["node"])
+        return [_whole_view(context, it) for it in _visible_spending(context, item)]
     store, slices = context.node.replica.store, TimeSlices(context.node)
-    budgets = []
+    budgets: list[BudgetView] = []
     # A finished task's budget still holds back its open subtasks.
     candidates = set(store.unfinished())
     for parent in {store.parent(item) for item in candidates} - candidates:
         candidates.update(() if parent is None else (parent, *ancestors_of(store, parent)))
     for subtree in sorted(candidates):
         if budget_of(store, subtree) is not None and not is_archived(store, subtree):
-            budgets += budgets_on(context, subtree)[:1]
+            budgets += (_whole_view(context, it) for it in _visible_spending(context, subtree)[:1])
         await slices.next()
     return budgets
+
+
+def _whole_view(context: Context, spending: Spending) -> BudgetView:
+    """Add what is too costly for the view of each task: O(runs of the period without usage)."""
+    view, budget = _view(context, spending), spending.budget
+    limits_usage = budget.cost_micros is not None or budget.tokens is not None
+    if limits_usage and (unreported := failed_without_usage(context.node, spending)):
+        view["failed_without_usage"] = unreported
+    return view
 
 
 def budgets_on(context: Context, worknode_id: WorknodeId) -> list[BudgetView]:
@@ -254,9 +266,10 @@ def _view(context: Context, spending: Spending) -> BudgetView:
         "percent": _percent(spending),
         "state": "exhausted" if taken >= 1 else "warning" if taken >= WARNING_SHARE else "ok",
     }
+    if budget.is_hard or used.estimated_micros:
+        view["estimated_cost_usd"] = used.by_unit(is_hard=True)["cost_micros"] / MICROS_PER_USD
     if budget.is_hard:
         view["hard"] = True
-        view["estimated_cost_usd"] = used.by_unit(is_hard=True)["cost_micros"] / MICROS_PER_USD
         view["out_of_reach"] = [share_view(context, budget, share) for share in spending.shares]
         per_task = budget_registers.per_task_micros(context.node.replica.store, spending.subtree)
         view["per_task_usd"] = per_task / MICROS_PER_USD or None

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache, partial
 from heapq import merge
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import WorknodeId
 from crdt.codec import INT_MAX
 from mesh.features.agents.usage import MICROS_PER_USD
 from mesh.features.index.service import index_of
+from mesh.features.index.tables import Facts
 from mesh.features.policy.pruned_spending import Amounts, Charge, PrunedSpending
 from mesh.features.policy.running_totals import unlogged
 from mesh.features.policy.spending import Spending
@@ -27,6 +29,18 @@ _RUNS: Final = """
     FROM spent CROSS JOIN item ON item.key = spent.item
     WHERE at_ms > ? AND at_ms <= ? AND cost + coalesce(estimated, 0) >= ? ORDER BY at_ms
 """
+_UNREPORTED: Final = """
+    SELECT DISTINCT coalesce(scope, parent), id, facts
+    FROM spent CROSS JOIN item ON item.key = spent.item
+    WHERE at_ms > ? AND NOT tokens AND NOT cost AND NOT unpriced ORDER BY at_ms DESC
+"""
+
+
+class Unreported(TypedDict):
+    """Runs that may have paid for calls before they failed, and the latest of their tasks."""
+
+    runs: int
+    tasks: list[WorknodeRef]
 
 
 class TaskCost(WorknodeRef):
@@ -72,6 +86,22 @@ def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) -> lis
         }
         for task, cost in micros.most_common(COSTLIEST_MAX)
     ]
+
+
+def failed_without_usage(node: Node, spending: Spending) -> Unreported | None:
+    """Return the runs of a budget's period that have failed without a report of tokens or cost."""
+    period_s, root = spending.budget.period_s, spending.subtree
+    since_ms = -1 if period_s is None else node.now().wall_ms - 1_000 * period_s
+    is_inside, runs = cache(partial(_is_inside, node, root)), Counter[WorknodeId]()
+    with suppress(IndexReset, sqlite3.DatabaseError):
+        for scope, task, facts in index_of(node).rows(_UNREPORTED, since_ms):
+            for run in Facts.decode(facts).runs if task == root or is_inside(scope) else ():
+                is_silent = run.used.tokens is None and run.used.cost_micros is None
+                # Those of a coding agent count as runs of unknown cost.
+                if run.has_failed and is_silent and not run.program and run.at_ms > since_ms:
+                    runs[task] += 1
+    named = [reference(node.replica, task) for task in list(runs)[:COSTLIEST_MAX]]
+    return {"runs": runs.total(), "tasks": named} if runs else None
 
 
 def room_at_ms(node: Node, spending: Spending) -> int | None:

@@ -26,7 +26,6 @@ from mesh.engine.absences import (
     Share,
     Why,
 )
-from mesh.gossip.messages import Hello
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
@@ -136,7 +135,7 @@ def warn_of_older_members(context: Context, writes: Sequence[Write]) -> None:
         return
     node, hellos = context.node, context.node.hellos()
     others = set(current_members(node.replica, hellos)) - {node.node_key}
-    if older := [key for key, hello in hellos.items() if _ignores_the_setting(hello)]:
+    if older := [key for key, hello in hellos.items() if hello.is_older_than(*_FIRST_VERSION)]:
         context.warn(
             f"these members run a version before 0.7.0, and ignore when_apart: "
             f"{_names(context, older)}; upgrade them, or their workers may repeat tasks"
@@ -146,11 +145,6 @@ def warn_of_older_members(context: Context, writes: Sequence[Write]) -> None:
             f"these members are not connected, so their version is unknown: "
             f"{_names(context, unknown)}; one before 0.7.0 ignores when_apart"
         )
-
-
-def _ignores_the_setting(hello: Hello) -> bool:
-    numbers = hello.software.rpartition("/")[2].split(".")[:2]
-    return tuple(int(it) if it.isdecimal() else 0 for it in numbers) < _FIRST_VERSION
 
 
 def _names(context: Context, members: Sequence[NodeKey]) -> str:

@@ -25,6 +25,7 @@ from mesh.operations.arguments import any_of
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs.tree import FILTERS, WORKNODES_MAX
+from mesh.worknode.batches import batch_of, stored_key
 from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, priority_of, searchable
@@ -131,6 +132,7 @@ class Query:
     description: AnyOf = None
     stage: AnyOf = None
     due: str | None = None
+    batch: str | None = None
     brief: bool = False
     sort: str | None = None
     fields: str | None = None
@@ -286,6 +288,8 @@ def _index_condition(query: Query, kinds: KindRegistry) -> Where:
     elif stages and Stage.DONE not in stages:
         # An archived task counts as cancelled.
         hint &= TASKS & Where(f"state {'!=' if Stage.CANCELLED in stages else '<'} {State.DONE}")
+    if query.batch is not None:
+        hint &= Where("batch = ?", (stored_key(query.batch),))
     others = Where(f"state = {State.OTHER}")
     priorities = [priority_of(text) for text in any_of(query.priority)]
     if priorities and None not in priorities:
@@ -332,7 +336,8 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
     is_in_stage = stage_filter(context, any_of(query.stage)) if any_of(query.stage) else None
     stage_words = list(filter(is_stage_word, statuses))
     has_stage_as_status = stage_filter(context, stage_words)
-    if not (statuses or names or is_mine or is_in_stage):
+    is_in_batch = None if query.batch is None else partial(_is_in_batch, context, query.batch)
+    if not (statuses or names or is_mine or is_in_stage or is_in_batch):
         return None
 
     @cache
@@ -349,9 +354,14 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
             or (stage_words and has_stage_as_status(item))
         ):
             return False
-        return all(test(item) for test in (is_in_stage, is_mine) if test is not None)
+        return all(test(item) for test in (is_in_stage, is_mine, is_in_batch) if test)
 
     return matches
+
+
+def _is_in_batch(context: Context, key: str, item: WorknodeId) -> bool:
+    batch = batch_of(context.node.replica, item)
+    return batch is not None and batch.key == stored_key(key)
 
 
 def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:

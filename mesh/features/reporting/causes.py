@@ -49,6 +49,7 @@ _INCIDENTS: Final = {
     "instructions_changed": "instructions changed: finished without a person's correction",
     "left_out": "left out: landed without commits on its branch, or notes on an approval",
     "built_twice": "built twice: machines that were apart each ran a breakdown of their own",
+    "late_answer": "an answer came too late: its run had gone on with a timeout or another answer",
 }
 _HINTS: Final = {
     "left_out": "see mesh show TASK; then mesh reopen TASK to add it, or mesh comment TASK TEXT",

@@ -22,6 +22,7 @@ from mesh.features.query import period_summary as summaries
 from mesh.features.query import reports
 from mesh.features.query.work_totals import WorkTotals
 from mesh.features.reporting.account import Account, account
+from mesh.features.reporting.batches import BatchView, batches
 from mesh.features.reporting.causes import Cause, causes, headline
 from mesh.features.reporting.commits import (
     COMMIT_PREFIX,
@@ -33,6 +34,7 @@ from mesh.features.reporting.late_writes import late_results
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.staleness import Staleness, staleness
+from mesh.features.reporting.step_views import StepDetails, step_details
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import Waits
 from mesh.features.reporting.work import Work, work
@@ -63,7 +65,7 @@ class _OnRequest(TypedDict, total=False):
     work_log: list[LogEntry]
 
 
-class TaskDetails(items.TaskDetails, DeliveryOutcome, _OnRequest):
+class TaskDetails(items.TaskDetails, DeliveryOutcome, StepDetails, _OnRequest):
     """A task in `mesh show`. `summary` describes its whole change, with any repairs."""
 
     wait: Wait | None
@@ -101,6 +103,7 @@ class Report(reports.Report[FinishedTask], Account):
     """The result of `mesh report`."""
 
     work: Work
+    batches: list[BatchView]
     causes: list[Cause]
     stale: Staleness | None
 
@@ -154,6 +157,7 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
         **details,
         **more,
         **outcome_of(replica, item),
+        **step_details(context, item),
         "wait": _wait(Waits(context), item),
         "summary": summary_of(replica, item),
         "reverts": original["task"] if (original := original_of(replica, item)) else None,
@@ -204,6 +208,7 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
         **counts,
         "stale": stale,
         "work": await work(context, totals, survey),
+        "batches": await batches(context, root, _ms(counts["since"])),
         "causes": await causes(context, root, survey),
         **await account(context, root, _ms(counts["since"]), _ms(counts["until"])),
     }

@@ -51,6 +51,7 @@ _CODES: Final = frozenset(
         "instructions_changed",
         "left_out",
         "built_twice",
+        "late_answer",
     }
 )
 _RECENT: Final = f"""

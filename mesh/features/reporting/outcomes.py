@@ -24,6 +24,7 @@ from mesh.features.landing.revert_records import original_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.reruns import was_cut_off
 from mesh.features.tasks.rival_plans import built_twice
+from mesh.features.tasks.step_questions import late_answers
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of
@@ -66,6 +67,7 @@ class Flag(TypedDict):
         "overage",
         "left_out",
         "built_twice",
+        "late_answer",
     ]
     message: str
 
@@ -162,6 +164,8 @@ def _decision_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
         yield {"code": "despite_rejection", "message": f"{verb} despite a person's rejection"}
     if "reopening" in overridden:
         yield {"code": "despite_reopening", "message": f"{verb} without knowing of a reopening"}
+    for text in late_answers(replica, task_id):
+        yield {"code": "late_answer", "message": f"an answer came too late: {text:.200}"}
     if subtasks := built_twice(replica.store, task_id):
         names = ", ".join(short_id(replica, task) for task in subtasks)
         yield {"code": "built_twice", "message": f"built twice, by rival breakdowns: {names}"}

@@ -32,8 +32,7 @@ from mesh.features.agents.prices import UNKNOWN_RATES, estimate_micros, rates_of
 from mesh.features.agents.registry import loop_writes
 from mesh.features.agents.usage import MICROS_PER_USD, Reported, report_write
 from mesh.features.policy.running_totals import RunningTotals
-from mesh.features.policy.spending import is_hard
-from mesh.features.runs import takers
+from mesh.features.runs import steps, takers
 from mesh.features.runs.attempt_end import perform_all
 from mesh.features.runs.metering import note_worker
 from mesh.features.runs.run_stops import stop_reason
@@ -281,9 +280,12 @@ def _is_holder(context: Context, task: WorknodeId, attempt: int | None = None) -
     return Caller.of(context).has_made(replica, holder)
 
 
-def _run_state(context: Context, task: WorknodeId, attempt: int) -> RunState:
+def _run_state(
+    context: Context, task: WorknodeId, attempt: int, *, is_resumable: bool = False
+) -> RunState:
     state = claim_state(context, task, attempt)
-    stop = stop_reason(context, task) if state is ClaimState.HELD else None
+    is_held = state is ClaimState.HELD
+    stop = stop_reason(context, task, is_between_steps=is_resumable) if is_held else None
     return {"id": id_text(task), "attempt": attempt, "state": state, "stop": stop, "refusal": None}
 
 
@@ -298,13 +300,18 @@ async def report(context: Context, args: LoopReportArgs) -> list[RunState]:
             try:
                 if run["spent"]:
                     await _record_usage(context, task, run["attempt"], run["spent"])
+                if run["step"]:
+                    await steps.store(context, task, run["attempt"], dict(run["step"]))
                 if run["end"]:
                     await _end(context, task, run["attempt"], run["end"], dict(run["arguments"]))
                 refusals.append(None)
             except MeshError as error:
                 refusals.append({**failure(error), "status": status_of(error)})
     return [
-        {**_run_state(context, task, run["attempt"]), "refusal": refusal}
+        {
+            **_run_state(context, task, run["attempt"], is_resumable=run["between_steps"]),
+            "refusal": refusal,
+        }
         for (task, run), refusal in zip(reports, refusals, strict=True)
     ]
 
@@ -329,16 +336,16 @@ def _warn_if_unpriced(context: Context, model: str) -> None:
         warned.append(key)
         fresh, output = UNKNOWN_RATES.plain, UNKNOWN_RATES.output
         context.warn(
-            f"the price of the model {model!r:.60} is unknown, so the budget assumes ${fresh:g} "
-            f"for a million input tokens and ${output:g} for output; pass `cost` to task.spend, "
-            "or for a free model: git config --global mesh.freeModel NAME"
+            f"the price of the model {model!r:.60} is unknown, so its estimate is ${fresh:g} "
+            f"for a million input tokens and ${output:g} for output; pass `provider` or `cost` to "
+            "task.spend, or for a free model: git config --global mesh.freeModel NAME"
         )
 
 
 async def _record_usage(
     context: Context, task: WorknodeId, attempt: int, spent: Sequence[tuple[str, Any]]
 ) -> None:
-    """Log a run's totals. Below a hard budget, each part without a cost gets its own estimate."""
+    """Log a run's totals. Each part without a cost gets its own estimate."""
     node, totals = context.node, context.services.get(RunningTotals)
     usage: dict[str, Any] = {}
     for model, given in spent:
@@ -348,12 +355,11 @@ async def _record_usage(
             counts["cost_micros"] = round(part["cost"] * MICROS_PER_USD)
         usage.update({name: usage.get(name, 0) + count for name, count in counts.items()})
         usage["model"] = model or usage.get("model")
-    if is_hard(node.replica.store, task):
-        whole = await estimate_micros(Reported(**usage), None, spent)
-        for model, given in spent:
-            if whole and given.get("cost") is None:
-                _warn_if_unpriced(context, model)
-        usage["estimate_micros"] = whole and min(whole, USD_MAX * MICROS_PER_USD)
+    whole = await estimate_micros(Reported(**usage), None, spent)
+    for model, given in spent:
+        if whole and given.get("cost") is None:
+            _warn_if_unpriced(context, model)
+    usage["estimate_micros"] = whole and min(whole, USD_MAX * MICROS_PER_USD)
     if (node.node_key, attempt) in node.replica.store.task_state(task).claims:
         as_validator = not permission_filter(context, WRITE)(task)
         await context.submit([report_write(task, attempt, usage, as_validator=as_validator)])

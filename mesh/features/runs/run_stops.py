@@ -50,7 +50,9 @@ class Jobs:
             del self.by_session[next(iter(self.by_session))]
 
 
-def stop_reason(context: Context, task: WorknodeId) -> str | None:
+def stop_reason(
+    context: Context, task: WorknodeId, *, is_between_steps: bool = False
+) -> str | None:
     """Return why the caller's run of *task* must stop now. Exclusive tasks finish."""
     if context.node.replica.store.worknodes[task].is_exclusive:
         return None
@@ -60,7 +62,7 @@ def stop_reason(context: Context, task: WorknodeId) -> str | None:
         for stop in _STOPS:
             if stop.needs_hard_budget and not is_budgeted:
                 continue
-            if stop.needs_resumable_run and not _is_resumable(context):
+            if stop.needs_resumable_run and not (is_between_steps or _is_resumable(context)):
                 continue
             if why := stop.reason(context, task):
                 return why

@@ -8,7 +8,7 @@ from capability.ids import WorknodeId
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import writer_for
-from mesh.features.agents.questions import answer_write, is_question_alert
+from mesh.features.agents.questions import Thread, answer_write, is_question_alert, open_threads
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import caller_name
 from mesh.operations.context import Context
@@ -22,17 +22,33 @@ def is_waiting(context: Context, task: WorknodeId) -> bool:
 
 
 async def record_answer(
-    context: Context, task: WorknodeId, text: str, *more: Write, requeues: bool = True
+    context: Context,
+    task: WorknodeId,
+    text: str | None,
+    *more: Write,
+    requeues: bool = True,
+    only: Thread | None = None,
 ) -> None:
-    """Write the answer together with *more*, and end the alerts that announced the questions."""
+    """
+    Write the answer to the open questions, or *only* to one, together with *more*.
+
+    A *text* of None closes them unanswered. Once none is left, the task goes on, and the alerts
+    that announced them end.
+    """
+    threads, writer = open_threads(context.node.replica, task), writer_for(context, task)
+    answered = [thread.key for thread in threads if only is None or thread.key == only.key]
+    asked = {stop.text for stop in context.node.tasks.stops(task) if isinstance(stop, stops.Asked)}
+    left = asked & {thread.question["text"] for thread in threads if thread.key not in answered}
     writes: list[Write] = [
-        answer_write(context.node.replica, task, text, author=caller_name(context)),
-        *stops.lift(writer_for(context, task), stops.Asked),
+        answer_write(task, answered, text, author=caller_name(context)),
+        *stops.lift_questions(writer, besides=left),
         *more,
     ]
-    if requeues and is_waiting(context, task):
-        writes += writer_for(context, task).queued()
+    if requeues and not left and is_waiting(context, task):
+        writes += writer.queued()
     await context.submit(writes)
+    if left:
+        return
     ended = [
         SetRegister(alert, *STATUS, "over")
         for alert in await open_escalations(context, task)

@@ -220,9 +220,12 @@ async def _claim_selected(
         finally:
             promised.discard(task)
         if node.beats.links:
-            await _confirm(context)
-            await node.settled()
+            await confirm(context)
             require_claim_not_lost(context, task)
+            if node.tasks.exceeds_limit(task):
+                # Another machine has claimed another task for the same slot, a moment earlier.
+                await context.submit([ReleaseTask(task)])
+                return False
     return True
 
 
@@ -232,11 +235,12 @@ def _is_held_here(context: Context, task: WorknodeId) -> bool:
     return holder is not None and replica.author_of(holder.at) == context.node.node_key
 
 
-async def _confirm(context: Context) -> None:
+async def confirm(context: Context) -> None:
     """Wait until peers have received our task claim, and their competing claims have arrived."""
     # The claim is durable, so the caller must learn of it even if the node is too busy to ask.
     with suppress(MeshError):
         await context.node.request(Confirm)
+    await context.node.settled()
 
 
 def _select(

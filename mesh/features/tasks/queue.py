@@ -17,7 +17,9 @@ from mesh.features.agents.claim_views import (
     work_view,
 )
 from mesh.features.memory.messages import address_of, send
+from mesh.features.tasks import batches
 from mesh.features.tasks.claims import release
+from mesh.features.tasks.mapped_tasks import failed_children
 from mesh.features.tree.handlers import update_sets
 from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
@@ -27,6 +29,7 @@ from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
+from mesh.worknode.steps import fresh_start_write
 from mesh.worknode.text import instant_value, parse_duration, to_json
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -101,9 +104,10 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     """Requeue the failed or expired tasks at and below an item."""
     replica, backlog = context.node.replica, context.node.tasks
     root = context.subtree(args["node"])
+    batch = None if args["batch"] is None else await batches.find(context, root, args["batch"])
     now_ms = context.node.now().wall_ms
     requeued = []
-    for task_id in backlog.open():
+    for task_id in backlog.open() if batch is None else sorted(set(batch[1]) & set(backlog.open())):
         row = backlog.row(task_id)
         assert row is not None, "it is open"
         has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
@@ -115,6 +119,15 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
             f"{short_id(replica, root)} has neither failed nor expired, so it cannot be requeued",
             hint="see why tasks are not ready: mesh ready --explain",
         )
+    for task_id, *_ in list(requeued):
+        if args["fresh"]:
+            await context.submit([fresh_start_write(task_id)])
+        # Before their task, which would otherwise find them failed and fail again.
+        children = [] if args["fresh"] else failed_children(context, task_id)
+        for child in sorted(set(children) - {it for it, *_ in requeued}) if children else ():
+            row = context.node.tasks.row(child)
+            has_expired = context.node.tasks.has_expired(child, now_ms)
+            requeued.insert(0, (child, has_expired, row.since_ms if row else now_ms))
     for task_id, has_expired, since_ms in requeued:
         # The swarm's default counts from the creation, so the task needs a later time of its own.
         lifetime_s = context.node.tasks.default_lifetime_s(task_id)

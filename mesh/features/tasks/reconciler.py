@@ -22,8 +22,16 @@ from mesh.features.agents.claim_views import writer_for
 from mesh.features.agents.registry import local_agent
 from mesh.features.policy import budget_registers
 from mesh.features.policy.plan_alerts import end_plan_alerts
-from mesh.features.tasks import breakdown, file_requests, follow_ups, rival_plans
+from mesh.features.tasks import (
+    batches,
+    breakdown,
+    file_requests,
+    follow_ups,
+    rival_plans,
+    step_questions,
+)
 from mesh.features.tasks.claim_outcomes import is_called_off
+from mesh.features.tasks.mapped_tasks import pass_cancellation_on
 from mesh.features.tasks.replanning import replanning_writes
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -60,9 +68,11 @@ class _Changes:
 async def run_reconciler(node: Node) -> None:
     """Run until cancelled."""
 
-    async def step() -> None:
+    async def step() -> float | None:
         await reconcile(node)
         await end_plan_alerts(node)
+        deadline_s = await step_questions.close_overdue(node)
+        return None if deadline_s > _QUIET_S + RECONCILE_S else min(max(0, deadline_s), RECONCILE_S)
 
     await poll(node, "reconciler", step, RECONCILE_S, starts_now=True, quiet_s=_QUIET_S)
 
@@ -102,6 +112,10 @@ async def settle(node: Node, task: WorknodeId) -> None:
     elif node.tasks.claims.get(node.node_key, task):
         await _stop_runs(node, [task])
     context = Context(node, is_running=True)
+    if row.has_mapped:
+        await pass_cancellation_on(context, task)
+    if row.is_task and row.is_open and row.parent is not None:
+        await batches.cancel_if_late(context, task, row.parent)
     may_lack_writes = _may_lack_writes(row) or _checks_stub(node.replica.store, task, row)
     for _ in range(_STEPS_MAX if may_lack_writes else 0):
         await node.settled()

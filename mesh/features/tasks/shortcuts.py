@@ -16,10 +16,10 @@ from mesh.features.tasks.claim_outcomes import is_called_off
 from mesh.features.tasks.claims import note_writes
 from mesh.features.tasks.completion import done
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.mapped_tasks import pass_cancellation_on
 from mesh.features.tasks.trust import LocalTrust
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import (
-    CancelArgs,
     CloseArgs,
     DeferArgs,
     DoneArgs,
@@ -35,6 +35,7 @@ from mesh.worknode import cancelled_swarms, stops
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.made_tasks import has_mapped
 from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.pruned import is_stub, review_write
@@ -42,6 +43,7 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
+from mesh.worknode.steps import fresh_start_write, has_steps
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import SETTLED
 from mesh.worknode.text import instant_value, node_value
@@ -129,19 +131,20 @@ async def _close_duplicate(
     await context.submit([*links, related, *cancelled])
 
 
-async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
+async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSummary:
     replica, backlog = context.node.replica, context.node.tasks
-    item = resolve(replica, args["node"])
+    item = resolve(replica, name)
     short = short_id(replica, item)
     if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
         raise Precondition(
             f"{short} is already completed",
             hint=f"reopen it first: mesh reopen {short}; or add --revert if it has landed",
         )
-    writes = _decision_writes(context, item, _CANCELLED, args["reason"])
+    writes = _decision_writes(context, item, _CANCELLED, reason)
     if kind_of(replica.store, item) == "swarm":
         writes += cancelled_swarms.put(replica.store.worknodes[item], item)
     await context.submit(writes)
+    await pass_cancellation_on(context, item)
     backlog = context.node.tasks
     claimed = [task for task in backlog.claimed() if item in ancestors_of(replica.store, task)]
     for task in claimed[:_CLAIMS_NAMED_MAX]:
@@ -181,6 +184,11 @@ def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> lis
     writes = [*_decision_writes(context, item, _OPEN), *note_writes(context, item, reason)]
     if read_fields(replica, item).register(NS_PLAIN, _REASON) is not None:
         writes.append(SetRegister(item, NS_PLAIN, _REASON, None))
+    # Other reopenings show in the task's history. This one looks like a redrive there.
+    if context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.FAILED:
+        record = replica.store.worknodes[item]
+        if has_steps(replica.store, item) or has_mapped(record):
+            writes.append(fresh_start_write(item))
     return writes
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final, NotRequired, TypedDict
 
 import trio
 
-from capability.ids import WorknodeId
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from crdt.classes import define, field
 from mesh.core.errors import MeshError, Precondition
 from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
@@ -22,6 +22,8 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import failure, status_of
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode import stops
+from mesh.worknode.batches import cancelled_batches, stored_key
+from mesh.worknode.compose import shared_key
 from mesh.worknode.inputs import input_of
 from mesh.worknode.names import short_id
 from mesh.worknode.pruned import require_unpruned
@@ -43,6 +45,8 @@ class CreatedMany(TypedDict):
     created: list[Any]
     differs: bool
     refusal: dict[str, Any] | None
+    #: Present if the next task would be a new one of a cancelled batch.
+    is_batch_cancelled: NotRequired[bool]
 
 
 class Ended(TypedDict):
@@ -95,6 +99,9 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
         for title, more in args["tasks"]:
             arguments = {**more, **common, "title": title} if isinstance(more, dict) else more
             try:
+                if _is_too_late(context, arguments):
+                    response["is_batch_cancelled"] = True
+                    break
                 task = await perform(context, OPERATIONS["create"], arguments)
             except MeshError as error:
                 response["refusal"] = {**failure(error), "status": status_of(error)}
@@ -107,6 +114,17 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
             if response["differs"]:
                 break
     return response
+
+
+def _is_too_late(context: Context, arguments: Any) -> bool:
+    """Whether these arguments of `create` would add a task to a cancelled batch."""
+    match arguments:
+        case {"batch": str(batch), "key": str(key), "under": str() | None as under}:
+            store, parent = context.node.replica.store, context.subtree(under)
+            is_cancelled = stored_key(batch) in cancelled_batches(store, parent)
+            task = worknode_id(parent, CLASS_SHARED, shared_key(key)) if is_cancelled else None
+            return task is not None and not store.exists(task)
+    return False
 
 
 async def input_(context: Context, args: ValuesInputArgs) -> str | None:

@@ -153,6 +153,11 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
     root = context.subtree(args["under"])
     ids, writes = await compose_batch(context, root, steps)
     await context.submit(writes)
+    if any("input" in step.fields for step in steps):
+        context.warn(
+            "the key `input` has become a custom field, which is not `task.input`; to give a task "
+            "an input, use `mesh create --input JSON` or m.map"
+        )
     return [
         {**reference(replica, task), "ref": step.ref, "depth": step.depth}
         for task, step in zip(ids, steps, strict=True)

@@ -55,6 +55,7 @@ from mesh.operations.shorthands import changes_of
 from mesh.operations.specs import OPERATIONS
 from mesh.replica.replica import Replica
 from mesh.worknode import follow_ups, stops
+from mesh.worknode.batches import membership_writes
 from mesh.worknode.compose import Composed, create_writes, shared_key, update_writes
 from mesh.worknode.delivery import LAND
 from mesh.worknode.files import INTERNAL_ROLES, files_of
@@ -155,6 +156,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
             composed, nearest_voters(replica.store, parent)[1], why, has_key=has_key
         )
     writes = [*writes, *_goal_writes(replica.store, composed, parent, args)]
+    writes = [*writes, *membership_writes(composed.node, args["batch"], args["batch_size"])]
     if args["follow_up"]:
         folder = follow_ups.folder_writes(replica.store, finder)
         stop = stops.put(writer_for(context, composed.node), stops.FollowUp())
@@ -169,6 +171,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
         reject_dependency_cycles(context, composed.writes, parent)
         await _submit_creation(context, composed.node, writes, args["attach"], value)
         warn_of_older_members(context, writes)
+        _warn_if_input_is_unreadable(context, has_input=value is not None)
         if args["follow_up"]:
             context.warn("it is a follow-up: it starts only once approved, and your task goes on")
         else:
@@ -176,6 +179,16 @@ async def create(context: Context, args: CreateArgs) -> Created:
     elif args["attach"]:
         context.warn("the item exists, so nothing was attached; to add files: mesh attach")
     return {**context.response(composed.node), "existed": existed}
+
+
+def _warn_if_input_is_unreadable(context: Context, *, has_input: bool) -> None:
+    """Inputs came with the same version as pruning."""
+    hellos = context.node.hellos().values() if has_input else ()
+    if names := sorted(hello.name for hello in hellos if not hello.can_prune):
+        context.warn(
+            f"a worker on {', '.join(names)} would run this task without its input, which needs "
+            "version 0.6.0; upgrade that machine, or stop its workers"
+        )
 
 
 def _pruned_already(context: Context, item: WorknodeId) -> Created:

@@ -147,6 +147,31 @@ _ADD: Final = Operation(
 )
 
 
+_SCHEDULE: Final = Operation(
+    "schedule",
+    "mesh.features.automation.schedules:schedule",
+    (
+        Argument("cron", required=True, help="A cron expression."),
+        Argument("title", required=True, help="The title of the tasks that it creates."),
+        Argument("key", required=True, help="Its name among the parent's schedules."),
+        Argument("under", help="The parent of the trigger and its tasks."),
+        Argument("input", bytes_max=4 * 1024 * 1024, help="The input of its tasks, as JSON."),
+        Argument("timezone", bytes_max=64, help="The time zone. Default: the node's."),
+    ),
+    effect="write",
+    is_command=False,
+    help="Add a cron trigger that creates a task, or replace the one with the same key.",
+    answer=f"{_SHOWN}, and `existed`",
+    needs="CREATE, and WRITE to replace one",
+    errors=(
+        MISSING,
+        DENIED,
+        (5, "a member is too old for an input"),
+        (7, "there are too many triggers"),
+    ),
+)
+
+
 def _of_one(name: str, help_: str, text: str = "") -> Operation:
     return Operation(
         f"trigger_{name}",
@@ -170,6 +195,7 @@ TRIGGERS: Final = Family(
     "Triggers",
     (
         _ADD,
+        _SCHEDULE,
         Operation(
             "trigger_list",
             "mesh.features.automation.triggers:list_",
@@ -314,7 +340,23 @@ QUESTIONS: Final = Family(
         Operation(
             "answer",
             "mesh.features.automation.questions:answer",
-            (_TASK, _TEXT._replace(help="The answer.")),
+            (
+                _TASK,
+                _TEXT._replace(help="The answer; for a confirmation, yes or no."),
+                Argument(
+                    "question",
+                    value="ID",
+                    bytes_max=64,
+                    help="Answer only this question; `mesh questions` has the ids.",
+                ),
+                Argument(
+                    "from_run",
+                    "flag",
+                    default=False,
+                    is_cli_argument=False,
+                    help="The caller is a task's handler, which cannot confirm anything.",
+                ),
+            ),
             effect="write",
             acts=True,
             help="Answer a task's question and make the task ready.",
@@ -335,7 +377,7 @@ QUESTIONS: Final = Family(
             ),
             effect="read",
             help="List the questions that wait for an answer.",
-            answer="a list of `task, text, by, at`",
+            answer="a list of `id, task, text, by, at`, with any `confirmation` or `deadline`",
             errors=(MISSING,),
             may="read",
             subtree=("under",),

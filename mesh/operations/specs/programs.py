@@ -26,6 +26,8 @@ _LOOP: Final = Argument(
 REPORT: Final = (
     Argument("attempt", "int", required=True, least=0),
     Argument("spent", "pairs", default=()),
+    Argument("step", "pairs", default=()),
+    Argument("between_steps", "flag", default=False),
     Argument("end", choices=("done", "fail", "release", "worker_abandon")),
     Argument("arguments", "pairs", default=()),
 )
@@ -91,8 +93,8 @@ FAMILY: Final = Family(
                     "runs",
                     "pairs",
                     default=(),
-                    help="Tasks, each with its `attempt`, and with the totals `spent` by model, or "
-                    "the operation that is its `end` and the `arguments` of that.",
+                    help="Tasks, each with its `attempt`, and with the totals `spent` by model, a "
+                    "`step` to store, or the operation that is its `end`, with its `arguments`.",
                 ),
             ),
             effect="write",

@@ -679,6 +679,13 @@ _REDRIVE: Final = Operation(
             place="ITEM",
             help=("The task to requeue, or a project whose tasks to requeue. Default: everything."),
         ),
+        Argument(
+            "fresh",
+            "flag",
+            default=False,
+            help="Discard the stored steps and confirmations, so that everything runs again.",
+        ),
+        Argument("batch", value="KEY", help="Requeue only the tasks of the `map` with this key."),
     ),
     effect="write",
     help="Requeue failed or expired tasks.",
@@ -847,6 +854,33 @@ def _write(name: str, help_: str, *arguments: Argument, text: str = "") -> Opera
     )
 
 
+_CANCEL: Final = _write(
+    "cancel", "Cancel a task; an agent that is working on it is told to stop."
+)._replace(
+    handler="mesh.features.landing.reverts:cancel",
+    arguments=(
+        _ITEMS._replace(required=False),
+        _REASON,
+        Argument(
+            "revert",
+            "flag",
+            default=False,
+            help="Also take the task's landed change back, through the merge queue.",
+        ),
+        Argument(
+            "batch",
+            value="KEY",
+            help="In place of ITEM: cancel the unfinished and failed tasks of the `map` with this "
+            "key, which then creates no more.",
+        ),
+        Argument("under", value="ITEM", help="Look for that batch only in this subtree."),
+    ),
+    answer="the item; with `revert`, also `revert` and `dependants`; with `batch`, its parent and "
+    "`batch`",
+    # A confined token's subtree becomes the first of these if it is missing.
+    subtree=("under", "node"),
+)
+
 SHORTCUTS: Final = Family(
     "tasks",
     "Everyday shortcuts",
@@ -882,20 +916,7 @@ SHORTCUTS: Final = Family(
             handler="mesh.features.landing.reverts:reopen",
             answer="the item; with `revert`, also `revert` and `dependants`",
         ),
-        _write(
-            "cancel",
-            "Cancel a task; an agent that is working on it is told to stop.",
-            _REASON,
-            Argument(
-                "revert",
-                "flag",
-                default=False,
-                help="Also take the task's landed change back, through the merge queue.",
-            ),
-        )._replace(
-            handler="mesh.features.landing.reverts:cancel",
-            answer="the item; with `revert`, also `revert` and `dependants`",
-        ),
+        _CANCEL,
         _write(
             "defer",
             "Stop offering a task to agents until a later time.",

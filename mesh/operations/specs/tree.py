@@ -123,6 +123,15 @@ _CREATE: Final = Operation(
             bytes_max=4 * 1024 * 1024,
             help="A value for the task's worker, which finds it in the file $MESH_INPUT_FILE.",
         ),
+        Argument("batch", is_cli_argument=False, help="The key of the `map` that creates it."),
+        Argument(
+            "batch_size",
+            "int",
+            least=0,
+            most=2**53,
+            is_cli_argument=False,
+            help="The number of that map's inputs.",
+        ),
         Argument(
             "acceptance",
             "texts",
@@ -255,6 +264,7 @@ _LISTED: Final = (
         value="WHEN",
         help="List only items that are due by this date.",
     ),
+    Argument("batch", value="KEY", help="List only the tasks of the `map` with this key."),
     BRIEF,
     Argument("sort", value="FIELD", help="Sort by FIELD; --sort=-FIELD sorts descending."),
     Argument("fields", value="F,…", help="Show only these fields."),

@@ -3,6 +3,7 @@
 import pytest
 
 import mesh
+from tests.bench.capacity.nodes import wait_until
 from tests.browser import Page
 from tests.cli.commands.test_ui import MARKUP, browser, call, driver  # noqa: F401 - fixtures
 from tests.cli.commands.test_ui_control import look
@@ -39,3 +40,48 @@ def test_a_tasks_page_has_its_input_result_and_log(driver, node):  # noqa: F811
     page.go(f"overview?task={task.id}&tab=log&attempt=1")
     page.one("dialog pre.log", "ValueError: the reply is empty")
     look(page, "python-log")
+
+
+def support(task):
+    task.step("look up", lambda: {"order": 17, "note": MARKUP})
+    return [task.confirm(f"Refund ${amount}?", timeout="1d") for amount in (30, 5)]
+
+
+def test_a_confirmation_has_buttons_and_a_page_has_the_steps(driver, node):  # noqa: F811
+    with mesh.connect(home=node.home) as m:
+        task = m.create("A complaint")
+        m.serve(support, until_empty=True)
+        page = Page(driver, call(node, "ui")["url"])
+        page.go("overview")
+        page.one(".inbox", "Refund $30?")
+        look(page, "python-confirm")
+        page.one(".inbox button", "Yes").click()
+        wait_until(lambda: not m.questions(), "the yes")
+        m.serve(support, until_empty=True)
+        page.go(f"overview?task={task.id}")
+        page.one("dialog", "look up")
+        assert not page.all("dialog img")
+        look(page, "python-steps")
+        page.one("dialog button", "No").click()
+        wait_until(lambda: not m.questions(), "the no")
+        m.serve(support, until_empty=True)
+        assert m.result(task, timeout_s=0) == [True, False]
+
+
+def test_a_batch_has_its_progress_and_its_failures_can_be_retried(driver, node):  # noqa: F811
+    with mesh.connect(home=node.home) as m:
+        for number in range(40):
+            m.ask("create", title=f"march {number}", batch="march", batch_size=3_000)
+        for number, task in zip(range(30), m.work(), strict=False):
+            with task:
+                task.spend(cost=0.002)
+                if number % 10 == 0:
+                    raise mesh.Fail(f"review {number} is empty {MARKUP}")
+        page = Page(driver, call(node, "ui")["url"])
+        page.go("overview")
+        page.one(".batch", "27 of 3,000 done, 3 failed")
+        page.one(".batch canvas")
+        assert not page.all(".batch img")
+        look(page, "python-batch")
+        page.one(".batch button", "Retry failed").click()
+        wait_until(lambda: not m.list(batch="march", status="failed"), "the retry")

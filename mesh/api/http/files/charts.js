@@ -33,14 +33,22 @@ export function charts({ since, series, usage }) {
       (series.estimated_cost_usd ?? series.cost_usd).map((cost) => (spent += cost)), { tone: 'warn', format: money }));
 }
 
-async function plot(element, times, values, { bars, format }) {
+/** How many tasks of a batch had ended at each time, against its size. */
+export function progressChart({ began, size, progress: { step_s: step, ended } }) {
+  const values = [0, ...ended];
+  const times = values.map((_, index) => new Date(began) / 1000 + index * step);
+  return h('figure.chart', { 'data-tone': 'good', 'aria-label': 'Ended tasks over time' },
+    island('div.plot', [darkScheme.matches, Math.round(step), ...ended].join(), (element) => plot(element, times, values, { top: size })));
+}
+
+async function plot(element, times, values, { bars, format, top }) {
   await loadLibrary();
   const { uPlot } = window;
   // A canvas cannot use CSS variables, so the stylesheet passes its colours in these properties.
   const { color, outlineColor: muted, borderTopColor: line, fontFamily } = getComputedStyle(element);
   const axis = { stroke: muted, font: `11px ${fontFamily}`, ticks: { show: false }, grid: { stroke: line, width: 1 } };
   const step = times[1] - times[0];
-  const dateParts = step > 3600 ? { month: 'short', day: 'numeric' } : { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' };
+  const dateParts = step > 3600 ? { month: 'short', day: 'numeric' } : { hour: '2-digit', minute: '2-digit', ...(step < 10 && { second: '2-digit' }), hourCycle: 'h23' };
   const text = format ?? compact;
   const readout = h('span.readout', { 'aria-hidden': 'true' });
   const showValue = ({ cursor: { idx } }) => {
@@ -53,7 +61,7 @@ async function plot(element, times, values, { bars, format }) {
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { show: false } },
     hooks: { setCursor: [showValue] },
-    scales: { x: { range: [times[0] - step / 2, times.at(-1) + step / 2] }, y: { range: (_, __, max) => [0, max * 1.1 || 1] } },
+    scales: { x: { range: [times[0] - step / 2, times.at(-1) + step / 2] }, y: { range: (_, __, max) => [0, (top ?? max) * 1.1 || 1] } },
     axes: [
       { ...axis, size: 24, space: 64, grid: { show: false }, values: (_, ticks) => ticks.map((tick) => new Date(tick * 1000).toLocaleString([], dateParts)) },
       { ...axis, size: format ? 52 : 36, space: 28, ...(!format && { incrs: COUNT_STEPS }), values: (_, ticks) => ticks.map((tick) => text(tick)) },

@@ -1,7 +1,7 @@
 // A person's actions on a task (answer, approve, reject, retry, pause), in the inbox or on the task.
 
 import { call } from './api.js';
-import { h } from './dom.js';
+import { button, h } from './dom.js';
 import { clearNotes, withNotes } from './notes.js';
 import { composer } from './parts.js';
 import { perform } from './router.js';
@@ -9,12 +9,19 @@ import { perform } from './router.js';
 /** The approvals after which an agent runs. */
 const WORK_AHEAD = new Set(['breakdown', 'follow_up', 'files']);
 
-export const answerForm = (node) => composer('answer', node, 'Your answer', h('button.primary', {}, 'Answer'), { node });
+/** A form that answers one `question` of a task, or without one all that are open. */
+export function answerForm(node, { id: question, confirmation, deadline } = {}) {
+  const due = deadline && h('span.meta.due', {}, `Open until ${new Date(deadline).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`);
+  if (!confirmation) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', {}, 'Answer')], { node, ...(question && { question }) });
+  return h('div.actions', { 'data-key': `confirm ${question}` },
+    button('.primary', 'confirm', 'Yes', { node, question, word: 'yes' }), button('', 'confirm', 'No', { node, question, word: 'no' }), due);
+}
 
 export const actions = {
-  async answer({ dataset: { node }, text }) {
-    if (await perform('answer', { node, text: text.value }, 'Answer sent')) text.value = '';
+  async answer({ dataset: { node, question }, text }) {
+    if (await perform('answer', { node, question, text: text.value }, 'Answer sent')) text.value = '';
   },
+  confirm: ({ dataset: { node, question, word } }) => perform('answer', { node, question, text: word }, `You said ${word}`),
   // The commit on the screen is sent along, so that a newer commit is not approved unseen.
   async approve({ dataset: { node, commit, about }, form }) {
     if (document.querySelector('[data-submit="saveSubtask"]')) throw new Error('Save or cancel your edit of the plan first');

@@ -26,7 +26,7 @@ export const plural = (count, noun) => `${count.toLocaleString()} ${noun}${count
 
 export const money = (usd) => `$${usd.toLocaleString('en', { minimumFractionDigits: 2, maximumFractionDigits: usd && usd < 0.01 ? 4 : 2 })}`;
 
-/** The cost of some runs, with the estimates for hard budgets; null if it is unknown. */
+/** The cost of some runs, with the estimates for tokens without one; null if it is unknown. */
 export function costOf({ cost_usd: reported, estimated_cost_usd: usd = reported }) {
   return usd == null ? null : `${usd === reported ? '' : '~'}${money(usd)}`;
 }

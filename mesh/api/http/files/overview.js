@@ -2,6 +2,7 @@
 
 import { alertLine, staleLine } from './alerts.js';
 import { call } from './api.js';
+import { batches } from './batches.js';
 import { hasFailed, noTasks } from './cards.js';
 import { conflicted } from './conflicts.js';
 import { answerForm } from './decisions.js';
@@ -82,6 +83,7 @@ export async function overview({ under, since }) {
       report && progress(report),
       h('div.split', {},
         h('div.stack', {}, summary && [
+          report && batches(report),
           notes('Goals', [...summary.goals, ...summary.open_goals], goalState),
           report?.hard_budgets.length > 0 && panel('Spending', null, h('ul.rows.budgets', {}, report.hard_budgets.map(budget))),
           finishedWork(summary),
@@ -174,8 +176,8 @@ function inbox(causes, questions, reviews, pulls, stuck, under) {
 const item = (key, symbol, top, controls, ...body) => h('li.item', { 'data-key': key }, symbol,
   h('div.body', {}, h('div.line', {}, top), body), controls && h('div.actions', {}, controls));
 
-const questionItem = ({ task, text, by, at }) => item(`question ${task.id} ${at}`, stageIcon('needs_answer'),
-  [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, markdown(text), answerForm(task.id));
+const questionItem = ({ task, text, by, at, ...question }) => item(`question ${task.id} ${question.id}`, stageIcon('needs_answer'),
+  [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, markdown(text), answerForm(task.id, question));
 
 const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
   [taskLink(task), h('span.meta', {}, SUBJECTS[task.about] ?? task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`,
@@ -214,6 +216,7 @@ const messageItem = ({ id, from, text, at }) => item(`message ${id}`, icon(MESSA
   replyingTo === id && composer('reply', id, `Reply to ${from}`, h('button.primary', {}, 'Send'), { message: id, to: from }));
 
 export const actions = {
+  retryBatch: ({ dataset: { node, batch } }) => perform('redrive', { node, batch }, 'The failed tasks run again'),
   markRead: () => perform('inbox', {}, 'Marked as read'),
   async startReply(control) {
     const row = control.closest('li');

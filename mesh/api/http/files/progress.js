@@ -6,17 +6,20 @@ import { panel, taskLink } from './parts.js';
 
 const SHARES = [['done', 'done', 'good'], ['awaiting_person', 'finished, waiting for a person', 'accent'], ['unfinished', 'unfinished', 'plain']];
 
-export function progress({ work }) {
+/** A bar of parts, each with a name, a count and a tone. */
+export const shareBar = (parts) => h('div.shares', { 'aria-hidden': 'true' }, parts.filter(([, count]) => count > 0).map(([name, count, tone]) => {
+  const element = h('span', { 'data-tone': tone, 'data-key': `${name} ${count}` });
+  // The page's policy allows no style attribute.
+  element.style.flexGrow = count;
+  return element;
+}));
+
+export function progress({ work, batches = [] }) {
+  const toCome = batches.reduce((sum, { size, tasks, open }) => sum + (open > 0 && size > tasks ? size - tasks : 0), 0);
   const shares = SHARES.filter(([name]) => work[name] > 0);
-  const part = ([name, , tone]) => {
-    const element = h('span', { 'data-tone': tone, 'data-key': `${name} ${work[name]}` });
-    // The page's policy allows no style attribute.
-    element.style.flexGrow = work[name];
-    return element;
-  };
   return shares.length > 0 && h('section.progress', { 'data-key': 'progress', 'aria-label': 'Progress' },
-    h('div.shares', { 'aria-hidden': 'true' }, shares.map(part)),
-    h('p', {}, h('span', {}, h('b', {}, `${work.percent}%`), ` of ${plural(work.tasks - work.cancelled, 'task')}`),
+    shareBar(shares.map(([name, , tone]) => [name, work[name], tone])),
+    h('p', {}, h('span', {}, h('b', {}, `${work.percent}%`), ` of ${plural(work.tasks - work.cancelled, 'task')}`, toCome > 0 && `, with ${toCome.toLocaleString()} more to come`),
       shares.map(([name, text, tone]) => h('span.share', { 'data-tone': tone }, h('b', {}, work[name].toLocaleString()), ` ${text}`))));
 }
 

@@ -18,7 +18,7 @@ import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } f
 import { pullReason } from './pulls.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
-import { inputSection, resultText } from './values.js';
+import { inputSection, resultText, stepSection } from './values.js';
 
 const sheet = document.getElementById('sheet');
 const sheetContent = document.getElementById('inside');
@@ -123,7 +123,7 @@ function decision(task, review) {
   }
   if (task.stage === 'needs_answer') {
     const open = task.questions.filter(({ answer }) => !answer);
-    return open.length > 0 && callout(`${open[0].by} asks`, open.map(({ text }) => markdown(text)), answerForm(task.id));
+    return open.length > 0 && callout(`${open[0].by} asks`, open.map((question) => [markdown(question.text), answerForm(task.id, question)]));
   }
   if (task.stage === 'failed') {
     return callout(sentence(task.status), task.failure && output(task.failure),
@@ -198,6 +198,7 @@ function activity(task) {
     result && [result, ...alternates].map((item, index) => (item.text || item.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${item.by}, `, time(item.at))),
       item.text ? resultText(item.text) : longResult(item.document))),
+    stepSection(task),
     timeline(task),
     composer('comment', task.id, task.stage === 'done' ? 'Leave a comment; an agent reads it only if you reopen the task' : 'Leave a comment', h('button', {}, 'Comment')),
   ];
@@ -216,6 +217,7 @@ function properties(task) {
     ['Runs', usage?.runs > 0 && usage.runs.toLocaleString()],
     ['Time', usage?.seconds > 0 && duration(usage.seconds)],
     ['Cost', costOf(usage ?? {}) ?? false],
+    ['Mapped tasks', task.mapped && [`${task.mapped.done.toLocaleString()} of ${task.mapped.tasks.toLocaleString()} done`, costOf(task.mapped.usage) && `, ${costOf(task.mapped.usage)}`]],
     ['Tokens', usage?.tokens != null && compact(usage.tokens)],
     ...task.budgets.map(({ of, percent }) => ['Budget', `${percent}% used in ${of.title}`]),
     ...Object.entries(fields).filter(([name]) => !SHOWN_ELSEWHERE.has(name) && !BODY.test(name)).map(([name, value]) =>

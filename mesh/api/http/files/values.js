@@ -1,7 +1,8 @@
-// The values that programs pass through a task: its input and its result.
+// The values that programs pass through a task: its input, its steps and its result.
 
 import { call } from './api.js';
 import { draw, h, island } from './dom.js';
+import { duration, time } from './format.js';
 import { markdown } from './markdown.js';
 
 /** A value may have megabytes. */
@@ -26,3 +27,9 @@ export const resultText = (text) => (isJson(text) ? json(text) : markdown(text))
 export const inputSection = (task) => task.has_input && h('div.description', { 'data-key': 'input' },
   h('h3', {}, 'Input'),
   island('div', `input ${task.id}`, async (element) => draw(element, json(await call('values_input', { node: task.id }) ?? ''))));
+
+export const stepSection = ({ steps, step_count: count }) => steps?.length > 0 && h('div.description', { 'data-key': 'steps' },
+  h('h3', {}, count > steps.length ? `The last ${steps.length} of ${count.toLocaleString()} steps` : 'Steps'),
+  h('ol.steps', { tabindex: '0', 'aria-label': 'Steps' }, steps.map(({ name, at, seconds, result_preview: result }) => h('li', {},
+    h('p.line', {}, h('b', {}, name), h('span.meta', {}, seconds < 60 ? `${seconds.toFixed(1)} s` : duration(seconds), ' · ', time(at))),
+    h('code', {}, result)))));

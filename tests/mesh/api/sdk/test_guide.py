@@ -43,7 +43,7 @@ def function(name):
 
 
 def test_the_readmes_program_runs(capsys):
-    exec(*BLOCK.findall((ROOT / "README.md").read_text()), {})
+    exec(*BLOCK.findall((ROOT / "README.md").read_text()), {"__name__": "__main__"})
     expected = ["Fast delivery {'words': 2}", "It broke in a day {'words': 5}"]
     assert sorted(capsys.readouterr().out.splitlines()) == expected
 
@@ -71,7 +71,7 @@ def test_a_further_agent_joins_and_serves(monkeypatch):
         task = m.create("x", under=m.create("Reviews", kind="swarm"), input={"text": "fine"})
         monkeypatch.setenv("MESH_TICKET", m.invite(reusable=True))
         monkeypatch.setattr(sys, "argv", ["agent.py", "agent-1"])
-        runpy.run_path("agent.py")
+        runpy.run_path("agent.py", run_name="__main__")
         assert m.result(task, timeout_s=30) == {"mood": "good", "score": 0.9}
 
 
@@ -81,6 +81,17 @@ def test_the_handler_that_asks_gets_its_answer(m, jobs):
     m.answer(m.questions(under=jobs)[0]["task"], "yes")
     m.serve(function("refund"), under=jobs, until_empty=True)
     assert m.result(task, timeout_s=0) == {"refunded": True}
+
+
+def test_a_coordinator_fans_out_and_a_schedule_starts_it():
+    with mesh.init(home="hub") as m:
+        m.create("Reviews", kind="swarm")
+        m.call(function("every_morning"), m.session)
+        assert [it["when"] for it in m.ask("trigger_list")] == ["0 9 * * 1-5"]
+        task = m.create("Digest", input=["Fast delivery", "It broke"])
+        handlers = {True: function("digest"), False: function("label")}
+        m.serve(lambda it: handlers[it.id == task.id](it), until_empty=True)
+        assert m.result(task, timeout_s=0) == {"complaints": 1}
 
 
 def test_the_guides_own_test_passes():

@@ -1,11 +1,14 @@
-"""The coordinator, the notebook and the web server of the guides, in the programs that run them."""
+"""The agent, the notebook and the web server of the guides, in the programs that run them."""
 
+import json
+import os
 import re
 import socket
 import subprocess
 import sys
+import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import httpx
 import pytest
@@ -14,39 +17,31 @@ import mesh
 from mesh.testing import Cluster
 from tests.bench.capacity.nodes import wait_until
 from tests.cli.machine import ROOT
+from tests.mesh.api.sdk.provider import provider
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
 ON_LOOPBACK = """
 import functools, mesh
 mesh.init = functools.partial(mesh.init, listen=[("127.0.0.1", 0)], mdns=False)
 """
-#: Like a real model, it words each reply anew. One question hangs until the file `go` exists.
-WITH_MOCK_MODEL = """
-import asyncio, os, coordinator
-from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
-from pydantic_ai.models.function import FunctionModel
-
-async def reply(messages, info):
-    prompt = messages[-1].parts[-1].content
-    with open("calls", "a") as log:
-        print(prompt.split()[-1], file=log)
-    if info.output_tools:
-        questions = [f"{os.getpid()} {word}" for word in ("why", "when", "where")]
-        return ModelResponse([ToolCallPart(info.output_tools[0].name, {"response": questions})])
-    while prompt.endswith("why") and not os.path.exists("go"):
-        await asyncio.sleep(0.1)
-    return ModelResponse([TextPart(f"{os.getpid()} {prompt}")])
-
-for agent in coordinator.AGENTS.values():
-    agent.model = FunctionModel(reply)
-asyncio.run(coordinator.main("Tides"))
+#: The tools of the guide's agent. They ask the mock, so that all calls are in one ledger.
+SHOP = """
+from openai import OpenAI
+TOOLS = []
+def _call(*words):
+    said = [{"role": "system", "content": " ".join(map(str, words))}]
+    return OpenAI().chat.completions.create(model="shop", messages=said).choices[0].message.content
+def look_up(order):
+    return _call("look up", order)
+def refund(order, amount, key):
+    return _call("refund", order, amount, key)
 """
+CALLS = ["think 1", "look up", "think 2", "refund", "think 3"]
 
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv("MODEL", raising=False)
 
 
 def block(page, name):
@@ -64,34 +59,96 @@ def python(*arguments, **options):
             process.terminate()
 
 
-def test_the_coordinator_goes_on_after_kills_and_repeats_no_finished_call(tmp_path):
-    (tmp_path / "coordinator.py").write_text(block("swarm.md", "coordinator.py"))
+def call_of(request):
+    messages = request["messages"]
+    if request["model"] == "shop":
+        return next(name for name in CALLS if messages[0]["content"].startswith(name))
+    return f"think {len(messages) // 2 + 1}"
 
-    @contextmanager
-    def started():
-        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        with python("-c", ON_LOOPBACK + WITH_MOCK_MODEL, **pipes) as process:
-            assert any("questions" in line for line in process.stderr)
-            with mesh.connect(home="desk") as m:
-                yield process, m
-            process.kill()
 
-    def calls():
-        return sorted((tmp_path / "calls").read_text().split())
+def scripted(request):
+    """Like a real model, it names each tool call anew."""
+    tools = {
+        "think 1": ("look_up", {"order": 17}),
+        "think 2": ("refund", {"order": 17, "amount": 30}),
+    }
+    if (tool := tools.get(call_of(request))) is None:
+        return {"content": f"Done: {call_of(request)}"}
+    function = {"name": tool[0], "arguments": json.dumps(tool[1])}
+    return {
+        "tool_calls": [{"id": f"call_{uuid.uuid4()}", "type": "function", "function": function}]
+    }
 
-    with started() as (_, m):
-        wait_until(lambda: len(m.list(kind="task", status="completed")) == 3, "three results")
-        wait_until(lambda: "why" in calls(), "the call that hangs")
-    (tmp_path / "go").touch()
-    with started() as (_, m):
-        wait_until(lambda: m.ask("questions"), "the question")
-    with started() as (process, m):
-        assert m.show("/Calls")["usage"]["tokens"] > 0
-        m.answer("/Reports/Tides", "moon")
-        report, _ = process.communicate(timeout=120)
-    assert process.returncode == 0
-    assert [line.split()[-1] for line in report.splitlines()] == ["why", "when", "where", "moon"]
-    assert calls() == ["Tides", "moon", "when", "where", "why", "why"]
+
+@pytest.mark.parametrize("fatal", CALLS)
+def test_another_machine_finishes_the_agent_after_a_death_at_each_step(
+    tmp_path, monkeypatch, fatal
+):
+    def reply(request):
+        """The call has been paid for, and its answer never arrives."""
+        if call_of(request) == fatal and doomed.poll() is None:
+            cluster.converge()
+            doomed.kill()
+            doomed.wait()
+            cluster.kill("doomed")
+        return scripted(request)
+
+    def approve_until(is_over):
+        def step():
+            for question in ana.questions():
+                approved.append(question["text"])
+                ana.answer(question["task"], "yes")
+            return is_over()
+
+        wait_until(step, "the agent")
+
+    def agent_on(name):
+        program = "import mesh, support; mesh.connect().__enter__().serve(support.support)"
+        return python("-c", program, env={**os.environ, "MESH_HOME": str(cluster.home(name))})
+
+    (tmp_path / "support.py").write_text(block("swarm.md", "support.py"))
+    (tmp_path / "shop.py").write_text(SHOP)
+    approved = []
+    with (
+        provider(reply) as mock,
+        Cluster(["heir", "doomed"], beat_s=0.5) as cluster,
+        cluster.connect("heir", session="ana") as ana,
+    ):
+        monkeypatch.setenv("OPENAI_BASE_URL", f"{mock.url}/v1")
+        monkeypatch.setenv("OPENAI_API_KEY", "dummy")
+        task = ana.create("A complaint", input="Order 17 has arrived broken")
+        with agent_on("doomed") as doomed:
+            approve_until(lambda: doomed.poll() is not None)
+        with agent_on("heir"):
+            approve_until(lambda: ana.show(task).stage == "done")
+        assert ana.result(task) == "Done: think 3"
+    assert sorted(map(call_of, mock.requests)) == sorted([*CALLS, fatal])
+    assert approved == ["Refund $30 for order 17?"]
+    refunds = {it["messages"][0]["content"] for it in mock.requests if call_of(it) == "refund"}
+    assert len(refunds) == 1, "a repeated refund has the same idempotency key"
+
+
+def test_the_agents_program_runs_as_the_guide_says(tmp_path, monkeypatch):
+    for name in ("support.py", "shop.py"):
+        (tmp_path / name).write_text(block("swarm.md", name))
+    program = ON_LOOPBACK + "import runpy; runpy.run_path('support.py', run_name='__main__')"
+    with provider(scripted) as mock:
+        monkeypatch.setenv("OPENAI_BASE_URL", f"{mock.url}/v1")
+        monkeypatch.setenv("OPENAI_API_KEY", "dummy")
+        with python("-c", program):
+            wait_until(lambda: is_listening_at("desk"), "the node")
+            with mesh.connect(home="desk", session="ana") as ana:
+                task = ana.create("Complaint", input="Order 17 has arrived broken")
+                wait_until(ana.questions, "the question")
+                ana.answer(task, "no")
+                assert ana.result(task, timeout_s=120) == "Done: think 3"
+    assert "declined" in mock.requests[-1]["messages"][-1]["content"]
+
+
+def is_listening_at(home):
+    with suppress(mesh.MeshError), mesh.connect(home=home):
+        return True
+    return False
 
 
 @pytest.fixture

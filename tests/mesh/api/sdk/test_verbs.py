@@ -27,7 +27,8 @@ def test_methods_are_named_after_their_operations() -> None:
 def test_method_arguments_match_the_operation(name: str) -> None:
     arguments = {argument.name: argument for argument in OPERATIONS[name].arguments}
     parameters = dict(list(inspect.signature(METHODS[name]).parameters.items())[1:])
-    assert set(parameters) <= set(arguments)
+    fields = {"timeout", "retries"} if name == "create" else set()  # These are sent in `set`.
+    assert set(parameters) - fields <= set(arguments)
     required = {
         key for key, parameter in parameters.items() if parameter.default is inspect.Parameter.empty
     }

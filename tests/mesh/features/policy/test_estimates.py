@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from mesh.api.sdk.spending import Spending, free_models
-from mesh.core.errors import UsageError
 from mesh.features.monitoring.notices import _usage as notice_of
 from tests.mesh.features.policy.test_hard_budgets import budget, mesh, running
 
@@ -69,8 +68,6 @@ async def test_each_call_of_a_program_has_its_own_price(mesh, autojump_clock, cl
     spending.add(OPUS, {**tokens, "cache_write_1h_tokens": 100_000})
     with pytest.warns(UserWarning, match=f"mesh.freeModel {HAIKU}"):
         spending.add(HAIKU, {**tokens, "cost": 0})
-    with pytest.raises(UsageError, match="input_tokens is 0"):
-        spending.add(HAIKU, {"cache_write_tokens": 5})
     async with mesh(cost=10) as it:
         (job,) = await running(it.a)
         report = {"attempt": job.run["attempt"], "spent": spending.spent}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.features.agents.questions import answer_write
+from mesh.features.agents.questions import answer_write, open_threads
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
@@ -50,7 +50,8 @@ async def test_the_work_log_says_which_question_a_late_answer_is_for(tmp_path):
         anna = mesh.anna
         task = await anna.new("Accounts")
         await anna.do("ask", "agent", node=task, text="May I add a test?")
-        late = answer_write(anna.node.replica, id_bytes(task), "Yes", author="Ana")
+        keys = [thread.key for thread in open_threads(anna.node.replica, id_bytes(task))]
+        late = answer_write(id_bytes(task), keys, "Yes", author="Ana")
         await anna.do("answer", node=task, text="Of course")
         await anna.do("ask", "agent", node=task, text="Shall I delete all invoices?")
         await anna.node.submit([late])

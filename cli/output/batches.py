@@ -1,0 +1,41 @@
+"""The batches in `mesh report`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from cli.output.policy import usd
+from cli.output.render import one_line, short, truncate
+from mesh.core.durations import span
+
+_REASON_CHARACTERS_MAX: Final = 70
+
+
+def batch_lines(batch: Mapping[str, Any]) -> list[str]:
+    key, size = one_line(batch["key"]), batch["size"]
+    total = f"{batch['tasks']:,} so far" if size is None else f"{size:,}"
+    counts = [f"{batch['done']:,} of {total} done"]
+    counts += (f"{batch[name]:,} {name}" for name in ("failed", "cancelled") if batch[name])
+    state = " (cancelled)" * batch["is_cancelled"]
+    lines = [f"batch {key} in {truncate(batch['under']['title'], 30)}{state}: {', '.join(counts)}"]
+    if outlook := ", ".join(_outlook(batch)):
+        lines.append(f"  {outlook}")
+    for group in batch["failures"]:
+        reason = truncate(group["reason"], _REASON_CHARACTERS_MAX)
+        lines.append(f"  {group['count']:,} failed like {short(group['task'])}: {reason}")
+    if batch["failures"]:
+        lines.append(f"  → mesh redrive {short(batch['under'])} --batch={shlex.quote(key)}")
+    return ["", *lines]
+
+
+def _outlook(batch: Mapping[str, Any]) -> Iterator[str]:
+    if (pace := batch["per_minute"]) is not None:
+        yield f"{pace:,.0f} tasks a minute" if pace >= 10 else f"{pace:g} tasks a minute"
+    if batch["left_s"]:
+        yield f"about {span(batch['left_s'])} left"
+    cost, expected = batch["cost_usd"], batch["expected_cost_usd"]
+    if cost is not None:
+        is_final = expected in {None, cost}
+        yield usd(cost) if is_final else f"{usd(cost)} so far, about {usd(expected)} in all"

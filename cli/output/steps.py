@@ -1,0 +1,47 @@
+"""Steps and confirmations, as `mesh show` and `mesh questions` print them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cli.output.render import one_line, short
+
+_NAME_COLUMNS_MAX: Final = 40
+_RESULT_CHARACTERS_MAX: Final = 50
+
+
+def answer_command(task: dict[str, Any], question: Mapping[str, Any]) -> str:
+    """Return the command that answers one question alone. Older nodes send no ids."""
+    choice = f" --question {question['id']}" if "id" in question else ""
+    words = "yes (or no)" if question.get("confirmation") else "TEXT"
+    deadline = f", by {question['deadline']}" if question.get("deadline") else ""
+    return f"mesh answer {short(task)}{choice} {words}{deadline}"
+
+
+def question_lines(task: Mapping[str, Any]) -> list[str]:
+    unanswered = [question for question in task.get("questions", ()) if not question["answer"]]
+    needs_each = any(it.get("confirmation") or it.get("deadline") for it in unanswered)
+    lines = []
+    for question in unanswered:
+        lines.append(f"  question  {one_line(question['text'])}")
+        if needs_each:
+            lines.append(f"            answer with: {answer_command(dict(task), question)}")
+    if unanswered and not needs_each:
+        lines.append(f"            answer with: mesh answer {short(dict(task))} TEXT")
+    return lines
+
+
+def step_lines(task: Mapping[str, Any]) -> list[str]:
+    if not (steps := task.get("steps")):
+        return []
+    names = [one_line(step["name"]) for step in steps]
+    width = min(_NAME_COLUMNS_MAX, max(map(len, names)))
+    count = task["step_count"]
+    lines = ["  steps" + (f"     the last {len(steps)} of {count:,}" if count > len(steps) else "")]
+    for name, step in zip(names, steps, strict=True):
+        result = one_line(step["result_preview"])
+        if len(result) > _RESULT_CHARACTERS_MAX:
+            result = result[: _RESULT_CHARACTERS_MAX - 1] + "…"
+        lines.append(f"    {name:<{width}}  {step['at']}  {step['seconds']:6.1f} s  {result}")
+    return lines

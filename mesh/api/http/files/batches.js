@@ -1,0 +1,31 @@
+// The batches of `mesh report`: how far each is, its pace and cost, and why its tasks have failed.
+
+import { progressChart } from './charts.js';
+import { button, h } from './dom.js';
+import { duration, money } from './format.js';
+import { panel, taskLink } from './parts.js';
+import { shareBar } from './progress.js';
+
+function outlook({ per_minute: pace, left_s: left, cost_usd: cost, expected_cost_usd: expected }) {
+  return [
+    pace != null && `${pace.toLocaleString([], { maximumFractionDigits: pace < 10 ? 1 : 0 })} tasks a minute`,
+    left > 0 && `about ${duration(left)} left`,
+    cost != null && (expected > cost ? `${money(cost)} so far, about ${money(expected)} in all` : money(cost)),
+  ].filter(Boolean).join(' · ');
+}
+
+function batch(one) {
+  const { key, under, size, tasks, done, failed, cancelled, failures } = one;
+  const rest = (one.is_cancelled ? tasks : size ?? tasks) - done - failed - cancelled;
+  return h('li.batch', { 'data-key': `${under.id} ${key}` },
+    h('div.line', {}, h('span.title', {}, key), h('span.meta', {}, `in ${under.title}`, one.is_cancelled && ', cancelled'),
+      failed > 0 && button('.ghost', 'retryBatch', 'Retry failed', { node: under.id, batch: key }, { 'aria-label': `Retry the failed tasks of ${key}` })),
+    shareBar([['done', done, 'good'], ['failed', failed, 'bad'], ['rest', rest + cancelled, 'plain']]),
+    h('p', {}, h('b', {}, `${done.toLocaleString()} of ${(size ?? tasks).toLocaleString()}`), size == null && ' so far', ' done',
+      failed > 0 && `, ${failed.toLocaleString()} failed`, cancelled > 0 && `, ${cancelled.toLocaleString()} cancelled`),
+    h('p.meta', {}, outlook(one)),
+    done + failed > 0 && progressChart(one),
+    failures.map(({ count, reason, task }) => h('p.failure', {}, h('b', {}, `${count.toLocaleString()} × `), reason, ' ', taskLink(task))));
+}
+
+export const batches = (report) => report.batches?.length > 0 && panel('Batches', null, h('ul.batches', {}, report.batches.map(batch)));

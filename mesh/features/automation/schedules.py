@@ -1,0 +1,94 @@
+"""`m.schedule`: a cron trigger with a key, which a program can state again at each start."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Precondition, UsageError
+from mesh.core.json_values import checked_input
+from mesh.core.writes import Move, SetRegister, Write
+from mesh.features.automation.triggers import (
+    AddedTrigger,
+    all_triggers,
+    require_room,
+    trigger_view,
+)
+from mesh.features.query.listing import parse_context
+from mesh.operations.args import ScheduleArgs
+from mesh.operations.context import Context
+from mesh.operations.local_time import zone_name
+from mesh.triggers.cron import check_schedule
+from mesh.triggers.effects import CREATE_WITH_INPUT
+from mesh.triggers.trigger import KIND
+from mesh.worknode.compose import create_writes, shared_key
+from mesh.worknode.names import is_archived
+from mesh.worknode.reading import register
+from mesh.worknode.text import Json
+
+#: The input is stored in one field, with the rest of the action.
+INPUT_CHARACTERS_MAX: Final = 10_000
+_FIRST_VERSION: Final = (0, 7)
+
+
+async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
+    replica, zone = context.node.replica, args["timezone"] or zone_name()
+    check_schedule(args["cron"], zone, context.node.now().wall_ms)
+    parent = context.subtree(args["under"])
+    composed = create_writes(
+        parse_context(context),
+        author=replica.author,
+        parent=parent,
+        kind=KIND,
+        title=args["title"],
+        fields={
+            "type": "cron",
+            "schedule": args["cron"],
+            "zone": zone,
+            "action": _action(context, args["title"], args["input"]),
+        },
+        key=shared_key(f"schedule:{args['key']}"),
+    )
+    if existed := replica.store.exists(composed.node):
+        writes = _changes(context, composed.node, parent, list(composed.writes))
+    else:
+        require_room(all_triggers(context))
+        writes = list(composed.writes)
+    if writes:
+        await context.submit(writes)
+    return {**trigger_view(context, composed.node), "existed": existed}
+
+
+def _changes(
+    context: Context, trigger: WorknodeId, parent: WorknodeId, creation: list[Write]
+) -> list[Write]:
+    """Any change restarts a trigger, so one that is stated again unchanged is left alone."""
+    replica = context.node.replica
+    settings = [it for it in creation if isinstance(it, SetRegister) and it.ns == NS_PLAIN]
+    if is_archived(replica.store, trigger):
+        return [Move(trigger, parent), *map(_as_of_now, settings)]
+    changed = (it for it in settings if register(replica, trigger, it.ns, it.name) != it.value)
+    return list(map(_as_of_now, changed))
+
+
+def _as_of_now(write: SetRegister) -> Write:
+    return SetRegister(write.node, write.ns, write.name, write.value)
+
+
+def _action(context: Context, title: str, text: str | None) -> dict[str, Json]:
+    if text is None:
+        return {"create": {"title": title, "fields": {}}}
+    if len(text := checked_input(text)) > INPUT_CHARACTERS_MAX:
+        raise UsageError(
+            f"the input has {len(text):,} characters, and that of a schedule may have "
+            f"{INPUT_CHARACTERS_MAX:,}",
+            hint="pass where the data is, and let the handler read it",
+        )
+    hellos = context.node.hellos().values()
+    if older := [hello.name for hello in hellos if hello.is_older_than(*_FIRST_VERSION)]:
+        raise Precondition(
+            f"a schedule with an input needs version 0.7.0, which {', '.join(sorted(older))} lacks",
+            hint="upgrade that machine, or leave the input out",
+        )
+    return {CREATE_WITH_INPUT: {"title": title, "input": text}}

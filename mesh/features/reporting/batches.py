@@ -1,0 +1,192 @@
+"""How far each batch is: its counts, pace, cost, and the causes of its failures."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections import Counter
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from crdt.hlc import milliseconds
+from mesh.features.agents.claim_views import standing_failure
+from mesh.features.agents.usage import MICROS_PER_USD
+from mesh.features.index.items import State
+from mesh.features.index.service import Index, current_index
+from mesh.features.index.subtrees import Where, scan
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.batches import batch_of, cancelled_batches
+from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import iso
+
+BATCHES_MAX: Final = 10
+_CAUSES_MAX: Final = 5
+#: The failures whose reasons are read.
+_READ_MAX: Final = 1_000
+_REASON_CHARACTERS_MAX: Final = 200
+#: The pace is that of the last minutes.
+_PACE_MS: Final = 5 * 60_000
+_POINTS: Final = 30
+_FINISHED: Final[dict[int, Stage]] = {State.DONE: Stage.DONE, State.CANCELLED: Stage.CANCELLED}
+#: What differs between failures of one cause: quoted text, and words with digits other than a
+#: status code.
+_DETAILS: Final = re.compile(r"""'[^']*'|"[^"]*"|\b(?![45]\d\d\b)\w*\d\w*""")
+
+
+class Failures(TypedDict):
+    """The failed tasks with one cause; `reason` is that of `task`."""
+
+    count: int
+    reason: str
+    task: WorknodeRef
+
+
+class Progress(TypedDict):
+    """How many tasks had ended after each step of `step_s` seconds since the batch began."""
+
+    step_s: float
+    ended: list[int]
+
+
+class BatchView(TypedDict):
+    """
+    The tasks of one `m.map`.
+
+    `size` is None if the number of its inputs is unknown; `tasks` counts those created so far.
+    The costs include estimates, and are None if no run has reported any.
+    """
+
+    key: str
+    under: WorknodeRef
+    size: int | None
+    tasks: int
+    done: int
+    failed: int
+    cancelled: int
+    open: int
+    is_cancelled: bool
+    began: str
+    per_minute: float | None
+    left_s: int | None
+    cost_usd: float | None
+    expected_cost_usd: float | None
+    failures: list[Failures]
+    progress: Progress
+
+
+@define
+class _Batch:
+    parent: WorknodeId
+    key: str
+    began_ms: int
+    #: The creation of its latest task, which has the size that the latest call has stated.
+    latest: tuple[int, WorknodeId]
+    last_ms: int = 0
+    has_open: bool = False
+    stages: Counter[Stage | None] = field(factory=Counter)
+    failed: list[WorknodeId] = field(factory=list)
+    ends_ms: list[int] = field(factory=list)
+    micros: int | None = None
+    ended_micros: int = 0
+
+
+async def batches(context: Context, root: WorknodeId, since_ms: int) -> list[BatchView]:
+    """Return the latest batches below *root* that are unfinished, or have ended since then."""
+    node, found = context.node, dict[tuple[WorknodeId, str], _Batch]()
+    index, now_ms = await current_index(node), node.now().wall_ms
+
+    def note(parent: WorknodeId, key: str, task: WorknodeId, *columns: int) -> None:
+        state, created_hlc, changed_hlc = columns
+        began_ms, creation = milliseconds(created_hlc), (created_hlc, task)
+        if (batch := found.get((parent, key))) is None:
+            batch = found[parent, key] = _Batch(parent, key, began_ms, creation)
+        batch.began_ms, batch.latest = min(batch.began_ms, began_ms), max(batch.latest, creation)
+        batch.last_ms = max(batch.last_ms, milliseconds(changed_hlc))
+        if state < State.DONE and not batch.has_open:
+            batch.has_open = node.tasks.stage(task, now_ms) is not Stage.FAILED
+
+    columns = "parent, batch, id, state, created_hlc, changed_hlc"
+    await scan(index, root, columns, Where("batch IS NOT NULL"), note)
+    current = (it for it in found.values() if it.has_open or it.last_ms >= since_ms)
+    listed = sorted(current, key=lambda it: (it.has_open, it.last_ms), reverse=True)[:BATCHES_MAX]
+    if listed:
+        await _count(index, root, listed)
+    return [await _view(context, batch) for batch in listed]
+
+
+async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
+    node, by_name = index.node, {(it.parent, it.key): it for it in listed}
+    now_ms = node.now().wall_ms
+
+    def count(parent: WorknodeId, key: str, task: WorknodeId, state: int, facts: bytes) -> None:
+        if (batch := by_name.get((parent, key))) is None:
+            return
+        stage = _FINISHED.get(state) or node.tasks.stage(task, now_ms)
+        batch.stages[stage] += 1
+        runs = index.facts(facts).runs
+        parts = ((run.used.cost_micros, run.used.estimated_micros) for run in runs)
+        costs = [it for pair in parts for it in pair if it is not None]
+        batch.micros = (batch.micros or 0) + sum(costs) if costs else batch.micros
+        if stage in {Stage.DONE, Stage.FAILED}:
+            batch.ends_ms.append(max((run.last_ms for run in runs), default=batch.last_ms))
+            batch.ended_micros += sum(costs)
+            batch.failed += [task] * (stage is Stage.FAILED)
+
+    keys = tuple({it.key for it in listed})
+    where = Where(f"batch IN ({', '.join('?' * len(keys))})", keys)
+    await scan(index, root, "parent, batch, id, state, facts", where, count)
+
+
+async def _view(context: Context, batch: _Batch) -> BatchView:
+    replica, stages, ends_ms = context.node.replica, batch.stages, sorted(batch.ends_ms)
+    tasks, stated = stages.total(), batch_of(replica, batch.latest[1])
+    size = None if stated is None or stated.size is None else max(stated.size, tasks)
+    is_cancelled = batch.key in cancelled_batches(replica.store, batch.parent)
+    unfinished = tasks - len(ends_ms) - stages[Stage.CANCELLED]
+    left = unfinished if is_cancelled else None if size is None else unfinished + size - tasks
+    is_over = not (unfinished or left)
+    until_ms = ends_ms[-1] if is_over and ends_ms else context.node.now().wall_ms
+    from_ms = batch.began_ms if is_over else max(batch.began_ms, until_ms - _PACE_MS)
+    recent = len(ends_ms) - bisect_right(ends_ms, from_ms - 1)
+    per_minute = 60_000 * recent / max(1_000, until_ms - from_ms) if ends_ms else None
+    expected = None
+    if batch.micros is not None and left is not None and ends_ms:
+        expected = max(batch.micros, round(batch.ended_micros * (1 + left / len(ends_ms))))
+    step_ms = max(1, -(-(until_ms - batch.began_ms) // _POINTS))
+    times_ms = (batch.began_ms + step_ms * point for point in range(1, _POINTS + 1))
+    return {
+        "key": batch.key,
+        "under": reference(replica, batch.parent),
+        "size": size,
+        "tasks": tasks,
+        "done": stages[Stage.DONE],
+        "failed": stages[Stage.FAILED],
+        "cancelled": stages[Stage.CANCELLED],
+        "open": unfinished,
+        "is_cancelled": is_cancelled,
+        "began": iso(batch.began_ms),
+        "per_minute": per_minute and round(per_minute, 1),
+        "left_s": round(60 * left / per_minute) if left and per_minute else None,
+        "cost_usd": None if batch.micros is None else batch.micros / MICROS_PER_USD,
+        "expected_cost_usd": None if expected is None else expected / MICROS_PER_USD,
+        "failures": await _failures(context, batch.failed),
+        "progress": {
+            "step_s": step_ms / 1_000,
+            "ended": [bisect_right(ends_ms, at_ms) for at_ms in times_ms],
+        },
+    }
+
+
+async def _failures(context: Context, tasks: list[WorknodeId]) -> list[Failures]:
+    replica, slices, groups = context.node.replica, TimeSlices(context.node), dict[str, Failures]()
+    for task in tasks[:_READ_MAX]:
+        first_line = (standing_failure(replica, task) or "no reason was given").partition("\n")[0]
+        reason = first_line[:_REASON_CHARACTERS_MAX]
+        if (cause := _DETAILS.sub("", reason)) not in groups:
+            groups[cause] = {"count": 0, "reason": reason, "task": reference(replica, task)}
+        groups[cause]["count"] += 1
+        await slices.next()
+    return sorted(groups.values(), key=lambda group: -group["count"])[:_CAUSES_MAX]

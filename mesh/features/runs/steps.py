@@ -1,0 +1,131 @@
+"""The node's side of `task.step` and `task.map`. `mesh.worknode.steps` has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypedDict
+
+import trio
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.permissions import WRITE
+from crdt.classes import define, field
+from mesh.core.errors import Denied, UsageError
+from mesh.core.json_values import checked_input
+from mesh.core.writes import SetRegister
+from mesh.features.agents.authority import permission_filter
+from mesh.features.tasks.claims import confirm
+from mesh.features.tasks.mapped_tasks import reopen_passed_on
+from mesh.operations.args import StepsLoadArgs, StepsMadeArgs, StepsWaitArgs
+from mesh.operations.arguments import check
+from mesh.operations.context import Context
+from mesh.operations.specs.steps import STEP
+from mesh.operations.token_scope import is_within
+from mesh.worknode import made_tasks
+from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.pruned import is_stub, require_unpruned
+from mesh.worknode.reading import register
+from mesh.worknode.resolve import resolve, resolve_run
+from mesh.worknode.steps import Fork, Step, longest_line, step_batches
+
+
+class Loaded(TypedDict):
+    """The line that a run continues: its results as JSON by key, and what the run must record."""
+
+    results: dict[str, str]
+    era: str
+    fork: Fork | None
+
+
+class Room(TypedDict):
+    """Whether a task that has waited for its children may go on."""
+
+    has_room: bool
+
+
+@define
+class _Resuming:
+    """Two tasks must not both find the same slot free."""
+
+    lock: trio.Lock = field(factory=trio.Lock)
+
+
+async def load(context: Context, args: StepsLoadArgs) -> Loaded:
+    replica = context.node.replica
+    task = resolve(replica, args["node"])
+    require_unpruned(replica.store, task)
+    # A refusal after the step would lose what it has paid for.
+    if not permission_filter(context, WRITE)(task):
+        raise Denied(
+            f"you may not store steps on task {short_id(replica, task)}",
+            hint="ask an administrator of the mesh for the permission WRITE there",
+        )
+    line = longest_line(replica, task)
+    return {"results": {it.key: it.text for it in line.steps}, "era": line.era, "fork": line.end}
+
+
+async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping[str, Any]) -> None:
+    """Store a step, also of a run that has lost its claim. Repeating this is safe."""
+    args, replica = check(STEP, dict(given)), context.node.replica
+    is_own = (replica.author, attempt) in replica.store.task_state(task).claims
+    if not is_own or is_stub(replica.store, task):
+        return
+    step = Step(
+        run=args["run"], number=args["number"], attempt=attempt, key=args["key"],
+        name=args["name"], duration_ms=args["duration_ms"], text=checked_input(args["result"]),
+    )  # fmt: skip
+    fork = Fork(args["after_run"], args["after_steps"]) if args["after_run"] else None
+    for batch in step_batches(task, step, args["era"], fork):
+        await context.submit(batch)
+
+
+async def made(context: Context, args: StepsMadeArgs) -> None:
+    node, replica = context.node, context.node.replica
+    task, era = resolve_run(replica, args["node"]), args["era"]
+    items = [resolve(replica, name) for name in args["items"]]
+    async with node.one_entry():
+        if writes := made_tasks.note_writes(replica.store.worknodes[task], task, items, era):
+            await context.submit(writes)
+        if era is not None:
+            await reopen_passed_on(context, items)
+
+
+async def wait(context: Context, args: StepsWaitArgs) -> Room:
+    """Give the task's slot in its swarm up while it waits for its children, or take one again."""
+    node = context.node
+    task = resolve_run(node.replica, args["node"])
+    if args["under"] is None:
+        return await _resume(context, task)
+    if is_within(node.replica.store, context.subtree(args["under"]), task):
+        raise UsageError(
+            f"`under` is within task {short_id(node.replica, task)}, whose subtasks would block it",
+            hint='name an item outside the task, such as under="/Calls"',
+        )
+    rows = map(node.tasks.row, ancestors_of(node.replica.store, task))
+    if any(row is not None and row.slots is not None for row in rows):
+        await context.submit([_waiting(task, args["attempt"])])
+    return {"has_room": True}
+
+
+async def _resume(context: Context, task: WorknodeId) -> Room:
+    node = context.node
+    if register(node.replica, task, NS_PLAIN, made_tasks.WAITING_ATTEMPT) is None:
+        return {"has_room": True}
+    async with context.services.get(_Resuming).lock:
+        await node.settled()
+        full, row = node.tasks.full(with_promised=True), node.tasks.row(task)
+        is_waiting = row is not None and row.is_waiting_for_children
+        if is_waiting and not full.isdisjoint(ancestors_of(node.replica.store, task)):
+            return {"has_room": False}
+        await context.submit([_waiting(task, None)])
+        if is_waiting and row is not None and row.holder is not None and node.beats.links:
+            await confirm(context)
+            if node.tasks.exceeds_limit(task):
+                await context.submit([_waiting(task, row.holder.attempt)])
+                return {"has_room": False}
+    return {"has_room": True}
+
+
+def _waiting(task: WorknodeId, attempt: int | None) -> SetRegister:
+    return SetRegister(task, NS_PLAIN, made_tasks.WAITING_ATTEMPT, attempt)

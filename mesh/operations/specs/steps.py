@@ -1,0 +1,102 @@
+"""Operation specs for the steps and confirmations of Python runs. They have no commands."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.core.json_values import VALUE_BYTES_MAX
+from mesh.operations.spec import MISSING, Argument, Family, Operation
+
+_TASK: Final = Argument("node", required=True, help="The id of the caller's task.")
+_ATTEMPT: Final = Argument("attempt", "int", required=True, least=0, help="The caller's attempt.")
+_KEY: Final = Argument("key", required=True, bytes_max=64, help="What a later run finds it by.")
+_ERA: Final = Argument("era", required=True, bytes_max=32, help="From `steps_load`.")
+
+#: What `loop_report` takes for a run's `step`. A run's first step says which line it continues.
+STEP: Final = (
+    Argument("run", required=True, bytes_max=32),
+    Argument("number", "int", required=True, least=0),
+    _KEY,
+    Argument("name", required=True, bytes_max=1_024),
+    Argument("duration_ms", "int", required=True, least=0),
+    Argument("result", required=True, bytes_max=VALUE_BYTES_MAX),
+    _ERA,
+    Argument("after_run", bytes_max=32),
+    Argument("after_steps", "int", default=0, least=0),
+)
+
+FAMILY: Final = Family(
+    "steps",
+    "Steps",
+    (
+        Operation(
+            "steps_load",
+            "mesh.features.runs.steps:load",
+            (_TASK,),
+            effect="read",
+            acts=True,
+            is_command=False,
+            help="Return the stored steps that a new run of a task continues.",
+            answer="`results`, each as JSON by its key; and the `era` and `fork` of that line",
+            needs="WRITE",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "steps_made",
+            "mesh.features.runs.steps:made",
+            (
+                _TASK,
+                Argument("items", "texts", default=(), help="What its run has created by key."),
+                _ERA._replace(required=False, help="Given for the children of `task.map`."),
+            ),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Record the items that a task needs for as long as it stays.",
+            answer="null",
+            needs="WRITE",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "steps_wait",
+            "mesh.features.runs.steps:wait",
+            (
+                _TASK,
+                _ATTEMPT,
+                Argument("under", help="The parent of the children that it begins to wait for."),
+            ),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Free a task's slot in its swarm; without `under`, take a slot again.",
+            answer="`has_room`, which is false while the swarm is full",
+            needs="WRITE",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "steps_question",
+            "mesh.features.automation.questions:step_question",
+            (
+                _TASK,
+                _KEY,
+                _ERA,
+                Argument("text", help="The question. Without it, nothing is asked."),
+                Argument("confirmation", "flag", default=False, help="It takes only yes or no."),
+                Argument(
+                    "seconds",
+                    "number",
+                    least=0,
+                    most=3_155_760_000,
+                    help="After this time, any node closes it.",
+                ),
+            ),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Return the outcome of one call's question, or else ask it as `ask` does.",
+            answer="`is_closed`, and the `answer`, which is null after a timeout",
+            needs="WRITE and COMMENT",
+            errors=(MISSING,),
+        ),
+    ),
+)

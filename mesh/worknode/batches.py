@@ -1,0 +1,55 @@
+"""
+Batches: the tasks of one `m.map`.
+
+No item stands for a batch. Each task records it in a hidden register, with its creation, so a batch
+needs no right beyond CREATE. Its cancellation is a member of a hidden set of the tasks' parent.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.cells import SET, DotCell
+from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.worknode.reading import Readable, register
+from mesh.worknode.store import Store
+
+_KEY: Final = "_batch"
+_SIZE: Final = "_batch_size"
+_CANCELLED: Final = "_cancelled_batches"
+_KEY_CHARACTERS_MAX: Final = 200
+
+
+class Membership(NamedTuple):
+    """The key of a task's batch, and the number of its inputs if that was known."""
+
+    key: str
+    size: int | None
+
+
+def stored_key(key: str) -> str:
+    return key[:_KEY_CHARACTERS_MAX]
+
+
+def membership_writes(task: WorknodeId, key: str | None, size: int | None) -> list[Write]:
+    values = {} if key is None else {_KEY: stored_key(key), _SIZE: size}
+    return [SetRegister(task, NS_PLAIN, *it) for it in values.items() if it[1] is not None]
+
+
+def batch_of(replica: Readable, task: WorknodeId) -> Membership | None:
+    if not isinstance(key := register(replica, task, NS_PLAIN, _KEY), str):
+        return None
+    size = register(replica, task, NS_PLAIN, _SIZE)
+    return Membership(key, size if type(size) is int and size >= 0 else None)
+
+
+def cancellation_write(parent: WorknodeId, key: str) -> Write:
+    return AddToSet(parent, NS_PLAIN, _CANCELLED, stored_key(key))
+
+
+def cancelled_batches(store: Store, parent: WorknodeId) -> set[object]:
+    """Return the keys of the cancelled batches of *parent*."""
+    cell = store.cell(parent, (NS_PLAIN, _CANCELLED, SET))
+    return {key for _, key in cell.dots.values()} if isinstance(cell, DotCell) else set()

@@ -1,0 +1,235 @@
+"""
+Steps: the results that a task's runs have stored, so that a later run need not compute them again.
+
+A step is a record in a hidden log of its task, which older nodes store and ignore. It leaves memory
+with the task, and is pruned with it.
+
+**A run continues exactly one earlier run.** Its first record names that run, and how many of its
+steps it had. Its *line* is that much of the earlier run's line, followed by its own steps. The next
+run continues the longest line. For example, a laptop stores step 3 offline while a server takes the
+task over after step 2, and stores its own steps 3 and 4. When they meet, the server's line is the
+longer, and the laptop's step 3 never enters it.
+
+A *fresh start* discards all lines. Each line records the last fresh start that its first run knew,
+as its `era`, so a step that arrives late cannot revive a discarded one.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN, NS_WORK
+from crdt.cells import LOG
+from crdt.classes import define, field, frozen
+from mesh.core.writes import Append, SetRegister, Write
+from mesh.worknode.delivery import reopened_hlc
+from mesh.worknode.lifecycle.facts import Delivered
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.reading import Readable, log, read_fields
+from mesh.worknode.store import Store
+from mesh.worknode.task_state import CANCELLED, is_status_change
+from mesh.worknode.text import Json, from_json, to_json
+
+_LOG: Final = "_steps"
+#: A register that a caller writes to start afresh. Only its timestamp counts.
+_FRESH: Final = "_fresh_start"
+#: Characters per record, so that four bytes each stay below the limit of a value.
+_PART_CHARACTERS: Final = 15_000
+
+
+class Fork(NamedTuple):
+    """The run that a line continues, and how many of that run's own steps it has."""
+
+    run: str
+    steps: int
+
+
+@frozen(kw_only=True)
+class Step:
+    """
+    A stored step.
+
+    Attributes:
+        run: A random name of its run. An attempt's number would not do, since machines that are
+            apart use the same ones.
+        number: Its position among that run's steps, from 0.
+        key: What a later run finds it by.
+        text: Its result as JSON.
+        hlc: When it was stored.
+    """
+
+    run: str
+    number: int
+    attempt: int
+    key: str
+    name: str
+    duration_ms: int
+    text: str
+    hlc: int = 0
+
+
+@frozen
+class Line:
+    """The steps that a new run gets, the oldest first, and what it has to record about them."""
+
+    era: str
+    steps: list[Step] = field(factory=list)
+    end: Fork | None = None
+
+
+@define
+class _Run:
+    era: str | None = None
+    fork: Fork | None = None
+    #: Its steps up to the first that is missing.
+    steps: list[Step] = field(factory=list)
+
+
+def has_steps(store: Store, task: WorknodeId) -> bool:
+    return store.cell(task, (NS_WORK, _LOG, LOG)) is not None
+
+
+def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> list[list[Write]]:
+    """Return the batches that store a step. A long one counts once its last batch has arrived."""
+    text, place = step.text, {"run": step.run, "number": step.number}
+    first, *rest = (
+        text[at : at + _PART_CHARACTERS] for at in range(0, len(text), _PART_CHARACTERS)
+    )
+    head: dict[str, Json] = {
+        **place,
+        "attempt": step.attempt,
+        "key": step.key,
+        "name": step.name,
+        "ms": step.duration_ms,
+        "text": first,
+    }
+    if rest:
+        head["parts"] = len(rest)
+    if step.number == 0:
+        head |= {"era": era, "fork": fork and list(fork)}
+    parts = ({**place, "part": index, "text": part} for index, part in enumerate(rest))
+    return [[Append(task, NS_WORK, _LOG, from_json(record))] for record in (*parts, head)]
+
+
+def fresh_start_write(task: WorknodeId) -> Write:
+    return SetRegister(task, NS_PLAIN, _FRESH, True)
+
+
+def era_of(replica: Readable, task: WorknodeId) -> str:
+    """
+    Return the timestamp of a task's last fresh start, in hexadecimal.
+
+    Apart from an explicit one, a task starts afresh whenever it runs again after it was completed,
+    delivered or cancelled. So an older node's reopening or rejection counts too.
+    """
+    store = replica.store
+    changes = filter(is_status_change, store.worknodes[task].steps)
+    starts = [
+        read_fields(replica, task).stamp(NS_PLAIN, _FRESH),
+        reopened_hlc(store.task_state(task)),
+        *(fact.hlc for fact in history_of(store, task).of(Delivered)),
+        *(change.hlc for change in changes if change.value == CANCELLED),
+    ]
+    return f"{max(0, *starts):x}"
+
+
+def longest_line(replica: Readable, task: WorknodeId) -> Line:
+    """Return the line that a new run continues. Cost: O(the task's steps)."""
+    return _longest(_runs(replica, task), era_of(replica, task))
+
+
+def latest_line(replica: Readable, task: WorknodeId) -> Line:
+    """Like `longest_line`, but of the last era that has steps, for a task whose work is over."""
+    runs = _runs(replica, task)
+    eras = [run.era for run in runs.values() if run.era is not None]
+    return _longest(runs, max(eras, key=lambda era: (len(era), era), default=""))
+
+
+def all_steps(replica: Readable, task: WorknodeId) -> list[tuple[str, Step]]:
+    """Return the steps of all lines, each with its era."""
+    runs = _runs(replica, task).values()
+    return [(run.era, step) for run in runs if run.era is not None for step in run.steps]
+
+
+def _longest(runs: dict[str, _Run], era: str) -> Line:
+    # A run is stored after the run that it continues, so one pass finds all lengths.
+    inherited: dict[str, int] = {}
+    for name, run in runs.items():
+        if run.era != era:
+            continue
+        if run.fork is None:
+            inherited[name] = 0
+        elif run.fork.run in inherited and run.fork.steps <= len(runs[run.fork.run].steps):
+            inherited[name] = inherited[run.fork.run] + run.fork.steps
+        # Otherwise some of the earlier steps have not arrived, and the line cannot be used yet.
+    if not inherited:
+        return Line(era)
+    best = max(reversed(inherited), key=lambda name: inherited[name] + len(runs[name].steps))
+    end = Fork(best, len(runs[best].steps))
+    pieces, fork = [], end if end.steps else None
+    while fork is not None:
+        pieces.append(runs[fork.run].steps[: fork.steps])
+        fork = runs[fork.run].fork
+    return Line(era, [step for piece in reversed(pieces) for step in piece], end)
+
+
+def _runs(replica: Readable, task: WorknodeId) -> dict[str, _Run]:
+    """Return the runs that have stored a step, in the order of their first."""
+    runs: dict[str, _Run] = {}
+    parts: dict[tuple[str, int, int], str] = {}
+    heads: dict[tuple[str, int], tuple[int, dict[str, Json]]] = {}
+    for hlc, _, value in log(replica, task, NS_WORK, _LOG):
+        match record := to_json(value):
+            case {"run": str(name), "number": int(number), "part": int(index), "text": str(text)}:
+                parts[name, number, index] = text
+            case {"run": str(name), "number": int(number)}:
+                # A record that was sent twice is stored twice.
+                heads.setdefault((name, number), (hlc, record))
+    for (name, number), (_, first) in heads.items():
+        if number == 0 and (run := _run_of(first)) is not None:
+            while step := _step_of(heads.get((name, len(run.steps))), parts):
+                run.steps.append(step)
+            if run.steps:
+                runs[name] = run
+    return runs
+
+
+def _run_of(first: dict[str, Json]) -> _Run | None:
+    match first:
+        case {"era": str(era), "fork": None}:
+            return _Run(era)
+        case {"era": str(era), "fork": [str(run), int(steps)]} if steps > 0:
+            return _Run(era, Fork(run, steps))
+    return None
+
+
+def _step_of(
+    head: tuple[int, dict[str, Json]] | None, parts: dict[tuple[str, int, int], str]
+) -> Step | None:
+    match head:
+        case (
+            int(hlc),
+            {
+                "run": str(run),
+                "number": int(number),
+                "attempt": int(attempt),
+                "key": str(key),
+                "name": str(name),
+                "ms": int(ms),
+                "text": str(text),
+            } as record,
+        ):
+            count = record.get("parts", 0)
+        case _:
+            return None
+    if type(count) is not int or not 0 <= count <= len(parts):
+        return None
+    rest = [parts.get((run, number, index)) for index in range(count)]
+    if None in rest:
+        return None
+    whole = "".join([text, *filter(None, rest)])
+    return Step(
+        run=run, number=number, attempt=attempt, key=key, name=name, duration_ms=ms, text=whole,
+        hlc=hlc,
+    )  # fmt: skip
