@@ -18,7 +18,7 @@ class Break:
     One seeded bug.
 
     Attributes:
-        guarantee: P1–P7 of docs/internals/testing.md, "one link" (isolation) or "landing".
+        guarantee: P1–P7 of docs/internals/testing.md, "one link", "landing" or "swarms".
         tests: Arguments for pytest; at least one of the tests must fail.
     """
 
@@ -40,6 +40,10 @@ _ORDER: Final = "tests/mesh/replica/test_order.py"
 
 def _nights(kind: str) -> tuple[str, ...]:
     return ("-m", "slow", f"tests/mutants/test_nights.py::test_nights_with_one_fault[{kind}]")
+
+
+def _swarms(invariant: str) -> tuple[str, ...]:
+    return ("-m", "slow", f"tests/mutants/test_nights.py::test_swarms_keep[{invariant}]")
 
 
 BREAKS: Final = (
@@ -490,5 +494,69 @@ BREAKS: Final = (
         "    if not patterns:\n",
         "    if patterns:\n",
         _nights("push"),
+    ),
+    Break(
+        "swarms",
+        "jobs of one session take over the same task",
+        "mesh/features/tasks/claims.py",
+        "        promised.add(task)\n        try:\n            if pause_s:",
+        "        try:\n            if pause_s:",
+        _swarms("recorded"),
+    ),
+    Break(
+        "swarms",
+        "a task is offered while its stopped handler runs",
+        "mesh/features/runs/running_tasks.py",
+        "        if run is None or not run.is_recent:\n",
+        "        if run is None or run.is_recent:\n",
+        _swarms("alone"),
+    ),
+    Break(
+        "swarms",
+        "a run that cannot be resumed makes way",
+        "mesh/features/runs/run_stops.py",
+        "if stop.needs_resumable_run and not _is_resumable(context):",
+        "if stop.needs_resumable_run and _is_resumable(context):",
+        _swarms("cause"),
+    ),
+    Break(
+        "swarms",
+        "a stopped run does not record its last request",
+        "mesh/api/sdk/run.py",
+        "        await even_if_cancelled(self._send_spending)\n",
+        "        self.raise_if_stopped()\n        await even_if_cancelled(self._send_spending)\n",
+        _swarms("cost"),
+    ),
+    Break(
+        "swarms",
+        "the brake stops no run",
+        "mesh/features/runs/run_stops.py",
+        "_Stop(_braked,         False,",
+        "_Stop(_braked,         True, ",
+        _swarms("stop"),
+    ),
+    Break(
+        "swarms",
+        "a broken worker goes on beside a healthy one",
+        "mesh/runs/breaker.py",
+        "if outlook.others is Others.HEALTHY:\n            return True",
+        "if outlook.others is Others.HEALTHY:\n            return False",
+        _swarms("sound"),
+    ),
+    Break(
+        "swarms",
+        "a lost region's tasks wait for their own agents",
+        "mesh/swarm/offers.py",
+        "if not tasks and not is_anywhere:",
+        "if not tasks and is_anywhere:",
+        _swarms("takeover"),
+    ),
+    Break(
+        "swarms",
+        "a wait does not look behind a prerequisite",
+        "mesh/features/reporting/result_waits.py",
+        "        if not behind:\n",
+        "        if behind is not None:\n",
+        _swarms("wait"),
     ),
 )

@@ -9,7 +9,7 @@ import pytest
 from tests.mutants.breaks import BREAKS, Break
 from tests.mutants.planting import caught_by, plant, still_applies
 
-GUARANTEES = {"P1", "P2", "P3", "P4", "P5", "P6", "P7", "one link", "landing"}
+GUARANTEES = {"P1", "P2", "P3", "P4", "P5", "P6", "P7", "one link", "landing", "swarms"}
 
 
 def test_every_guarantee_has_a_mutation() -> None:

@@ -1,12 +1,28 @@
-"""The nights that must catch the seeded bugs of landing. Without a bug, they pass."""
+"""The nights that must catch the seeded bugs of landing and swarms. Without a bug, they pass."""
 
 from __future__ import annotations
+
+from contextlib import suppress
 
 import pytest
 
 from tests.nights.night import Night
+from tests.nights.swarm import invariants
+from tests.nights.swarm.night import SwarmNight
+from tests.nights.world import Violation
 
 KINDS = ["broken_target", "flaky", "full_disk", "lost_push", "offline", "power_cut", "push"]
+#: Each invariant of a swarm, with the faults that put it to the test.
+SWARM_KINDS = {
+    "recorded": (invariants.RECORDED, ["lost_machine"]),
+    "alone": (invariants.ALONE, ["reopening"]),
+    "cause": (invariants.CAUSE, []),
+    "cost": (invariants.COST, ["brake"]),
+    "stop": (invariants.STOP, ["brake"]),
+    "sound": (invariants.SOUND, ["wrong_key"]),
+    "takeover": (invariants.TAKEOVER, ["lost_machine"]),
+    "wait": (invariants.WAIT, []),
+}
 
 
 @pytest.mark.slow
@@ -16,3 +32,16 @@ def test_nights_with_one_fault(kind, tmp_path):
     for seed in range(4):
         (folder := tmp_path / str(seed)).mkdir()
         assert Night(seed, folder, [kind], route="push", protect=True).run().faults_left == 0
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", SWARM_KINDS)
+def test_swarms_keep(name, tmp_path):
+    """Only the named invariant fails this test, so that each must catch its own seeded bug."""
+    invariant, kinds = SWARM_KINDS[name]
+    for seed in range(20):
+        night = SwarmNight(seed, tmp_path / str(seed), kinds)
+        with suppress(Violation):
+            night.run()
+        assert not (night.violation or "").startswith(invariant), f"seed {seed}: {night.violation}"

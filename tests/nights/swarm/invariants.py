@@ -122,7 +122,10 @@ class Judge:
                 return "its question is answered"
             case End.STOPPED | End.ASKED:
                 return self._cause_of_stop(earlier)
-        # A task that is reopened has no result from a run that ended after its cancellation.
+        if self.ledger.reopened[call.input.name]:
+            self.ledger.reopened[call.input.name] -= 1
+            return "a person has reopened it"
+        # A task has no result from a run that ended while its swarm was cancelled.
         return next((it.kind for it in self._stops_during(earlier) if it.kind != "brake"), None)
 
     def _is_unaware(self, call, *, of):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from enum import StrEnum, auto
 from itertools import combinations
 
@@ -135,6 +135,8 @@ class Ledger:
         self.programs, self.stops, self.waits = [], [], []
         #: The names of the inputs whose question has been answered.
         self.answered = set()
+        #: How often a person has reopened each input's task, less the runs which that has caused.
+        self.reopened = Counter()
         #: For each batch whose budget has been raised, when a person began to do that.
         self.raised_s = {}
         #: The spans in which the provider refused a worker's requests, by the worker's name.

@@ -51,7 +51,9 @@ class People:
         await host.do("budget_set", node=night.swarms[batch.name], cost=10**6)
 
     async def cancel(self, machine, name):
-        await self.stop("cancellation", {name}, machine, "cancel", node=self.ledger.ids[name])
+        return await self.stop(
+            "cancellation", {name}, machine, "cancel", node=self.ledger.ids[name]
+        )
 
     async def stop(self, kind, names, machine, operation, **arguments):
         """Perform an operation that stops the runs of these inputs; None if it is refused."""
@@ -94,10 +96,23 @@ async def brake(night, machine, duration_s):
         await night.people.lift(stop, "resume", swarm)
 
 
+def _some_running(night):
+    running = sorted({call.input.name for it in night.ledger.programs for call in it.running})
+    return night.random.sample(running, min(3, len(running)))
+
+
 async def cancellation(night, machine, _):
-    running = [call.input.name for it in night.ledger.programs for call in it.running]
-    for name in night.random.sample(running, min(3, len(running))):
+    for name in _some_running(night):
         await night.people.cancel(machine, name)
+
+
+async def reopening(night, machine, _):
+    """Cancel tasks, and take that back while their handlers may still be running."""
+    for name in _some_running(night):
+        if stop := await night.people.cancel(machine, name):
+            await night.pause(0, 3)
+            night.ledger.reopened[name] += 1
+            await night.people.lift(stop, "reopen", night.ledger.ids[name])
 
 
 async def cancelled_swarm(night, machine, duration_s):
@@ -161,6 +176,6 @@ FAULTS = {
     for fault in (
         *(faults.kill, faults.terminate, faults.power_cut, faults.node_restart, lost_machine),
         *(faults.partition, cut_off, wrong_key, outage, hung_provider),
-        *(brake, cancellation, cancelled_swarm, pruning),
+        *(brake, cancellation, reopening, cancelled_swarm, pruning),
     )
 }
