@@ -104,7 +104,7 @@ def draw_batches(random: Random, regions, jobs: int) -> list[Batch]:
     batches = []
     for number, at_s in enumerate((0, random.uniform(10, 50), random.uniform(40, 100))):
         name, way = "xyz"[number], random.choice(("map", "map", "result"))
-        count = min(random.choice((4, 12, 30)), 6 * jobs)
+        count = min(random.choice((4, 8, 24)), 6 * jobs)
         has_budget = random.random() < 0.2
         limit = random.randrange(count, 2 * count) if has_budget else None
         inputs = []
@@ -129,7 +129,9 @@ def _draw_input(random, batch, way, earlier, limit):
         return random.random() < share
 
     quirks = [quirk for quirk, share in QUIRKS.items() if chance(share)]
-    steps = 2 + limit // 2 if limit and chance(0.1) else random.randint(1, 3)
+    # A costly task spends quickly, so that it reaches a quarter of the budget beside cheaper work.
+    is_costly = limit and chance(0.1)
+    steps, scales_s = (2 + limit // 3, (0.5,)) if is_costly else (random.randint(1, 3), (1, 5, 20))
     has_prerequisite = chance(0.2) and way == "result" and earlier
     # A failed prerequisite is the rarer case, and the one that needs a person.
     prerequisites = [it for it in earlier if not it.is_sound] or earlier
@@ -137,7 +139,7 @@ def _draw_input(random, batch, way, earlier, limit):
         name=f"{batch}{len(earlier)}",
         batch=batch,
         steps=tuple(
-            round(random.choice((1, 5, 20)) * (0.5 + random.random()), 1) for _ in range(steps)
+            round(random.choice(scales_s) * (0.5 + random.random()), 1) for _ in range(steps)
         ),
         quirk=quirks[0] if quirks else None,
         says_last=chance(0.5),
