@@ -38,7 +38,7 @@ from mesh.worknode.node_profile import published_workers, workers_published_ms
 FREED_MS: Final = 86_400_000
 #: The notes on reachable members must be stored this often, to date a cut after a restart.
 SAVE_MS: Final = 10_000
-#: A member without a link is absent after this many periods of silence.
+#: A member is absent at the latest after this many periods of silence.
 _ABSENT_BEATS: Final = 1.5
 #: The time in which an entry reaches all connected members. An estimate.
 _SPREAD_MS: Final = 1_000
@@ -86,7 +86,7 @@ class Why(Enum):
 
 
 class Reserved(NamedTuple):
-    """A task is left to *member*, which has been absent since *absent_ms*, unless it is quiet."""
+    """A task is left to *member*, which has been absent since *absent_ms*; None if not yet."""
 
     why: Why
     member: NodeKey
@@ -110,15 +110,20 @@ class Absences:
 
     def reserved(self, backlog: Backlog, task: WorknodeId) -> Reserved | None:
         """Return to whom a free or abandoned task is left, if to anyone. Cost: O(members)."""
-        if not self.absent:
+        store, row = backlog.store, backlog.row(task) if self.present else None
+        if row is None or not (self.absent or row.holder):
             return None
-        store, row = backlog.store, backlog.row(task)
         above, creation = {*ancestors_of(store, task)}, store.creation(task)
         set_ms = backlog.shared_since_ms(above)
-        if set_ms is None or row is None or creation is None:
+        if set_ms is None or creation is None:
             return None
-        if row.holder and (author := store.order(dot_entry(row.holder.at))[0]) in self.absent:
-            return self._for(Why.CLAIM, author)
+        if row.holder is not None:
+            holder = store.order(dot_entry(row.holder.at))[0]
+            if holder in self.absent:
+                return self._for(Why.CLAIM, holder)
+            if holder in self.present:
+                # With frequent heartbeats, a lease expires before a silent link closes.
+                return Reserved(Why.CLAIM, holder, None)
         created_ms = milliseconds(creation[1].hlc)
         informed = {key: it for key, it in self.absent.items() if created_ms <= it.horizon_ms}
         rivals = [key for key, it in informed.items() if not it.subtrees.isdisjoint(above)]
@@ -180,7 +185,9 @@ class Contacts:
     def observe(self, replica: Replica, beats: Beats, now: Now) -> Absences:
         """Update the notes. Cost: O(members × shares)."""
         self._read(replica, now)
-        linked, marks = {*beats.links.values()}, forgotten(replica)
+        # A node that hangs may keep its link open.
+        linked = {key for key in beats.links.values() if not _is_silent(beats, key, now)}
+        marks = forgotten(replica)
         # No task that this node knows is later than its logical clock, whatever its author's is.
         clock_ms = max(now.wall_ms, milliseconds(replica.entry_store.clock.last))
         present, absent, contacts = {replica.author}, {}, {}
@@ -220,13 +227,7 @@ class Contacts:
     def _is_heard_through_others(
         self, replica: Replica, beats: Beats, member: NodeKey, now: Now
     ) -> bool:
-        heard_ms = _heard_ms(beats, member)
-        if (
-            heard_ms is None
-            or not beats.links
-            or beats.is_cut_off(member, now)
-            or now.mono_ms - heard_ms > _silence_ms_max(beats, member)
-        ):
+        if not beats.links or beats.is_cut_off(member, now) or _is_silent(beats, member, now):
             self._returning.pop(member, None)
             return False
         contact = self.by_member.get(member)
@@ -239,12 +240,13 @@ class Contacts:
             # Its log is a chain, so nothing earlier is missing.
             return True
         # A new link also replays the last heartbeats of members that have gone since.
+        heard_ms = beats.heard[member].heard_ms
         return heard_ms >= self._returning.setdefault(member, heard_ms) + _RETURN_MS
 
     def _reached(
         self, beats: Beats, member: NodeKey, now: Now, clock_ms: int, *, is_linked: bool
     ) -> Contact:
-        heard_ms = beats.heard[member].heard_ms if member in beats.heard else now.mono_ms
+        heard_ms = beats.heard[member].heard_ms
         self._returning.setdefault(member, heard_ms)
         # A silent link would have closed.
         sure_ms = max(heard_ms, now.mono_ms - KEEPALIVE_TIMEOUT_MS) if is_linked else heard_ms
@@ -294,9 +296,9 @@ class Contacts:
         return frozenset(share.subtree for share in self._shares if share.member == member)
 
 
-def _heard_ms(beats: Beats, member: NodeKey) -> int | None:
-    known = beats.heard.get(member)
-    return None if known is None else known.heard_ms
+def _is_silent(beats: Beats, member: NodeKey, now: Now) -> bool:
+    silent_s = beats.last_heard_s(member, now)
+    return silent_s is None or 1_000 * silent_s > _silence_ms_max(beats, member)
 
 
 def _silence_ms_max(beats: Beats, member: NodeKey) -> int:

@@ -114,3 +114,62 @@ def test_without_a_share_a_cut_off_machine_starts_only_its_own_new_tasks():
         assert {it["id"] for it in m.ask("ready")} == {new.id, outside.id}
         m.ask("update", node=swarm, set=[["when_apart", "continue"]])
         assert old.id in {it["id"] for it in m.ask("ready")}
+
+
+def test_a_run_that_outlasts_its_lease_beyond_a_cut_is_not_repeated():
+    """DolphinScheduler 8110 and Dask 5103: the worker was only out of reach, and came back."""
+    ledger, may_end = [], threading.Event()
+
+    def slow(task):
+        ledger.append(task.id)
+        may_end.wait(60)
+        return "once"
+
+    cluster = Cluster(["a", "hub", "b"], beat_s=0.3)
+    with ThreadPoolExecutor() as pool, cluster, cluster.connect("a") as m:
+        task = m.create("job", under=swarm_of(m)).id
+        cluster.converge()
+        loops = [pool.submit(serve, cluster, "b", slow)]
+        wait_until("it runs", lambda: ledger, within_s=30)
+        cluster.converge()
+        loops.append(pool.submit(serve, cluster, "a", slow))
+        cluster.link("b", ["a", "hub"], silent=True)
+        wait_until("it waits", lambda: m.ask("backlog")["later"] == 1, within_s=30)
+        may_end.set()
+        loops[0].result(timeout=60)
+        cluster.heal()
+        assert m.result(task, timeout_s=60) == "once"
+        loops[1].result(timeout=60)
+    assert ledger == [task]
+
+
+@pytest.mark.parametrize("notes", [None, b"[1", b'{"00": 7}'])
+def test_lost_notes_free_no_share_but_a_revocation_does(notes):
+    with Cluster(["a", "b"]) as cluster:
+        with cluster.connect("b") as m:
+            swarm = swarm_of(m)
+            m.create("first", under=swarm)
+            next(work := m.work())
+            m.create("second", under=swarm)
+            cluster.converge()
+            for name in "ba":
+                cluster.kill(name)
+            del work
+        path = cluster.home("a") / "contacts.json"
+        path.unlink(missing_ok=True) if notes is None else path.write_bytes(notes)
+        cluster.restart("a")
+        assert not ask(cluster, "a", "ready")
+        ask(cluster, "a", "revoke", who="b", yes=True)
+        assert "second" in [it["title"] for it in ask(cluster, "a", "ready")]
+
+
+def test_a_program_that_has_ended_holds_up_nothing():
+    with Cluster(["a", "hub", "b"]) as cluster, cluster.connect("a") as m:
+        swarm = swarm_of(m)
+        cluster.converge()
+        serve(cluster, "b", print)
+        tasks = [m.create("job", under=swarm) for _ in range(10)]
+        cluster.converge()
+        cluster.kill("b")
+        serve(cluster, "a", lambda task: "done")
+        assert {m.result(task, timeout_s=0) for task in tasks} == {"done"}
