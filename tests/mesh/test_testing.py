@@ -166,3 +166,19 @@ def test_mistaken_links_are_refused_and_change_nothing():
         with pytest.raises(NotFound):
             cluster.skew("c", 1)
         arrival_s(cluster, "a", "b", "x")
+
+
+@pytest.mark.full
+def test_nodes_can_be_killed_restarted_and_left_during_a_silent_cut():
+    with Cluster(["a", "b"]) as cluster:
+        cluster.link("a", "b", delay="1h", silent=True)
+        create(cluster, "a", "x")
+        for name in "ab":
+            cluster.kill(name)
+            cluster.restart(name)
+        cluster.converge()
+        assert titles(cluster, "b") == ""
+        cluster.link("a", "b", delay=0)
+        cluster.converge()
+        assert titles(cluster, "b") == "x"
+        cluster.link("a", "b", silent=True)
