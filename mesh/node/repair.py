@@ -62,6 +62,7 @@ from mesh.storage import Home, SqliteStore
 from mesh.storage.packing import unpack_events
 from mesh.storage.salvage import Salvage, copy_events, salvage
 from mesh.storage.schema import is_unusable, repair_marker, storage_error
+from mesh.storage.side_readers import stands_alone
 from mesh.storage.wal import wal_of
 
 #: Records per commit, so that repairing a large log does not keep two copies in memory.
@@ -331,9 +332,8 @@ def _write_records(new: Path, salvaged: Salvage, records: Sequence[Record]) -> N
     with SqliteStore(new) as store:
         for first in range(0, len(records), _COMMIT_RECORDS_MAX):
             store.commit(records[first : first + _COMMIT_RECORDS_MAX])
-    if wal_of(new).exists():
-        # Closing checkpoints the write-ahead log unless the disk fails; only the main file is
-        # moved.
+    # Only the main file is moved.
+    if not stands_alone(new):
         raise StorageError(
             f"the new database {new} could not be written completely",
             hint="free space on the disk, then run `mesh doctor --repair` again",

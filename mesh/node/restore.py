@@ -44,7 +44,7 @@ from mesh.storage.blobs import BlobStore, BlobWriter
 from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import storage_error
-from mesh.storage.wal import wal_of
+from mesh.storage.side_readers import stands_alone
 from mesh.worknode.text import iso
 
 #: The manifest names only a few files.
@@ -230,7 +230,7 @@ def _prepare_home(
 
 
 def _put_in_place(staging: Home, home: Home) -> None:
-    if wal_of(staging.database_path).exists():
+    if not stands_alone(staging.database_path):
         raise StorageError(
             f"the restored database {staging.database_path} could not be written completely",
             hint="free space on the disk, then restore again",

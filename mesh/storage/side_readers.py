@@ -17,6 +17,7 @@ from pathlib import Path
 
 from mesh.core.errors import StorageError
 from mesh.storage.schema import open_reader
+from mesh.storage.wal import wal_of
 
 
 class DatabaseInUse(StorageError):
@@ -28,6 +29,30 @@ class DatabaseInUse(StorageError):
             f"{path}: cannot replace the database while a backup or another program has it open",
             hint="try again when that has ended",
         )
+
+
+def stands_alone(path: Path) -> bool:
+    """
+    Whether a closed database is whole in its main file, and no other program has it open.
+
+    If so, its `-wal` and `-shm` are gone afterwards. Most builds of SQLite delete them with the
+    last connection, but Apple's keeps them.
+    """
+    if not (wal := wal_of(path)).exists():
+        return True
+    try:
+        with closing(sqlite3.connect(path, timeout=0, isolation_level=None)) as connection:
+            # Any other connection to a database with a write-ahead log prevents this lock.
+            connection.execute("PRAGMA locking_mode = EXCLUSIVE")
+            connection.executescript("BEGIN EXCLUSIVE; COMMIT")
+            is_busy, frames, _ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+            if is_busy or frames > 0:
+                return False
+            for leftover in (wal, wal.with_name(wal.name.removesuffix("-wal") + "-shm")):
+                leftover.unlink(missing_ok=True)
+    except (sqlite3.Error, OSError):
+        return False
+    return True
 
 
 @contextmanager

@@ -38,9 +38,8 @@ from mesh.storage.log import Log
 from mesh.storage.packing import rows_since, unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged
 from mesh.storage.schema import damaged, is_unusable, open_reader, open_writer, storage_error
-from mesh.storage.side_readers import DatabaseInUse, side_reader
+from mesh.storage.side_readers import DatabaseInUse, side_reader, stands_alone
 from mesh.storage.transaction import LAST_CURSOR, LAST_N, Transaction
-from mesh.storage.wal import wal_of
 
 #: Problems of one kind that `check` reports, to keep the report readable.
 PROBLEMS_MAX: Final = 20
@@ -246,7 +245,7 @@ class SqliteStore:
         """
         other.sync()
         other.close()
-        if wal_of(other.path).exists():
+        if not stands_alone(other.path):
             raise DatabaseInUse.at(other.path)
         reach("pruning_synced")
         with self._closed():
@@ -273,8 +272,7 @@ class SqliteStore:
             self._writer.close()
             self._must_reopen = True
             try:
-                # The last connection deletes the write-ahead log. Any other would keep using it.
-                if wal_of(self._path).exists():
+                if not stands_alone(self._path):
                     raise DatabaseInUse.at(self._path)
                 yield
             finally:
