@@ -25,6 +25,7 @@ class SwarmNight(World):
     """*kinds* replaces the kinds of fault that the seed draws."""
 
     COMMAND = "python -m tests.nights --swarm"
+    HANDLER = programs.Handler
 
     def __init__(self, seed, folder, kinds=None):
         super().__init__(seed, folder)

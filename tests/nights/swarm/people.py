@@ -31,11 +31,14 @@ class People:
                 with suppress(*_REFUSALS):
                     task = question["task"]["id"]
                     self.ledger.answered.add(night.name_of(task))
-                    await machine.host.do("answer", node=task, text="Yes")
+                    await self.answer(machine, question)
                     night.log("person", f"answers {night.name_of(task)} on {machine.name}")
             for it in night.inputs.values():
                 if night.judge.lacks_prerequisite(it, machine):
                     await self.cancel(machine, it.name)
+
+    async def answer(self, machine, question):
+        await machine.host.do("answer", node=question["task"]["id"], text="Yes")
 
     async def raise_budget(self, batch):
         night, ledger = self.night, self.ledger

@@ -151,10 +151,10 @@ async def work(night, program, session):
     worker = program.spec
 
     async def handle(task):
-        return await Handler(night, program, task).run()
+        return await night.HANDLER(night, program, task).run()
 
     def handle_plainly(task):
-        return Handler(night, program, task).run_plainly()
+        return night.HANDLER(night, program, task).run_plainly()
 
     async def loop():
         async for task in session.work():
