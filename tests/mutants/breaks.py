@@ -46,6 +46,10 @@ def _swarms(invariant: str) -> tuple[str, ...]:
     return ("-m", "slow", f"tests/mutants/test_nights.py::test_swarms_keep[{invariant}]")
 
 
+def _agents(invariant: str) -> tuple[str, ...]:
+    return ("-m", "slow", f"tests/nights/swarm/test_agents.py::test_agents_keep[{invariant}]")
+
+
 BREAKS: Final = (
     Break(
         "P1",
@@ -558,5 +562,37 @@ BREAKS: Final = (
         "        if not behind:\n",
         "        if behind is not None:\n",
         _swarms("wait"),
+    ),
+    Break(
+        "swarms",
+        "a run continues the shortest line",
+        "mesh/worknode/steps.py",
+        "best = max(reversed(inherited)",
+        "best = min(reversed(inherited)",
+        _agents("again"),
+    ),
+    Break(
+        "swarms",
+        "a run gets the steps of all lines",
+        "mesh/worknode/steps.py",
+        "[step for piece in reversed(pieces) for step in piece]",
+        "sorted((step for run in runs.values() for step in run.steps), key=lambda it: it.hlc)",
+        _agents("mixed"),
+    ),
+    Break(
+        "swarms",
+        "one yes answers all of a task's confirmations",
+        "mesh/features/tasks/step_questions.py",
+        "if thread.step == step]",
+        "if thread.step]",
+        _agents("yes"),
+    ),
+    Break(
+        "swarms",
+        "a yes is read as a no",
+        "mesh/features/tasks/step_questions.py",
+        "is_confirmation and NO in answers",
+        "is_confirmation and YES in answers",
+        _agents("once"),
     ),
 )
