@@ -17,7 +17,9 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     key, size = one_line(batch["key"]), batch["size"]
     total = f"{batch['tasks']:,} so far" if size is None else f"{size:,}"
     counts = [f"{batch['done']:,} of {total} done"]
-    counts += (f"{batch[name]:,} {name}" for name in ("failed", "cancelled") if batch[name])
+    counts += (
+        f"{batch[name]:,} {name}" for name in ("failed", "retrying", "cancelled") if batch[name]
+    )
     state = " (cancelled)" * batch["is_cancelled"]
     lines = [f"batch {key} in {truncate(batch['under']['title'], 30)}{state}: {', '.join(counts)}"]
     if outlook := ", ".join(_outlook(batch)):
@@ -25,7 +27,10 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     for group in batch["failures"]:
         reason = truncate(group["reason"], _REASON_CHARACTERS_MAX)
         lines.append(f"  {group['count']:,} failed like {short(group['task'])}: {reason}")
-    if batch["failures"]:
+    if overdue := batch["overdue"]:
+        task, age = short(overdue["task"]), span(overdue["seconds"])
+        lines.append(f"  {task} has run for {age}; to run it again: mesh release --force {task}")
+    if batch["failed"]:
         lines.append(f"  → mesh redrive {short(batch['under'])} --batch={shlex.quote(key)}")
     return ["", *lines]
 

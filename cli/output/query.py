@@ -57,6 +57,8 @@ def report(data: dict[str, Any]) -> str:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
     lines += ["", f"done{when}: {work['finished']}{landing_counts(data)}"]
     done = data.get("finished_work", [task for task in data["last"] if not task.get("is_check")])
+    # A batch has its own lines, and any twenty of its tasks would say nothing.
+    done = [task for task in done if not task.get("batch")]
     lines += _done(done, work["finished"])
     if data.get("goals") and len(done) < min(work["finished"], _TASKS_SHOWN):
         lines.append(f"  and {counted(work['finished'] - len(done), 'goal')}, listed above")

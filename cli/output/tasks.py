@@ -335,8 +335,8 @@ def _built_on(data: dict[str, Any]) -> list[str]:
 
 def cancel(data: dict[str, Any]) -> str:
     if batch := data.get("batch"):
-        tasks = counted(batch["cancelled"], "task")
-        return f"✓ cancelled the batch {one_line(batch['key'])} of {short(data)}, with {tasks}"
+        tasks, parent = counted(batch["cancelled"], "task"), truncate(data["title"], 40)
+        return f"✓ cancelled the batch {one_line(batch['key'])} in {parent}: {tasks}"
     reverts = [data["revert"], *data["earlier_reverts"]] if "revert" in data else []
     lines = (f"  {short(it)}  {truncate(it['title'], 50)}  takes it back" for it in reverts)
     return "\n".join([confirmation("cancelled", data), *lines, *_built_on(data)])

@@ -46,7 +46,8 @@ def model_outcomes(model: Mapping[str, Any]) -> str:
     parts = (
         model["landed"] and f"{model['landed']:,} landed",
         failed and f"{failed:,} failed or rejected",
-        model["not_landed"] > failed and f"{model['not_landed'] - failed:,} asked or were stopped",
+        model["not_landed"] > failed
+        and f"{model['not_landed'] - failed:,} asked, were stopped or were given back",
         model["pending"] and f"{model['pending']:,} pending",
         model["other"] and f"{model['other']:,} with nothing to land",
     )

@@ -577,7 +577,7 @@ BREAKS: Final = (
         "mesh/worknode/steps.py",
         "[step for piece in reversed(pieces) for step in piece]",
         "sorted((step for run in runs.values() for step in run.steps), key=lambda it: it.hlc)",
-        _agents("mixed"),
+        ("-m", "", "tests/mesh/api/sdk/test_steps.py", "-k", "lines_of_a_partition"),
     ),
     Break(
         "swarms",

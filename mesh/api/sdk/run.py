@@ -8,6 +8,8 @@ news and the program's calls, interrupts the code, and reports the outcome.
 from __future__ import annotations
 
 import logging
+import math
+import traceback
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
@@ -70,7 +72,7 @@ class Run:
         self.lending_job: Callable[[], AbstractAsyncContextManager[None]] | None = None
         self.scope = Scope()
         self.is_settled = self.has_met_stop = False
-        self._was_cancelled = False
+        self._was_cancelled = self.has_skipped_steps = False
         #: The calls under way after which a stop leaves time to store what has been paid for.
         self._sparing = 0
         self.spent = Spending()
@@ -321,7 +323,7 @@ class Run:
         """The program has reported the outcome itself; return whether *error* is accounted for."""
         is_unexpected = error is not None and not self.attempt.is_interrupted
         if is_unexpected and self.origin is Origin.SERVE and isinstance(error, Exception):
-            _log.error("the handler failed after it had ended task %s", self.short, exc_info=error)
+            self._log_failure(f"the handler failed after it had ended task {self.short}", error)
             self.trace.add_failure(error)
         self.trace.close()
         if self.loop is not None:
@@ -356,10 +358,20 @@ class Run:
             return report
         report = evolve(report, text=self.trace.mask(report.text)[:REASON_CHARACTERS_MAX])
         details = None if failures.is_meant(error) else error
-        _log.error("task %s failed: %s", self.short, report.text, exc_info=details)
+        self._log_failure(f"task {self.short} failed: {report.text}", details)
         if error.__traceback__ is not None:
             self.trace.add_failure(error)
         return report
+
+    def _log_failure(self, text: str, error: BaseException | None) -> None:
+        """Log an error whose traceback is printed without the secrets in its messages."""
+        if not _log.isEnabledFor(logging.ERROR):
+            return
+        details = None if error is None else (type(error), error, error.__traceback__)
+        record = _log.makeRecord(_log.name, logging.ERROR, __file__, 0, "%s", (text,), details)
+        if error is not None:
+            record.exc_text = self.trace.mask("".join(traceback.format_exception(error))).rstrip()
+        _log.handle(record)
 
     async def _judged(self, report: Report, error: BaseException | None) -> Report:
         """Let the loop's breaker decide whether a failure is this worker's own fault."""
@@ -370,8 +382,10 @@ class Run:
             # The handler has chosen this failure, which shows nothing about the worker.
             await self.loop.record(self.id, Report(Outcome.DEFERRED), began_s=self._began_s)
             return report
+        # What a resumed run has skipped may be just what this worker cannot do.
+        began_s = -math.inf if self.has_skipped_steps else self._began_s
         with anyio.CancelScope(shield=report.outcome is Outcome.TASK_FAILED):
-            judged = await self.loop.record(self.id, report, began_s=self._began_s)
+            judged = await self.loop.record(self.id, report, began_s=began_s)
         may_run_again = self._view["fields"].get("max_retries") != 0
         return judged if may_run_again else report
 

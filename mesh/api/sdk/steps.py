@@ -64,6 +64,7 @@ class Steps:
         """Return a stored step's result as JSON. Otherwise it is to be computed, until `end`."""
         results = self._results if self._results is not None else await self._load(feature)
         if scope.key in results:
+            self._run.has_skipped_steps = True
             return results[scope.key]
         self._run.begin_step()
         if len(results) + len(self._running) >= STEPS_MAX:

@@ -30,6 +30,7 @@ from mesh.features.tasks.returns import returns_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
+from mesh.worknode.batches import batch_of
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
@@ -79,6 +80,8 @@ class DoneTask(WorknodeRef, Remarks):
     landing: LandingView | None
     flags: list[Flag]
     pull_request: PullRequestView | None
+    #: The key of its batch.
+    batch: str | None
 
 
 class OpenGoal(WorknodeRef):
@@ -200,6 +203,7 @@ def _done(replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOu
         "landing": outcome["landing"],
         "flags": outcome["flags"],
         "pull_request": outcome["pull_request"],
+        "batch": batch.key if (batch := batch_of(replica, task)) else None,
     }
 
 

@@ -30,6 +30,9 @@ _REASON_CHARACTERS_MAX: Final = 200
 #: The pace is that of the last minutes.
 _PACE_MS: Final = 5 * 60_000
 _POINTS: Final = 30
+#: A run is overdue after this many times the longest that has succeeded. Guesses.
+_OVERDUE_FACTOR: Final = 3
+_OVERDUE_MS_MIN: Final = 10_000
 _FINISHED: Final[dict[int, Stage]] = {State.DONE: Stage.DONE, State.CANCELLED: Stage.CANCELLED}
 #: What differs between failures of one cause: quoted text, and words with digits other than a
 #: status code.
@@ -37,11 +40,18 @@ _DETAILS: Final = re.compile(r"""'[^']*'|"[^"]*"|\b(?![45]\d\d\b)\w*\d\w*""")
 
 
 class Failures(TypedDict):
-    """The failed tasks with one cause; `reason` is that of `task`."""
+    """The failed and retried tasks with one cause; `reason` is that of `task`."""
 
     count: int
     reason: str
     task: WorknodeRef
+
+
+class Overdue(TypedDict):
+    """The running task that has run longest, if that is far longer than the done ones took."""
+
+    task: WorknodeRef
+    seconds: int
 
 
 class Progress(TypedDict):
@@ -67,6 +77,9 @@ class BatchView(TypedDict):
     failed: int
     cancelled: int
     open: int
+    #: Those of the open tasks that have failed before.
+    retrying: int
+    overdue: Overdue | None
     is_cancelled: bool
     began: str
     per_minute: float | None
@@ -88,6 +101,10 @@ class _Batch:
     has_open: bool = False
     stages: Counter[Stage | None] = field(factory=Counter)
     failed: list[WorknodeId] = field(factory=list)
+    retrying: list[WorknodeId] = field(factory=list)
+    longest_done_ms: int = 0
+    #: The claim of the task that has been running longest.
+    oldest: tuple[int, WorknodeId] | None = None
     ends_ms: list[int] = field(factory=list)
     micros: int | None = None
     ended_micros: int = 0
@@ -134,6 +151,13 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
             batch.ends_ms.append(max((run.last_ms for run in runs), default=batch.last_ms))
             batch.ended_micros += sum(costs)
             batch.failed += [task] * (stage is Stage.FAILED)
+        elif stage is not Stage.CANCELLED and any(run.has_failed for run in runs):
+            batch.retrying.append(task)
+        if stage is Stage.DONE and runs:
+            batch.longest_done_ms = max(batch.longest_done_ms, runs[-1].used.duration_ms)
+        elif stage is Stage.RUNNING and (row := node.tasks.row(task)) and row.holder:
+            claim = milliseconds(row.holder.hlc), task
+            batch.oldest = min(batch.oldest or claim, claim)
 
     keys = tuple({it.key for it in listed})
     where = Where(f"batch IN ({', '.join('?' * len(keys))})", keys)
@@ -166,18 +190,30 @@ async def _view(context: Context, batch: _Batch) -> BatchView:
         "failed": stages[Stage.FAILED],
         "cancelled": stages[Stage.CANCELLED],
         "open": unfinished,
+        "retrying": len(batch.retrying),
+        "overdue": (overdue := _overdue(context, batch)),
         "is_cancelled": is_cancelled,
         "began": iso(batch.began_ms),
         "per_minute": per_minute and round(per_minute, 1),
-        "left_s": round(60 * left / per_minute) if left and per_minute else None,
+        "left_s": round(60 * left / per_minute) if left and per_minute and not overdue else None,
         "cost_usd": None if batch.micros is None else batch.micros / MICROS_PER_USD,
         "expected_cost_usd": None if expected is None else expected / MICROS_PER_USD,
-        "failures": await _failures(context, batch.failed),
+        "failures": await _failures(context, [*batch.failed, *batch.retrying]),
         "progress": {
             "step_s": step_ms / 1_000,
             "ended": [bisect_right(ends_ms, at_ms) for at_ms in times_ms],
         },
     }
+
+
+def _overdue(context: Context, batch: _Batch) -> Overdue | None:
+    if batch.oldest is None or not batch.stages[Stage.DONE]:
+        return None
+    claimed_ms, task = batch.oldest
+    age_ms = context.node.now().wall_ms - claimed_ms
+    if age_ms < max(_OVERDUE_MS_MIN, _OVERDUE_FACTOR * batch.longest_done_ms):
+        return None
+    return {"task": reference(context.node.replica, task), "seconds": age_ms // 1_000}
 
 
 async def _failures(context: Context, tasks: list[WorknodeId]) -> list[Failures]:

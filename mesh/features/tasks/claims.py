@@ -23,7 +23,7 @@ from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondi
 from mesh.core.inputs import Confirm
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.features.agents.assignment import assignees, ownership_filter
-from mesh.features.agents.authority import has_anywhere
+from mesh.features.agents.authority import has_anywhere, is_person
 from mesh.features.agents.claim_views import (
     LEASE_BEATS,
     Caller,
@@ -602,7 +602,12 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
         and not args["force"]
         and not Caller.of(context).has_made(replica, holder)
     ):
-        raise already_claimed_error(context, task_id)
+        message = already_claimed_error(context, task_id).message
+        # A person can tell whether the holder hangs. An agent would simply force it.
+        forcing = f"to stop that run and free it: mesh release --force {short_id(replica, task_id)}"
+        raise Conflict(
+            message, hint=forcing if is_person(context) else "it is not yours to release"
+        )
     if is_marked:
         writes = writer_for(context, task_id).queued()
     else:

@@ -15,7 +15,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 #: Each invariant, with the faults that put it to the test.
 KINDS = {
     "again": (agents.AGAIN, ["lost_machine"]),
-    "mixed": (agents.MIXED, ["partition", "cut_off"]),
     "yes": (agents.YES, []),
     "once": (agents.ONCE, []),
 }

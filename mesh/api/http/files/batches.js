@@ -22,8 +22,9 @@ function batch(one) {
       failed > 0 && button('.ghost', 'retryBatch', 'Retry failed', { node: under.id, batch: key }, { 'aria-label': `Retry the failed tasks of ${key}` })),
     shareBar([['done', done, 'good'], ['failed', failed, 'bad'], ['rest', rest + cancelled, 'plain']]),
     h('p', {}, h('b', {}, `${done.toLocaleString()} of ${(size ?? tasks).toLocaleString()}`), size == null && ' so far', ' done',
-      failed > 0 && `, ${failed.toLocaleString()} failed`, cancelled > 0 && `, ${cancelled.toLocaleString()} cancelled`),
+      failed > 0 && `, ${failed.toLocaleString()} failed`, one.retrying > 0 && `, ${one.retrying.toLocaleString()} being retried`, cancelled > 0 && `, ${cancelled.toLocaleString()} cancelled`),
     h('p.meta', {}, outlook(one)),
+    one.overdue && h('p.failure', {}, taskLink(one.overdue.task), ` has run for ${duration(one.overdue.seconds)}, far longer than the others`),
     done + failed > 0 && progressChart(one),
     failures.map(({ count, reason, task }) => h('p.failure', {}, h('b', {}, `${count.toLocaleString()} × `), reason, ' ', taskLink(task))));
 }

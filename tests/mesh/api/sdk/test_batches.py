@@ -10,6 +10,7 @@ import pytest
 import mesh
 from cli.output.query import report
 from mesh.api.sdk import mapping
+from mesh.features.reporting import batches
 from mesh.features.tasks.reconciler import reconcile
 from mesh.testing import Cluster
 from mesh.triggers.effects import Cause, effects
@@ -82,6 +83,21 @@ def test_the_size_counts_the_inputs_that_have_no_task_yet(m, jobs):
     [batch] = m.ask("report", node=jobs)["batches"]
     assert (batch["size"], batch["done"], batch["expected_cost_usd"]) == (100, 1, 25)
     assert batch["tasks"] < 20 and batch["left_s"] > 0
+
+
+def test_the_report_names_retries_and_a_run_that_hangs(m, jobs, monkeypatch):
+    monkeypatch.setattr(batches, "_OVERDUE_FACTOR", 0)
+    monkeypatch.setattr(batches, "_OVERDUE_MS_MIN", 0)
+    done, hanging, failing = (
+        m.claim(m.ask("create", title="x", under=jobs, batch="may", batch_size=3)["id"])
+        for _ in "abc"
+    )
+    m.done(done)
+    m.fail(failing, reason="the reply is empty")
+    text = report(m.ask("report", node=jobs))
+    assert "1 of 3 done, 1 retrying" in text and "the reply is empty" in text
+    assert f"mesh release --force {hanging.short}" in text
+    assert "left" not in text and done.short not in text
 
 
 def test_a_batchs_failures_run_again_and_no_others(m, jobs):

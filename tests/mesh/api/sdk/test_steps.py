@@ -396,3 +396,32 @@ def test_options_become_fields(m, jobs, tmp_path):
     parent = m.create("parent", under=jobs)
     serve(m, handler, jobs)
     assert (m.result(created), m.result(parent)) == ([90, 1], [[60, 2]])
+
+
+def test_a_run_that_only_resumes_does_not_clear_a_broken_worker(m, jobs, caplog):
+    def handler(task):
+        task.step("call", call)
+        if task.attempt == 1:
+            raise mesh.Snooze(0)
+
+    def call():
+        if is_broken:
+            raise PermissionError("the key is wrong")
+
+    is_broken, resumed = False, m.create("Resumed", under=jobs, priority=1)
+    with next(m.work(under=jobs)) as task:
+        handler(task)
+    is_broken, first = True, m.create("Fails before and after it", under=jobs, priority=0)
+    for number in range(25):
+        m.create(f"Sound {number}", under=jobs, after=[first])
+    with ThreadPoolExecutor() as pool:
+        serving = pool.submit(serve, m, handler, jobs)
+        eventually(lambda: len(m.show(first)["attempts"]) > 1)
+        for number in range(3):
+            m.create(f"Later {number}", under=jobs)
+        try:
+            eventually(lambda: "pauses" in caplog.text)
+        finally:
+            m.cancel(jobs)
+        serving.result()
+    assert stages(m, [resumed]) == ["done"]

@@ -82,3 +82,13 @@ def test_the_traceback_of_an_earlier_failure_is_not_passed_off_as_the_last(m, jo
     with pytest.raises(mesh.TaskFailed) as caught:
         m.result(task)
     assert (caught.value.reason, caught.value.traceback) == ("by hand", None)
+
+
+def test_the_programs_own_log_has_no_secret_in_a_traceback(m, jobs, monkeypatch, caplog):
+    def handler(_):
+        raise PermissionError(f"Incorrect API key provided: {secret}")
+
+    monkeypatch.setenv("OPENAI_API_KEY", secret := "sk-wrong-" + "a1b2" * 5)
+    m.create("x", under=jobs, retries=0)
+    m.serve(handler, under=jobs, until_empty=True)
+    assert "Traceback" in caplog.text and secret not in caplog.text

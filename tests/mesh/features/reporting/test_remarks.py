@@ -47,7 +47,7 @@ def test_any_text_gives_a_few_short_lines(text):
 
 def test_an_interrupted_run_is_no_failure():
     model = {"landed": 2, "not_landed": 5, "failed": 0, "pending": 0, "other": 0}
-    assert model_outcomes(model) == "2 landed, 5 asked or were stopped"
+    assert model_outcomes(model) == "2 landed, 5 asked, were stopped or were given back"
 
 
 async def test_the_report_and_the_overview_tell_the_same(tmp_path):
