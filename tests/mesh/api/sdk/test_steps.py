@@ -399,29 +399,24 @@ def test_options_become_fields(m, jobs, tmp_path):
 
 
 def test_a_run_that_only_resumes_does_not_clear_a_broken_worker(m, jobs, caplog):
-    def handler(task):
-        task.step("call", call)
-        if task.attempt == 1:
-            raise mesh.Snooze(0)
+    def run_next():
+        with next(loop) as task:
+            task.step("call", call)
+            if task.attempt == 1:
+                raise mesh.Fail("to be resumed")
+        order.append(task.title)
 
     def call():
-        if is_broken:
+        if order:
             raise PermissionError("the key is wrong")
 
-    is_broken, resumed = False, m.create("Resumed", under=jobs, priority=1)
-    with next(m.work(under=jobs)) as task:
-        handler(task)
-    is_broken, first = True, m.create("Fails before and after it", under=jobs, priority=0)
-    for number in range(25):
-        m.create(f"Sound {number}", under=jobs, after=[first])
-    with ThreadPoolExecutor() as pool:
-        serving = pool.submit(serve, m, handler, jobs)
-        eventually(lambda: len(m.show(first)["attempts"]) > 1)
-        for number in range(3):
-            m.create(f"Later {number}", under=jobs)
-        try:
-            eventually(lambda: "pauses" in caplog.text)
-        finally:
-            m.cancel(jobs)
-        serving.result()
-    assert stages(m, [resumed]) == ["done"]
+    order, loop = [], m.work(under=jobs)
+    tasks = [m.create(it, under=jobs, priority=0, retries=0) for it in ("Resumed", "Fails twice")]
+    for _ in range(25):
+        m.create("Sound", under=jobs, priority=4)
+    for again in (None, None, *tasks, None, None):
+        if again:
+            m.redrive(again)
+        run_next()
+    assert order == ["Resumed", "Fails twice"] * 2 + ["Sound"] * 2
+    assert "this worker pauses" in caplog.text
