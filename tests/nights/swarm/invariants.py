@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
+from operator import attrgetter
 
 import trio
 
@@ -397,12 +398,22 @@ class Judge:
                     program.process.machine, last.machine, began_s, last.ended_s
                 )
                 is_able = self._is_healthy(program, began_s, last.ended_s) and not is_apart
+                is_able = is_able and not self._awaits_a_probe(program, last.ended_s)
                 self._require(
                     not is_able, SOUND, f"{last} has failed beside {program.process.name}"
                 )
             if self._backlog(last.ended_s) > BACKLOG_MIN:
                 despite_backlog.append(name)
         self._require(len(despite_backlog) <= FEW, SOUND, f"{despite_backlog} fail in an outage")
+
+    def _awaits_a_probe(self, program, at_s):
+        """Whether a worker's latest run was refused, so that nobody can know that it is cured."""
+        ends = {End.RETURNED, End.RAISED, End.UNSERVED}
+        calls = [it for it in self.ledger.all_calls() if it.program is program and it.end in ends]
+        latest = max(
+            (it for it in calls if it.ended_s <= at_s), key=attrgetter("ended_s"), default=None
+        )
+        return latest is not None and latest.end is End.UNSERVED
 
     def _backlog(self, at_s):
         """Return how many tasks that had run before this time ran again after it."""
