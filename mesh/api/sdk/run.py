@@ -38,6 +38,9 @@ from mesh.runs.outcomes import Call, Outcome, Report
 
 #: How long a program that is being stopped may take to release its task.
 RELEASE_S_MAX: Final = 5.0
+#: How long a failed run waits for the steps that are running beside its error. A long model call.
+SIBLINGS_S_MAX: Final = 120.0
+_SIBLINGS_POLL_S: Final = 0.05
 #: The run whose handler or block the calling code belongs to.
 CURRENT: Final[ContextVar[Run | None]] = ContextVar("mesh run", default=None)
 STOPPED_HINT: Final = "let this exception end the task's block or handler"
@@ -73,6 +76,7 @@ class Run:
         self.scope = Scope()
         self.is_settled = self.has_met_stop = False
         self._was_cancelled = self.has_skipped_steps = False
+        self.has_steps_under_way: Callable[[], bool] = bool
         #: The calls under way after which a stop leaves time to store what has been paid for.
         self._sparing = 0
         self.spent = Spending()
@@ -290,6 +294,23 @@ class Run:
         Without an error the task is completed with *result*. An exception fails or defers it, and a
         cancellation from outside releases the claim.
         """
+        try:
+            if isinstance(error, Exception):
+                await self._await_steps()
+        except BaseException as cancellation:
+            await self._conclude_with(cancellation, None)
+            raise
+        return await self._conclude_with(error, result)
+
+    async def _await_steps(self) -> None:
+        """`asyncio.gather` raises while its other steps run. A retry would pay for them again."""
+        if not self.has_steps_under_way():
+            return
+        with anyio.move_on_after(SIBLINGS_S_MAX):
+            while self.has_steps_under_way() and not self.attempt.must_terminate:  # noqa: ASYNC110 - rare
+                await anyio.sleep(_SIBLINGS_POLL_S)
+
+    async def _conclude_with(self, error: BaseException | None, result: object) -> bool:
         self.is_settled = True
         self.claims.end(self)
         try:

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, Final
 
 import anyio
+import anyio.lowlevel
 
 from mesh.api.sdk.errors import Fail, Unsupported
 from mesh.api.sdk.helpers import RETRY_S, masked
@@ -63,8 +64,10 @@ class Steps:
     async def begin(self, scope: Scope, feature: str = "task.step") -> str | None:
         """Return a stored step's result as JSON. Otherwise it is to be computed, until `end`."""
         results = self._results if self._results is not None else await self._load(feature)
+        # Parallel branches must meet, as they did when the steps took time; see `Scope.child`.
+        await anyio.lowlevel.checkpoint()
         if scope.key in results:
-            self._run.has_skipped_steps = True
+            self._run.has_skipped_steps = scope.has_ended = True
             return results[scope.key]
         self._run.begin_step()
         if len(results) + len(self._running) >= STEPS_MAX:
@@ -84,6 +87,7 @@ class Steps:
                 self._era, self._fork = line["era"], line["fork"] or self._fork
                 self._characters = sum(map(len, line["results"].values()))
                 self._results = dict(line["results"])
+                self._run.has_steps_under_way = lambda: not self._are_all_resting()
         return self._results
 
     async def store(self, scope: Scope, value: object) -> str:
@@ -119,6 +123,7 @@ class Steps:
         return text
 
     async def end(self, scope: Scope) -> None:
+        scope.has_ended = True
         self._running.discard(scope)
         self._resting.discard(scope)
         self._notify()

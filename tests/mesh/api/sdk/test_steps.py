@@ -420,3 +420,52 @@ def test_a_run_that_only_resumes_does_not_clear_a_broken_worker(m, jobs, caplog)
         run_next()
     assert order == ["Resumed", "Fails twice"] * 2 + ["Sound"] * 2
     assert "this worker pauses" in caplog.text
+
+
+@pytest.mark.parametrize("first", ["fetch", "fetch {}"])
+def test_parallel_branches_cannot_get_each_others_results(m, task, first):
+    async def one(task, name, seconds):
+        await task.step(first.format(name), asyncio.sleep, seconds)
+        return await task.step("summarize", str, name)
+
+    async def handler(task):
+        await task.step("plan", int)
+        return await asyncio.gather(one(task, "A", 0.2), one(task, "B", 0))
+
+    for _ in range(2):
+        serve(m, handler, task)
+        with pytest.raises(mesh.TaskFailed, match="parallel branches"):
+            m.result(task)
+        m.redrive(task)
+
+
+def test_tasks_that_follow_each_other_may_use_one_name(m, task):
+    async def tool(task, turn):
+        return await task.step("tool", str, turn)
+
+    async def handler(task):
+        turns = [await asyncio.create_task(tool(task, turn)) for turn in (1, 2)]
+        return [
+            await tool(task, 0),
+            *turns,
+            await asyncio.create_task(tool(task, 3)),
+            await tool(task, 4),
+        ]
+
+    serve(m, handler, task)
+    assert m.result(task) == ["0", "1", "2", "3", "4"]
+
+
+def test_a_failed_run_waits_for_the_steps_beside_its_error(m, jobs, calls):
+    async def paid(name):
+        calls.append(name)
+        if calls == ["bad"]:
+            raise ValueError("the request is malformed")
+        await asyncio.sleep(1.5 * (name == "slow"))
+
+    async def handler(task):
+        await asyncio.gather(*(task.step(name, paid, name) for name in ("bad", "slow")))
+
+    task = m.create("Agent", under=jobs)
+    serve(m, handler, jobs)
+    assert (calls, stages(m, [task])) == (["bad", "slow", "bad"], ["done"])
