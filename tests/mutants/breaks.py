@@ -549,10 +549,10 @@ BREAKS: Final = (
     ),
     Break(
         "swarms",
-        "a lost region's tasks wait for their own agents",
+        "only a long silence makes a node look at its claims",
         "mesh/swarm/offers.py",
-        "if not tasks and not is_anywhere:",
-        "if not tasks and is_anywhere:",
+        "if beats.is_lease_expired(key, lease_ms=1)",
+        "if beats.is_lease_expired(key, lease_ms=120_000)",
         _swarms("takeover"),
     ),
     Break(
