@@ -8,6 +8,7 @@ from random import Random
 import trio
 
 from mesh.core.errors import MeshError
+from tests.nights.faults import FAULTS
 
 _REVERT = 'Revert "regret"'
 _ASKED_S_MAX = 900
@@ -48,7 +49,7 @@ class Reverts:
         _, kind, duration_s = self.random.choice(self.night.faults)
         with trio.move_on_after(_ASKED_S_MAX):
             await self._asked.wait()
-        await self.night._strike(0, kind, duration_s)
+        await self.night._strike(0, kind, FAULTS[kind][0], duration_s)
 
     # -- the person -----------------------------------------------------------------------------
 
