@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from mesh.core.durations import span
 from mesh.features.agents.claim_views import describe_obstacle, standing_failure
 from mesh.features.reporting.waits import Waits
 from mesh.features.runs.takers import Takers
@@ -13,6 +14,7 @@ from mesh.features.tasks import values
 from mesh.operations.args import ValuesResultsArgs, ValuesWaitsArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.swarm.heartbeats import ISOLATED_PERIODS_MIN, MISSED_MIN
 from mesh.worknode import stops
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import SEARCH_MAX, WaitReason
@@ -121,7 +123,7 @@ class _Explainer:
         if stage in {Stage.READY, Stage.RUNNING} and (apart := self._waits.apart(task)):
             return _cause(f"{short}: {apart.wait['message']}", apart.wait["hint"] or None)
         if stage is Stage.RUNNING:
-            return _cause(f"{short} is running")
+            return self._running(task)
         stop = backlog.barrier(task, stops.OFFER)
         if stop is not None and stop.rule.stage is Stage.CANCELLED and stop.item != task:
             above = short_id(replica, stop.item)
@@ -144,6 +146,19 @@ class _Explainer:
         if wait["needs_person"] or wait["code"] in _ENDED_BY_A_PERSON or is_shelved:
             return _cause(text, _HINTS.get(wait["code"]) or wait["hint"] or f"mesh why {short}")
         return _cause(text)
+
+    def _running(self, task: WorknodeId) -> Cause:
+        """A node that hears no other may be the one that is cut off, so its takeover comes late."""
+        node, short = self._node, short_id(self._node.replica, task)
+        beats, holder = node.beats, node.replica.store.task_state(task).holder
+        is_own = holder is None or node.replica.author_of(holder.at) == node.node_key
+        if is_own or beats.isolated_ms < MISSED_MIN * beats.beat_ms:
+            return _cause(f"{short} is running")
+        text = (
+            f"{short} is claimed on another machine, and this node hears none; it takes such tasks "
+            f"over after {span(ISOLATED_PERIODS_MIN * beats.beat_ms // 1_000)} of that"
+        )
+        return _cause(text, f"if that machine is dead: mesh release --force {short}")
 
     def _is_shelved(self, item: WorknodeId) -> bool:
         row = self._node.tasks.row(item)

@@ -159,7 +159,11 @@ class Waits:
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
             if file_requests.requested(self._context, task):
                 return self._own("files", task, text, since=since)
-            return self._own("question", task, text, since=since)
+            found = self._own("question", task, text, since=since)
+            if asked and asked[-1].get("confirmation"):
+                short = short_id(self._replica, task)
+                found.wait["hint"] = f"mesh answer {short} --question {asked[-1]['id']} yes (or no)"
+            return found
         is_waiting = stage in {Stage.WAITING, Stage.PAUSED, Stage.FAILED}
         obstacle = node.tasks.obstacle(task, now_ms) if is_waiting else None
         return None if obstacle is None else self._obstructed(task, stage, obstacle)

@@ -84,6 +84,7 @@ def test_only_yes_or_no_answers_a_confirmation(m, ana, task):
     serve(m, refunding("plain", []), task)
     with pytest.raises(mesh.UsageError, match="does not answer a confirmation"):
         ana.answer(task, "yes, but only half")
+    assert m.show(task)["wait"]["hint"].endswith("yes (or no)")
     assert stages(m, [task]) == ["needs_answer"]
 
 

@@ -8,6 +8,7 @@ import pytest
 import mesh
 from mesh.api.sdk import results
 from mesh.api.sdk.connection import Request
+from mesh.testing import Cluster
 from tests.mesh.api.sdk.test_serve import eventually, fill
 
 pytestmark = pytest.mark.integration
@@ -82,6 +83,15 @@ def test_a_crashed_serve_is_named(m, jobs, said):
     with pytest.raises(mesh.UsageError):
         m.serve(lambda first, second: None, under=jobs)
     assert "serve has stopped: the handler cannot be called" in said(m, *fill(m, jobs, 1))
+
+
+def test_the_late_takeover_of_a_node_that_hears_no_other_is_named(said):
+    with Cluster(["heir", "lost"], beat_s=0.5) as cluster, cluster.connect("heir") as heir:
+        with cluster.connect("lost", session="agent") as lost:
+            task = lost.claim(lost.create("x"))
+        cluster.converge()
+        cluster.kill("lost")
+        eventually(lambda: f"mesh release --force {task.short}" in said(heir, task))
 
 
 def test_a_map_below_a_cancelled_swarm_ends(m, jobs):
