@@ -231,14 +231,14 @@ def test_a_costly_task_yields_stops_at_its_limit_and_returns_to_its_session(tmp_
 @pytest.mark.parametrize(
     ("rule", "tasks", "invariant"),
     [
-        ("run_stops.work_ahead", 2, "a costly task yields"),
-        ("hard_budgets.per_task_micros", 1, "a limit per task holds"),
-        ("claims.awaits_its_machine", 1, "a stopped task returns to its session"),
+        ("runs.run_stops.work_ahead", 2, "a costly task yields"),
+        ("tasks.hard_budgets.per_task_micros", 1, "a limit per task holds"),
+        ("tasks.claims.awaits_its_machine", 1, "a stopped task returns to its session"),
     ],
 )
 def test_a_missing_rule_for_costly_tasks_is_noticed(rule, tasks, invariant, tmp_path, monkeypatch):
     answer = None if rule.endswith("work_ahead") else 0
-    monkeypatch.setattr(f"mesh.features.tasks.{rule}", lambda *_: answer)
+    monkeypatch.setattr(f"mesh.features.{rule}", lambda *_: answer)
     with pytest.raises(Violation, match=f"^{invariant}"):
         costly_night(tmp_path, tasks).run()
 

@@ -44,7 +44,8 @@ work() {{
 """
 #: Ids, commits, times and process ids, which differ from run to run.
 _VARYING = re.compile(
-    r"\b[0-9a-f]{12,}(-[0-9a-f]{8})?\b|\b[a-z2-7]{26,}\b|\d{4}-\d\d-\d\dT[\d:.]+Z|(-\d)? \d+(?= at )"
+    r"\b[0-9a-f]{12,}(-[0-9a-f]{8})?\b|\b[a-z2-7]{26,}\b"
+    r"|\d{4}-\d\d-\d\dT[\d:.]+Z|(-\d)? \d+(?= at )"
 )
 
 

@@ -207,7 +207,10 @@ class Run:
         try:
             yield
         except Stopped as stop:
-            if is_for_certain and CURRENT.get() is self and not self.is_settled:
+            # A plain handler's thread outlives the end of its `serve`.
+            is_inside = not self.is_settled or self.origin is Origin.SERVE
+            self.has_met_stop = True
+            if is_for_certain and CURRENT.get() is self and is_inside:
                 raise Halted(self.id, stop.message) from None
             raise
 

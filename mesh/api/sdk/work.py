@@ -463,7 +463,8 @@ class BlockingTask(ClaimedTask):
     def _perform(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
         require_process(self._pid)
         if self._run.is_settled and self._run.origin is Origin.SERVE:
-            raise Stopped(f"the run of task {self.short} has ended", hint=STOPPED_HINT)
+            with self._run.halting(at_once=at_once):
+                raise Stopped(f"the run of task {self.short} has ended", hint=STOPPED_HINT)
         if self._is_awaited():
             return self._halting(call, at_once=at_once)  # type: ignore[return-value]
         scope = SCOPE.get()

@@ -239,7 +239,7 @@ class Waits:
             who = f"{len(reasons)} workers on {machine} have"
             who = f"a worker on {machine} has" if len(reasons) == 1 else who
             message = f"{who} paused: {'; '.join(dict.fromkeys(reasons))}"
-            hint = "fix its handler, command, login or quota; it resumes by itself"
+            hint = "fix its command, login or quota; it resumes by itself"
             yield Found({**new_wait("worker_paused", message, hint), "by": machine}, node_id)
         for node_id, machine, reasons in machines_with_held_jobs(self._context):
             message = f"a worker on {machine} is stuck: {'; '.join(dict.fromkeys(reasons))}"

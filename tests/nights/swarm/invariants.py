@@ -374,7 +374,9 @@ class Judge:
         recorded = (usage or {}).get("cost_usd") or 0
         charged = sum(len(call.requests) for call in calls)
         # Only a call's last request can have been under way at a stop or a death.
-        under_way = sum(call.requests[-1].spent_s == math.inf for call in calls if call.requests)
+        # A handler that swallows `Stopped` makes one more, which a node that is down cannot record.
+        lasts = (call.requests[-2 if call.program.spec.is_stubborn else -1 :] for call in calls)
+        under_way = sum(request.spent_s == math.inf for last in lasts for request in last)
         self._require(
             charged - under_way <= recorded <= charged,
             COST,

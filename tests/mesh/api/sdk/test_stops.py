@@ -326,3 +326,29 @@ def test_sigterm_lets_running_tasks_finish_within_the_grace(node_home, m, jobs, 
             it.stdin.flush()
         assert it.wait(60) == 143
     assert stages(m, tasks) == [first, "ready"]
+
+
+def test_a_thread_that_ignores_the_end_of_its_serve_pays_for_one_more_call(node_home, m, jobs):
+    def handler(task):
+        try:
+            for _ in range(9):
+                calls.append(1)
+                has_ended.wait()
+                with suppress(Exception):
+                    task.spend(cost=1)
+        finally:
+            has_returned.set()
+
+    async def main():
+        async with mesh.connect(home=node_home) as own:
+            background = asyncio.create_task(own.serve(handler, under=jobs))
+            await until(lambda: calls)
+            background.cancel()
+            await asyncio.wait([background])
+            has_ended.set()
+            await until(has_returned.is_set)
+
+    calls, has_ended, has_returned = [], threading.Event(), threading.Event()
+    fill(m, jobs, 1)
+    asyncio.run(main())
+    assert len(calls) == 2
