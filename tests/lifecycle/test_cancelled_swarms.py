@@ -66,6 +66,17 @@ async def test_a_cancellation_stands_until_a_caller_who_has_seen_it_reopens(step
     assert a.tasks.row(id_bytes(swarm)).capacity == capacity
 
 
+async def test_a_brake_that_has_followed_the_cancellation_outlasts_the_reopening():
+    a, b = Machine("a"), Machine("b")
+    swarm, task = await swarm_of(a, b)
+    await a.call("cancel", node=swarm)
+    await a.call("pause", node=swarm, now=True)
+    await a.call("reopen", node=swarm)
+    assert a.stage(task) == "paused"
+    await a.call("resume", node=swarm)
+    assert a.stage(task) == "ready"
+
+
 async def test_work_that_was_finished_in_spite_of_it_stays_done_and_is_flagged():
     a, b = Machine("a"), Machine("b")
     swarm, task = await swarm_of(a, b)

@@ -172,6 +172,11 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
         else:
             await context.submit([SetRegister(item, NS_PLAIN, "not_before", None)])
         return context.response(item)
+    is_paused = fields.register(*STATUS) == "paused"
+    if is_paused and stops.CancelledSwarm() in context.node.tasks.stops(item):
+        # The status `active` would also lift the pause or brake that has followed.
+        writes = cancelled_swarms.lift(replica.store.worknodes[item], item)
+        context.warn(f"{short} is still paused; to go on: mesh resume {short}")
     await context.submit(writes)
     return context.response(item)
 

@@ -193,7 +193,7 @@ class Judge:
         known = {
             stop: stop.kind
             for stop in ledger.stops
-            if input_.name in stop.names and stop.ended_s == math.inf
+            if input_.name in stop.names and stop.ended_s == math.inf and not stop.may_be_replaced
             if ledger.has_reached(stop.machine, machine, stop.given_s)
         }
         is_limited = batch.limit and batch.name not in ledger.raised_s

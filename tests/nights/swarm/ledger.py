@@ -117,6 +117,8 @@ class Stop(Span):
     names: frozenset = frozenset()
     machine: object = None
     given_s: float = math.inf
+    #: Its swarm has been cancelled since, which replaces a brake if the caller has seen that.
+    may_be_replaced: bool = False
 
 
 @define(eq=False)

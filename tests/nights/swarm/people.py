@@ -120,6 +120,8 @@ async def reopening(night, machine, _):
 
 async def cancelled_swarm(night, machine, duration_s):
     swarm, names = _busy_batch(night)
+    for brake in (it for it in night.ledger.stops if (it.kind, it.names) == ("brake", names)):
+        brake.may_be_replaced = True
     stop = await night.people.stop("cancellation", names, machine, "cancel", node=swarm)
     if stop and night.random.random() < 0.5:
         await night.while_there_is_work(duration_s)
