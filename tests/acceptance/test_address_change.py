@@ -48,7 +48,6 @@ def test_a_machine_with_a_new_address_is_found_again(network: Networks, away_s: 
         within_s=MOVE_S_MAX,
         on_failure=lambda: describe([a, b]),
     )
-    assert [host for host, _ in decode_ticket(b.mesh("invite")["ticket"]).addresses] == [
-        NEW_ADDRESS
-    ]
+    named = {host for host, _ in decode_ticket(b.mesh("invite")["ticket"]).addresses}
+    assert named == {NEW_ADDRESS, a.address}
     assert b.status()["advertised"] == [f"{NEW_ADDRESS}:7340"]

@@ -212,12 +212,13 @@ def test_all_work_lands_after_the_brake_and_a_hard_budget(tmp_path):
     assert any("stopped" in line and "paused" in line for line in night.trace)
 
 
-def costly_night(folder, tasks):
+def costly_night(folder, tasks, seed=0):
     options = {"route": "push", "agent": "custom", "jobs": 1, "merge": False, "until_empty": False}
-    night = Night(0, folder, [], **options)
+    night = Night(seed, folder, [], **options)
     night.planned = [Task(f"t{number}", (), False, False, ()) for number in range(tasks)]
     night.goal.is_drawn = night.reverts.is_drawn = night.reverts.is_open = False
     night.costly.is_looping, night.models.fallback = True, None
+    night.refusals.drawn = night.corrections.drawn = []
     return night
 
 
@@ -239,8 +240,15 @@ def test_a_costly_task_yields_stops_at_its_limit_and_returns_to_its_session(tmp_
 def test_a_missing_rule_for_costly_tasks_is_noticed(rule, tasks, invariant, tmp_path, monkeypatch):
     answer = None if rule.endswith("work_ahead") else 0
     monkeypatch.setattr(f"mesh.features.{rule}", lambda *_: answer)
+
+    def run_nights():
+        # Without its rule, a stopped task returns to its session in about every second night.
+        for seed in range(8):
+            (folder := tmp_path / str(seed)).mkdir()
+            costly_night(folder, tasks, seed).run()
+
     with pytest.raises(Violation, match=f"^{invariant}"):
-        costly_night(tmp_path, tasks).run()
+        run_nights()
 
 
 @pytest.mark.full
