@@ -31,7 +31,7 @@ from mesh.api.joining import existing_files, raise_refusal, split_tickets
 from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
 from mesh.core.errors import Denied, LocalError, MeshError, Precondition, Unavailable, UsageError
 from mesh.core.relays import WEB, relays_in
-from mesh.storage.errors import HomeInUse
+from mesh.storage.errors import HomeInUse, StorageError
 from mesh.storage.home import Home
 
 if TYPE_CHECKING:
@@ -113,8 +113,11 @@ def _is_running_for(app: App, ticket: str) -> bool:
     from mesh.api.socket import client  # noqa: PLC0415 - beside its use
     from mesh.node.setup import read_ticket  # noqa: PLC0415 - slow to import
 
-    if not client.is_served(app.home.find_socket()):
-        return False
+    try:
+        if not client.is_served(app.home.find_socket()):
+            return False
+    except StorageError:
+        return False  # Joining says what is wrong with the home.
     return bool(app.call("status")["mesh_id"] == read_ticket(ticket)[0].mesh.hex())
 
 
