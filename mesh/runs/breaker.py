@@ -8,7 +8,8 @@ when a probe succeeds or fails differently.
 A program that waits for its tasks must end even if they all fail. So a Python loop passes an
 `Outlook` with each failure, and its breaker stays closed where a pause would gain nothing:
 
-- The failure is known to come from the input (`InputFaults`).
+- The failure is known to come from the input (`InputFaults`), unless it is part of a streak beside a
+  healthy worker.
 - No other worker could do the task, and at most `FEW_TASKS` are open, as in a test.
 - No other worker is known to be healthy, and none of its runs has succeeded for `OUTAGE_S_MAX`.
 """
@@ -152,6 +153,8 @@ class Breaker:
     input_faults: InputFaults = field(factory=InputFaults)
     #: When it first opened since the last success.
     _outage_began_s: float = math.inf
+    #: When a Python loop's pause began. A run from before that does not show that it may end.
+    _paused_s: float = -math.inf
 
     def admits(self, job: str, now_s: float) -> bool:
         """
@@ -166,6 +169,10 @@ class Breaker:
         if now_s >= self.resume_at_s and is_vacant:
             self._prober, self._probe_began_s = job, now_s
         return self._prober == job
+
+    def needs_outlook(self, reason: str) -> bool:
+        """Whether an `Outlook` could change what a failure with this *reason* leads to."""
+        return not self.input_faults.has(reason) or len(self.suspects) + 1 >= STREAK_TASKS
 
     @property
     def probe_place(self) -> float:
@@ -212,7 +219,7 @@ class Breaker:
         if report.outcome is Outcome.DONE or report.is_judged:
             self.input_faults.note_success(task, began_s)
             self._outage_began_s = math.inf
-            if is_probe or not self._has_known_fault():
+            if is_probe or not (self._has_known_fault() or began_s < self._paused_s):
                 self._close()
             return report
         if report.outcome not in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED}:
@@ -249,12 +256,15 @@ class Breaker:
         if outlook is not None and not self._is_pause_useful(report, outlook, now_s):
             self._resume()
             return report
+        if is_closed and outlook is not None:
+            self._paused_s = now_s
         self._open(report, now_s, backs_off=is_closed or is_probe)
         return self._excused(report, releases)
 
     def _is_pause_useful(self, report: Report, outlook: Outlook, now_s: float) -> bool:
         if self.input_faults.has(report.text):
-            return False
+            # That was mistaken if two workers have broken alike, one after the other.
+            return outlook.others is Others.HEALTHY and len(self.suspects) >= STREAK_TASKS
         if outlook.others is Others.HEALTHY:
             return True
         if outlook.others is Others.NONE and outlook.open <= FEW_TASKS:
@@ -293,5 +303,5 @@ class Breaker:
         self._resume()
 
     def _resume(self) -> None:
-        self.cause, self._prober = None, None
+        self.cause, self._prober, self._paused_s = None, None, -math.inf
         self._backoff, self.resume_at_s = Backoff(), 0.0

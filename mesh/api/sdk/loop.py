@@ -125,7 +125,7 @@ class Loop:
     async def _outlook(self, task: str, report: Report) -> Outlook:
         """Ask the node. Without its answer, the loop does not pause."""
         link, identity = self.claims.link, await self._identity()
-        if identity and not self._breaker.input_faults.has(report.text):
+        if identity and self._breaker.needs_outlook(report.text):
             with anyio.move_on_after(_OUTLOOK_S_MAX), suppress(MeshError):
                 found = await link.ask(
                     "loop_outlook", node=task, owner=link.caller.owner, **identity, **self._filters

@@ -160,3 +160,18 @@ def test_probes_spread_over_the_queue_and_a_hung_one_is_replaced():
     assert breaker.admits("a", 400)
     assert not breaker.admits("b", 429)
     assert breaker.admits("b", 430)
+
+
+def test_a_run_from_before_the_pause_does_not_end_it():
+    breaker = Breaker()
+    for task in "abc":
+        fail(breaker, task, 10)
+    breaker.record("job", "slow", Report(Outcome.DONE), now_s=10.5, began_s=9)
+    assert breaker.cause is not None
+
+
+def test_an_error_that_was_taken_for_the_inputs_still_pauses_beside_a_healthy_worker():
+    breaker, healthy = Breaker(), Outlook(Others.HEALTHY, 50)
+    succeed(breaker, "good", 5)
+    fail(breaker, "a", 9, Outlook(Others.HEALTHY, 50, failures=((DOWN.text, 4.0),)))
+    assert [fail(breaker, task, 10, healthy) for task in "bc"] == [True, False]
