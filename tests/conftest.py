@@ -60,11 +60,3 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     for item in items:
         if not {"fresh", "machine", "network"}.isdisjoint(item.fixturenames):
             item.add_marker(pytest.mark.integration)
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _memory_of_other_tests():
-    """A node in this process must not raise an alert over what earlier tests have loaded."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("mesh.features.monitoring.checks.own_memory", lambda: None)
-        yield

@@ -29,9 +29,17 @@ from cli.parsing.parameter_types import SecondsType, read_text
 from mesh.api import joining
 from mesh.api.joining import existing_files, raise_refusal, split_tickets
 from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
-from mesh.core.errors import Denied, LocalError, MeshError, Precondition, Unavailable, UsageError
+from mesh.core.errors import (
+    Denied,
+    LocalError,
+    MeshError,
+    Precondition,
+    StorageError,
+    Unavailable,
+    UsageError,
+)
 from mesh.core.relays import WEB, relays_in
-from mesh.storage.errors import HomeInUse, StorageError
+from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 
 if TYPE_CHECKING:

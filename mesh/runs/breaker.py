@@ -8,8 +8,8 @@ when a probe succeeds or fails differently.
 A program that waits for its tasks must end even if they all fail. So a Python loop passes an
 `Outlook` with each failure, and its breaker stays closed where a pause would gain nothing:
 
-- The failure is known to come from the input (`InputFaults`), unless it is part of a streak beside a
-  healthy worker.
+- The failure is known to come from the input (`InputFaults`), unless it is part of a streak beside
+  a healthy worker.
 - No other worker could do the task, and at most `FEW_TASKS` are open, as in a test.
 - No other worker is known to be healthy, and none of its runs has succeeded for `OUTAGE_S_MAX`.
 """
