@@ -47,8 +47,18 @@ async def record_answer(
     if requeues and not left and is_waiting(context, task):
         writes += writer.queued()
     await context.submit(writes)
-    if left:
-        return
+    if not left:
+        await _end_alerts(context, task)
+
+
+async def resume(context: Context, task: WorknodeId) -> None:
+    """Let a task go on whose questions have all been answered already."""
+    writer = writer_for(context, task)
+    await context.submit([*stops.lift(writer, stops.Asked), *writer.queued()])
+    await _end_alerts(context, task)
+
+
+async def _end_alerts(context: Context, task: WorknodeId) -> None:
     ended = [
         SetRegister(alert, *STATUS, "over")
         for alert in await open_escalations(context, task)

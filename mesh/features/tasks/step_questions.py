@@ -21,10 +21,11 @@ from crdt.classes import define, field
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.features.agents.questions import COMMENTS, Thread, open_threads, threads_of
 from mesh.features.policy.edits import is_persons_name
-from mesh.features.tasks.answers import record_answer
+from mesh.features.tasks.answers import record_answer, resume
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode import stops
 from mesh.worknode.stage import Stage
 from mesh.worknode.steps import all_steps
 
@@ -102,7 +103,8 @@ async def close_overdue(node: Node) -> float:
         comments = len(cell.dots) if isinstance(cell, DotCell) else 0
         seen, due_ms = deadlines.by_task.get(task, (-1, 0))
         if seen != comments or due_ms <= node.now().wall_ms:
-            due_ms = await _close_overdue_of(node, task)
+            next_ms = await _close_overdue_of(node, task)
+            due_ms = min(next_ms, await _resume_if_answered(node, task, is_due=seen == comments))
         known[task] = comments, due_ms
     deadlines.by_task = known
     next_ms = min((due_ms for _, due_ms in known.values()), default=math.inf)
@@ -121,10 +123,30 @@ async def _close_overdue_of(node: Node, task: WorknodeId) -> float:
     return next_ms
 
 
-def _due_ms(own: NodeKey, thread: Thread) -> float:
-    if thread.deadline_ms is None:
+async def _resume_if_answered(node: Node, task: WorknodeId, *, is_due: bool) -> float:
+    """
+    Resume a task whose last questions were closed at once on two machines; return when that is due.
+
+    Each machine saw the other's question still open, so neither has let the task go on.
+    """
+    threads = threads_of(node.replica, task)
+    texts = {thread.question["text"] for thread in threads if thread.step is not None}
+    asked = {stop.text for stop in node.tasks.stops(task) if isinstance(stop, stops.Asked)}
+    if not asked or not asked <= texts or not all(thread.replies for thread in threads):
         return math.inf
+    if not is_due and (delay_ms := _delay_ms(node.node_key, threads[-1])):
+        return node.now().wall_ms + delay_ms
+    with suppress(Denied, Conflict, Precondition):
+        await resume(Context(node, is_running=True), task)
+    return math.inf
+
+
+def _due_ms(own: NodeKey, thread: Thread) -> float:
+    return math.inf if thread.deadline_ms is None else thread.deadline_ms + _delay_ms(own, thread)
+
+
+def _delay_ms(own: NodeKey, thread: Thread) -> int:
     if thread.signer == own:
-        return thread.deadline_ms
+        return 0
     share = int.from_bytes(hashlib.blake2b(own + thread.key.encode(), digest_size=4).digest())
-    return thread.deadline_ms + _OTHERS_AFTER_MS + share % _OTHERS_WITHIN_MS
+    return _OTHERS_AFTER_MS + share % _OTHERS_WITHIN_MS

@@ -167,3 +167,22 @@ def test_a_timeout_takes_effect_while_the_asker_is_off_and_stands(monkeypatch):
             cluster.heal()
             eventually(lambda: "late_answer" in str(heir.ask("report")))
     assert refunded == []
+
+
+def test_two_questions_that_are_answered_apart_let_the_task_go_on():
+    async def handler(task):
+        return await asyncio.gather(task.confirm("Refund?"), task.confirm("Refund?"))
+
+    with Cluster(["desk", "phone"]) as cluster, cluster.connect("desk") as desk:
+        task = desk.create("Agent")
+        serve(desk, handler, None)
+        questions = desk.questions()
+        cluster.converge()
+        cluster.partition("phone")
+        for name, word, question in zip(cluster.names, ("yes", "no"), questions, strict=True):
+            with cluster.connect(name, session="ana") as ana:
+                ana.answer(task, word, question=question["id"])
+        cluster.heal()
+        eventually(lambda: stages(desk, [task]) == ["ready"])
+        serve(desk, handler, None)
+        assert sorted(desk.result(task)) == [False, True]
