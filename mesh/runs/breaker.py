@@ -11,7 +11,8 @@ A program that waits for its tasks must end even if they all fail. So a Python l
 - The failure is known to come from the input (`InputFaults`), unless it is part of a streak beside
   a healthy worker.
 - No other worker could do the task, and at most `FEW_TASKS` are open, as in a test.
-- No other worker is known to be healthy, and none of its runs has succeeded for `OUTAGE_S_MAX`.
+- None of its runs has succeeded for `OUTAGE_S_MAX`, and no other worker is known to be healthy or
+  it gets one of at most `FEW_TASKS` open tasks again.
 """
 
 from __future__ import annotations
@@ -243,9 +244,8 @@ class Breaker:
                 return report
             self._close()
         # A worker that alone gets each retry of a few tasks would otherwise use up their attempts.
-        is_left_to_others = (
-            task in self.suspects and outlook is not None and outlook.others is not Others.NONE
-        )
+        is_repeat = task in self.suspects
+        is_left_to_others = is_repeat and outlook is not None and outlook.others is not Others.NONE
         self._signature = signature(report.text)
         if task not in self.suspects:
             self.suspects = [*self.suspects[1 - _SUSPECTS_MAX :], task]
@@ -253,7 +253,9 @@ class Breaker:
         is_streak = len(self.suspects) >= STREAK_TASKS or is_left_to_others
         if is_closed and report.outcome is Outcome.TASK_FAILED and not is_streak:
             return report
-        if outlook is not None and not self._is_pause_useful(report, outlook, now_s):
+        if outlook is not None and not self._is_pause_useful(
+            report, outlook, now_s, is_repeat=is_repeat
+        ):
             self._resume()
             return report
         if is_closed and outlook is not None:
@@ -261,7 +263,13 @@ class Breaker:
         self._open(report, now_s, backs_off=is_closed or is_probe)
         return self._excused(report, releases)
 
-    def _is_pause_useful(self, report: Report, outlook: Outlook, now_s: float) -> bool:
+    def _is_pause_useful(
+        self, report: Report, outlook: Outlook, now_s: float, *, is_repeat: bool
+    ) -> bool:
+        has_lasted = now_s >= self._outage_began_s + OUTAGE_S_MAX
+        if has_lasted and is_repeat and outlook.open <= FEW_TASKS:
+            # A healthy worker would have taken these few by now. Each probe may be paid for.
+            return False
         if self.input_faults.has(report.text):
             # That was mistaken if two workers have broken alike, one after the other.
             return outlook.others is Others.HEALTHY and len(self.suspects) >= STREAK_TASKS
@@ -269,7 +277,7 @@ class Breaker:
             return True
         if outlook.others is Others.NONE and outlook.open <= FEW_TASKS:
             return False
-        return now_s < self._outage_began_s + OUTAGE_S_MAX
+        return not has_lasted
 
     def _excused(self, report: Report, releases: int) -> Report:
         # An agent's run finds out by itself when a refusal is the task's.

@@ -175,3 +175,9 @@ def test_an_error_that_was_taken_for_the_inputs_still_pauses_beside_a_healthy_wo
     succeed(breaker, "good", 5)
     fail(breaker, "a", 9, Outlook(Others.HEALTHY, 50, failures=((DOWN.text, 4.0),)))
     assert [fail(breaker, task, 10, healthy) for task in "bc"] == [True, False]
+
+
+def test_a_last_bad_task_that_the_healthy_worker_never_gets_is_not_tried_for_ever():
+    breaker, outlook = Breaker(pause_s_max=30), Outlook(Others.HEALTHY, open=1)
+    uses_attempts = [fail(breaker, "bad", at_s, outlook) for at_s in range(0, 900, 60)]
+    assert uses_attempts == [True, *[False] * 10, *[True] * 4]
