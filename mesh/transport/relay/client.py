@@ -117,7 +117,7 @@ class RelayClient:
         self.problem, self.remedy = problem, obstacle.remedy if problem else ""
         self.needs_restart = obstacle.needs_restart
         if not problem:
-            # Whoever was absent may have come back meanwhile, and has not found this node.
+            # An absent member may have come back meanwhile, and has not found this node.
             self.pauses.clear()
         self.on_change()
 

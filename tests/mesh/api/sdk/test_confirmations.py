@@ -67,7 +67,7 @@ def test_a_skipped_step_does_not_free_its_yes(m, ana, task):
     assert (refunded, stages(m, [task])) == ([1], ["needs_answer"])
 
 
-def test_changed_text_and_a_fresh_start_ask_anew(m, ana, task):
+def test_changed_text_and_a_fresh_start_ask_again(m, ana, task):
     refunded = []
     serve(m, refunding("plain", refunded, [1], "Refund $5?"), task)
     ana.answer(task, "yes")

@@ -29,7 +29,7 @@ echo "$MESH_TASK_TITLE" >> runs
 case "$MESH_TASK_TITLE $MESH_TASK_ATTEMPT" in
   echo*) tr -d '"' < "$MESH_INPUT_FILE"; exit;;
   "flaky 1") echo the model is down; exit 1;;
-  broken*) [ -e mended ] || {{ echo the key is wrong; exit 1; }};;
+  broken*) [ -e repaired ] || {{ echo the key is wrong; exit 1; }};;
   "snooze 1") mesh release "$MESH_TASK_ID" --later 1s; exit;;
   "conclude 1") mesh done "$MESH_TASK_ID" --result own; exit 1;;
   "gate 1") until [ -e open ]; do sleep 0.1; done;;
@@ -51,7 +51,7 @@ def begin(folder, task):
     match task.title, task.attempt:
         case "flaky", 1:
             raise ValueError("the model is down")
-        case "broken", _ if not (folder / "mended").exists():
+        case "broken", _ if not (folder / "repaired").exists():
             raise ValueError("the key is wrong")
         case "snooze", 1:
             raise mesh.Snooze(1)
@@ -289,7 +289,7 @@ def test_a_broken_worker_pauses_and_fails_no_task(m, create, worker):
 
         wait_until("a pause", lambda: "the key is wrong" in str(shown()), within_s=HOLD_S)
         assert "worker_paused" in [wait.get("code") for wait in shown()]
-        (worker.folder / "mended").touch()
+        (worker.folder / "repaired").touch()
 
     tasks = [create("broken", set={"max_retries": 1}) for _ in range(22)]
     assert len(worker.drain(mend)) < 30

@@ -67,7 +67,7 @@ def call_of(request):
 
 
 def scripted(request):
-    """Like a real model, it names each tool call anew."""
+    """Like a real model, it gives each tool call a new id."""
     tools = {
         "think 1": ("look_up", {"order": 17}),
         "think 2": ("refund", {"order": 17, "amount": 30}),
