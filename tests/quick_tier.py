@@ -38,6 +38,7 @@ COSTLY = (
     "mesh/features/automation/test_triggers.py",
     "mesh/features/files/test_local.py",
     "mesh/features/imports/test_beads.py",
+    "mesh/features/index/test_deferred.py",
     "mesh/features/index/test_periods.py",
     "mesh/features/index/test_service.py",
     "mesh/features/policy/test_budgets.py",

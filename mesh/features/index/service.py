@@ -8,6 +8,9 @@ be written, the index is kept in memory instead.
 
 A rebuild queues finished items apart, as *history*. Budgets and rates move those of their period
 among the changes (`covers`). A node that only works on tasks indexes the rest on demand.
+
+Trigrams are the most expensive part of an item, and a search can scan a text that lacks them. So a
+busy node defers them, and then adds those of a task once instead of after each change.
 """
 
 from __future__ import annotations
@@ -62,6 +65,12 @@ _COMMIT_EVERY: Final = 512
 _QUEUED_AT_ONCE: Final = 1_024
 #: How often a query starts again because of writes that arrived while it waited.
 _ROUNDS_MAX: Final = 3
+#: The most texts whose trigrams are deferred. It exceeds the tasks and logs that 10,000 agents
+#: write while a task runs, and a search scans them in about 0.2 s.
+DEFERRED_MAX: Final = 30_000
+#: The others are added once no pass has had more than this many items for this long. Guesses.
+CALM_ITEMS: Final = 250
+CALM_S: Final = 30.0
 _FIRST_SEQ: Final = -(2**62)
 
 
@@ -90,7 +99,8 @@ class Index:
         #: Whether the background service indexes the history of a rebuild.
         self.wants_history = False
         self._checked_n = 0
-        self._written = 0
+        #: How many items were indexed since the node started.
+        self.written = 0
         #: Called after each write, with the Worknode, its item and the row that it replaced.
         self.observers: list[Callable[[WorknodeId, Item, Previous | None], None]] = []
         #: How often the index was opened. Sums over its rows are valid for one generation.
@@ -317,7 +327,7 @@ class Index:
         self._changed.update(node for (node,) in self.rows(query, *values))
 
     async def _drain(self, slices: TimeSlices, after_seq: int, last_seq: int) -> None:
-        tables = self._tables
+        tables = self._open_tables()
         query = "SELECT seq, id FROM due WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
         # Changes come before history.
         for bounds in ((0, last_seq), (after_seq, 0)):
@@ -326,14 +336,18 @@ class Index:
                 if self.read_lock.locked():
                     async with self.read_lock:
                         pass
-                await self.node.settled()
-                if self._tables is not tables or self._is_outdated():
-                    raise IndexReset("the search index is being rebuilt", hint="try again")
+                await self._resume(tables)
                 if not self.read_lock.locked():
                     with self._guarded():
                         self._index(self.rows(query, *bounds, _STEP))
         with self._guarded():
             self._commit()
+
+    async def _resume(self, tables: Tables) -> None:
+        """Wait for a commit in progress. Raises IndexReset if *tables* are outdated by then."""
+        await self.node.settled()
+        if self._tables is not tables or self._is_outdated():
+            raise IndexReset("the search index is being rebuilt", hint="try again")
 
     def _index(self, due: Sequence[tuple[int, WorknodeId]]) -> None:
         replica, tables = self.node.replica, self._open_tables()
@@ -349,14 +363,30 @@ class Index:
             if any(row.cell[1][:2] != PROGRESS for row in replica.pending.of_node(node)):
                 self._overlaid.add(node)
             tables.database.execute("DELETE FROM due WHERE seq = ?", (seq,))
-            self._written += 1
-            if self._written % _COMMIT_EVERY == 0:
+            self.written += 1
+            if self.written % _COMMIT_EVERY == 0:
                 self._commit()
                 tables.begin()
-            if self._written % REPORT_EVERY == 0 and not self._queue_is_short():
+            if self.written % REPORT_EVERY == 0 and not self._queue_is_short():
                 left = self.queue_length()
                 self.node.log(Log("info", "index.building", (("left", left),)))
                 report_progress(f"building the search index: {left:,} items left")
+        # Without the service, no later pass would add them. What an earlier run of the node has
+        # left is worked off in step with the writes, so that no command waits for all of it.
+        excess = tables.deferred - (DEFERRED_MAX if self.is_followed else 0)
+        if excess > 0:
+            tables.add_trigrams(min(excess, 2 * len(due)))
+
+    async def add_trigrams(self, slices: TimeSlices, until_s: float) -> None:
+        """Add deferred trigrams until none are left, or until the time *until_s*."""
+        tables = self._open_tables()
+        while tables.deferred and trio.current_time() < until_s:
+            await slices.next()
+            await self._resume(tables)
+            with self._guarded():
+                tables.add_trigrams(_STEP)
+        with self._guarded():
+            self._commit()
 
     def _requeue_gated_tasks(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         """
@@ -512,6 +542,11 @@ class Index:
         return not is_ready or bool(self.rows("SELECT 1 FROM due LIMIT 1"))
 
     @property
+    def has_deferred(self) -> bool:
+        """Whether there are texts that lack their trigrams."""
+        return self._tables is not None and self._tables.deferred > 0
+
+    @property
     def exists(self) -> bool:
         """Whether the search index has been created, in this run of the node or an earlier one."""
         return self._tables is not None or (self.node.home.path / NAME).exists()
@@ -616,8 +651,10 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     """
     index = index_of(node)
     index.is_maintained, index.is_followed = not only_if_used, True
+    written, calm_s = index.written, -inf
 
     async def step() -> float | None:
+        nonlocal written, calm_s
         began_s = trio.current_time()
         is_member = node.replica.entry_store.ledger.is_member(node.node_key)
         if is_member and not only_if_used and not is_ephemeral(node.replica, node.node_key):
@@ -631,9 +668,16 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
                 await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
                 if index.wants_history and index.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
                     await index.refresh(slices(), rounds=1)
+                if index.written - written > CALM_ITEMS:
+                    calm_s = trio.current_time() + CALM_S
+                written = index.written
+                if index.has_deferred and trio.current_time() >= calm_s:
+                    await index.add_trigrams(slices(), until_s=began_s + PERIOD_S)
             took_s = trio.current_time() - began_s
             # A full pause after a long pass would make the next one longer still.
-            return max(0.0, PERIOD_S - took_s) if took_s > PATIENCE_S else None
+            if took_s > PATIENCE_S or index.has_deferred:
+                return max(0.0, PERIOD_S - took_s)
+            return None
         return PERIOD_S
 
     await poll(node, "index", step, PERIOD_S, quiet_s=_QUIET_S)

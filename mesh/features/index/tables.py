@@ -55,6 +55,10 @@ _TABLES: Final = f"""
     CREATE INDEX item_duplicated ON item (id) WHERE is_duplicated;
     CREATE INDEX item_gates ON item (id) WHERE gates IS NOT NULL;
     CREATE TABLE text (key INTEGER PRIMARY KEY, text TEXT NOT NULL, title TEXT);
+    CREATE TABLE deferred (  -- the texts for which `trigrams` is not up to date
+        key INTEGER PRIMARY KEY,
+        old TEXT  -- what `trigrams` has instead, and needs in order to delete it
+    );
     CREATE TABLE spent (  -- the runs that count against budgets
         at_ms INTEGER, item INTEGER, number INTEGER, tokens INTEGER, cost INTEGER, unpriced INTEGER,
         estimated INTEGER,
@@ -177,6 +181,8 @@ class Tables:
         self._actor_key: Callable[[Actor], int] = lru_cache(_ACTORS_CACHED)(self._add_actor)
         #: The highest position in the queue so far.
         self.last_seq = max(0, database.execute("SELECT max(seq) FROM due").fetchone()[0] or 0)
+        #: The number of texts whose trigrams are deferred.
+        self.deferred: int = database.execute("SELECT count(*) FROM deferred").fetchone()[0]
 
     def begin(self) -> None:
         """Start a transaction unless one is open."""
@@ -276,10 +282,30 @@ class Tables:
             return
         execute("REPLACE INTO text VALUES (?, ?, ?)", (key, item.text, item.title))
         if has_tokenizer("trigram"):
+            # A text that is deferred already keeps its row, since `trigrams` has not changed.
+            defer = "INSERT OR IGNORE INTO deferred VALUES (?, ?)"
+            self.deferred += execute(defer, (key, old and old[0])).rowcount
+
+    def add_trigrams(self, most: int) -> None:
+        """
+        Bring `trigrams` up to date for up to *most* deferred texts, those of the oldest items.
+
+        FTS5 writes a segment whenever a key is not above the last, which costs seven times as much
+        as adding a text of 2 kB in order.
+        """
+        execute = self.database.execute
+        query = (
+            "SELECT key, old, text FROM deferred LEFT JOIN text USING (key) ORDER BY key LIMIT ?"
+        )
+        self.begin()
+        rows = execute(query, (most,)).fetchall()
+        for key, old, text in rows:
             if old is not None:
                 delete = "INSERT INTO trigrams (trigrams, rowid, text) VALUES ('delete', ?, ?)"
-                execute(delete, (key, old[0]))
-            execute("INSERT INTO trigrams (rowid, text) VALUES (?, ?)", (key, item.text))
+                execute(delete, (key, old))
+            execute("INSERT INTO trigrams (rowid, text) VALUES (?, ?)", (key, text))
+            execute("DELETE FROM deferred WHERE key = ?", (key,))
+        self.deferred = self.deferred - most if len(rows) == most else 0
 
     def _add_actor(self, actor: Actor) -> int:
         execute = self.database.execute

@@ -3,11 +3,12 @@ Substring search, in any language, with matches in titles first.
 
 A trigram index narrows the search, and each candidate is verified. Terms of under three characters
 have no trigram, and some builds of SQLite have no such index; then all texts are scanned.
+So are, in every search, the texts whose trigrams are deferred.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
 from struct import Struct
 from typing import Any, Final
@@ -73,11 +74,19 @@ def _candidates(index: Index, terms: Sequence[str]) -> Iterator[Where]:
     # Quote each trigram, so that it cannot be read as a query operator.
     spread = trigrams[:: len(trigrams) // _TRIGRAMS_MAX + 1]
     match = " ".join('"' + trigram.replace('"', '""') + '"' for trigram in spread)
+    # They are listed at once, since their trigrams may be added between two batches.
+    deferred = [key for (key,) in index.rows("SELECT key FROM deferred")]
+    for start in range(0, len(deferred), PAGE_ROWS):
+        yield _among(deferred[start : start + PAGE_ROWS])
     query = "SELECT rowid FROM trigrams WHERE trigrams MATCH ? AND rowid > ? ORDER BY rowid LIMIT ?"
-    last = 0
+    last, scanned = 0, set(deferred)
     while rows := index.rows(query, match, last, PAGE_ROWS):
-        yield Where(f"text.key IN ({','.join(str(key) for (key,) in rows)})")
+        yield _among(key for (key,) in rows if key not in scanned)
         (last,) = rows[-1]
+
+
+def _among(keys: Iterable[int]) -> Where:
+    return Where(f"text.key IN ({','.join(map(str, keys))})")
 
 
 def _sort_key(phrase: str, row: Sequence[Any]) -> bytes:
