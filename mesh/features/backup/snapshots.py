@@ -29,6 +29,10 @@ TAIL_SHARE: Final = 1_000
 PAUSE_FACTOR: Final = 50
 #: The longest pause; the first snapshot takes longer than later ones.
 PAUSE_S_MAX: Final = 60.0
+#: A snapshot evicts tasks that their logs and the services are about to read. So the next one
+#: waits this long, unless a start after a crash would have to replay this many entries.
+PAUSE_S_MIN: Final = 20.0
+BUSY_ENTRIES_MAX: Final = 10_000
 #: The snapshot itself stops the node for 0.1 ms per entry that came during its preparation, so the
 #: preparation is repeated while there are more than this many.
 UNPREPARED_MAX: Final = 500
@@ -45,6 +49,7 @@ class SnapshotScheduler:
 
     node: Node
     _not_before_s: float = 0.0
+    _saved_s: float = -inf
     _is_first: bool = True
 
     async def save_if_due(self) -> float | None:
@@ -61,6 +66,9 @@ class SnapshotScheduler:
             )
         if is_long and started_s < self._not_before_s:
             return self._not_before_s - started_s
+        is_recent = started_s < self._saved_s + PAUSE_S_MIN
+        if is_long and is_recent and last - replica.snapshot_n < BUSY_ENTRIES_MAX:
+            return POLL_S
         if is_long:
             # A disk that cannot take the snapshot may still take smaller writes.
             self._not_before_s = started_s + PAUSE_S_MAX
@@ -68,7 +76,7 @@ class SnapshotScheduler:
             started_s = trio.current_time()
             # Appending the agents' progress reports too would add an entry for each of them.
             await self.node.request(partial(Seal, is_snapshot_only=True))
-            now_s = trio.current_time()
+            self._saved_s = now_s = trio.current_time()
             self._not_before_s = now_s + min(PAUSE_FACTOR * (now_s - started_s), PAUSE_S_MAX)
         return None
 

@@ -122,18 +122,20 @@ class Replicator:
             nursery.start_soon(self._copy_files)
             await poll(self.node, "files", self.review, POLL_S)
 
-    async def review(self) -> None:
+    async def review(self) -> float | None:
         """
         Schedule a copy of, or remove, each attached file whose record has changed.
 
         In each sweep, and when a peer with copies disappears or returns, all files are
-        checked.
+        checked. Returns a longer pause than usual if many have changed, so that the next review
+        covers both a file's creation and its confirmations.
         """
         index = await self.storage.index(is_background=True)
         slices = TimeSlices(self.node, is_background=True, is_deferrable=True)
         self._takers = -inf, frozenset()
         await self._sweep_if_due(index, slices)
         changed: list[WorknodeId] = []
+        pause_s = GATHER_S if len(index.changed) > ENTRY_FILES_MAX else None
         while index.store is self.node.replica.store:
             # A set's order differs between processes, and a simulation would not replay.
             changed = changed or sorted(index.changed)
@@ -143,7 +145,7 @@ class Replicator:
                 if self._is_recorded:
                     self._is_recorded = False
                     self.storage.blobs.note_sweep(self.node.now().wall_ms)
-                return
+                return pause_s
             index.changed.discard(item)
             await refresh_backlog(self.node, slices)  # Expiry depends on the state of tasks.
             try:
@@ -154,6 +156,7 @@ class Replicator:
             except MeshError as error:
                 self.node.log(Log("warning", "file.review_failed", (("error", error.message),)))
             await slices.next()
+        return None
 
     async def _sweep_if_due(self, index: FileIndex, slices: TimeSlices) -> None:
         periods = max(1, len(index.store.worknodes) // SWEEP_ITEMS)

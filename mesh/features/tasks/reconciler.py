@@ -46,6 +46,7 @@ from mesh.worknode.lifecycle.mirror import mirror_writes
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import is_archived
 from mesh.worknode.pruned import is_stub
+from mesh.worknode.record import is_plain_output
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
 from mesh.worknode.task import Row
@@ -89,8 +90,8 @@ async def reconcile(node: Node) -> None:
     changes.items.clear()
     try:
         await refresh_backlog(node, slices)
-        changed.update(node.tasks.goals(), [*filter(None, map(node.replica.store.parent, changed))])
-        for item in sorted(changed):
+        changed.update(node.tasks.goals(), _affected_parents(node.replica.store, changed))
+        for item in node.replica.store.in_page_order(sorted(changed)):
             await settle(node, item)
             changed.remove(item)
             await slices.next()
@@ -98,6 +99,21 @@ async def reconcile(node: Node) -> None:
         changes.items |= changed
     await follow_ups.settle(node)
     await file_requests.settle(node)
+
+
+def _affected_parents(store: Store, changed: set[WorknodeId]) -> set[WorknodeId]:
+    """
+    Return the parents of *changed* items on which something may have become due.
+
+    A file or result makes nothing due on an evicted task, so a late log causes no read from disk.
+    """
+    parents = set()
+    for item in changed:
+        record, parent = store.worknodes.unpacked(item), store.parent(item)
+        is_output = record is not None and is_plain_output(record)
+        if parent is not None and not (is_output and parent in store.worknodes.finished):
+            parents.add(parent)
+    return parents
 
 
 async def settle(node: Node, task: WorknodeId) -> None:

@@ -17,12 +17,21 @@ from tests.mesh.node.test_node import create, founded
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("pause", "saved"), [(0, 600), (10**9, 300)])
+@pytest.mark.parametrize(
+    ("limits", "saved"),
+    [
+        ({"PAUSE_FACTOR": 0, "PAUSE_S_MIN": 0}, 600),
+        ({"PAUSE_FACTOR": 10**9, "PAUSE_S_MIN": 0}, 300),
+        ({"PAUSE_FACTOR": 0, "PAUSE_S_MIN": 10**9}, 300),
+        ({"PAUSE_FACTOR": 0, "PAUSE_S_MIN": 10**9, "BUSY_ENTRIES_MAX": 300}, 600),
+    ],
+)
 async def test_snapshots_bound_the_log_tail_and_are_rate_limited(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pause: int, saved: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits: dict[str, int], saved: int
 ) -> None:
     monkeypatch.setattr(snapshots, "TAIL_ENTRIES_MAX", 300)
-    monkeypatch.setattr(snapshots, "PAUSE_FACTOR", pause)
+    for name, value in limits.items():
+        monkeypatch.setattr(snapshots, name, value)
     async with open_node(founded(tmp_path / "a"), listen=(), mdns=False) as node:
         scheduler = snapshots.SnapshotScheduler(node)
         for number in range(2, 601):
