@@ -4,6 +4,9 @@ Faster construction of attrs classes.
 A node defines about four hundred of them at start-up. For each, attrs compiles `__repr__`, which is
 used only in logs and debuggers, and `__eq__` and `__hash__`, which few classes need. This module
 uses generic methods instead of compiling them.
+
+The `__init__` of a frozen class calls a function for each field. `statically_frozen` is for the
+internal values that a node creates for every entry: only mypy and the tests forbid writes to them.
 """
 
 from collections.abc import Callable
@@ -15,7 +18,10 @@ from typing import TYPE_CHECKING, Any
 import attrs
 from attrs import field
 
-__all__ = ["define", "field", "frozen"]
+__all__ = ["define", "field", "frozen", "statically_frozen"]
+
+#: Whether `statically_frozen` classes that are defined from now on refuse writes. Tests set it.
+checks_every_write = False
 
 
 @recursive_repr()
@@ -63,7 +69,15 @@ def _wrap_decorator(decorator: Callable[..., Any]) -> Callable[..., Any]:
     return decorate
 
 
+def _statically_frozen(cls: Any) -> Any:
+    cls.__repr__ = cls.__dict__.get("__repr__", _repr)
+    decorator = attrs.frozen if checks_every_write else attrs.define
+    return _compared_by_fields(decorator(cls, eq=False), is_frozen=True)
+
+
 if TYPE_CHECKING:
     from attrs import define, frozen
+    from attrs import frozen as statically_frozen
 else:
+    statically_frozen = _statically_frozen
     define, frozen = _wrap_decorator(attrs.define), _wrap_decorator(attrs.frozen)

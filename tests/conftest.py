@@ -7,6 +7,10 @@ import signal
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from crdt import classes
+
+classes.checks_every_write = True
+
 pytest_plugins = ["tests.tiers"]
 pytest_plugins += ["tests.quick_tier", "tests.garbage_collection"]
 

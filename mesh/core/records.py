@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from capability.entry import Entry
 from capability.ids import NodeKey, WorknodeId
-from crdt.classes import frozen
+from crdt.classes import frozen, statically_frozen
 from mesh.core.events import Event
 
 
-@frozen
+@statically_frozen
 class PutEntry:
     """
     Append an entry as row *n*. Row numbers ascend and are never reused.

@@ -12,7 +12,7 @@ from typing import Final
 from capability.entry import SignedHeader
 from capability.frontier import FrontierRow
 from capability.ids import NodeKey
-from crdt.classes import frozen
+from crdt.classes import frozen, statically_frozen
 from crdt.codec import Value
 from mesh.core.inputs import Address
 
@@ -217,7 +217,7 @@ class Push:
     hops: int = 0
 
 
-@frozen
+@statically_frozen
 class HaveItem:
     """
     An announcement that the sender has a lane up to *seq*, and is *hops* from its author.

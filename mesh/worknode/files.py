@@ -16,7 +16,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
 from crdt.cells import SET, Cell, DotCell, dot_entry
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 from crdt.hlc import milliseconds
 from mesh.worknode.reading import FieldReader
 from mesh.worknode.store import Store
@@ -47,7 +47,7 @@ FILE_BYTES_MAX: Final = 1024 * 1024 * 1024
 _ATTEMPT: Final = re.compile(r"[0-9]{1,18}")
 
 
-@frozen
+@statically_frozen
 class FileRecord:
     """
     The replicated metadata of a file attached to an item; its bytes are stored separately.

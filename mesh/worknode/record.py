@@ -20,7 +20,7 @@ from crdt.cells import (
     RegisterCell,
     dot_entry,
 )
-from crdt.classes import define, field, frozen
+from crdt.classes import define, field, statically_frozen
 from crdt.codec import INT_MAX, Value, decode_first, decode_trusted, encode_valid, unpack
 from crdt.tree import Move
 from mesh.worknode.task_state import COMPLETED, EntryOrder, Step, TaskState
@@ -63,7 +63,7 @@ _LINKS: Final[frozenset[CellKey]] = frozenset(
 )
 
 
-@frozen
+@statically_frozen
 class Creation:
     """One valid create operation: the item's kind, position and time."""
 

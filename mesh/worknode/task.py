@@ -21,7 +21,7 @@ from crdt.cells import (
     RegisterCell,
     dot_index,
 )
-from crdt.classes import frozen
+from crdt.classes import statically_frozen
 from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
@@ -101,7 +101,7 @@ WHEN_APART: Final = "when_apart"
 SHARE: Final = "share"
 
 
-@frozen
+@statically_frozen
 class Row:
     """The scheduling data of one item: what decides whether and when agents can start it."""
 

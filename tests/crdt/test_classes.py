@@ -9,6 +9,7 @@ import pytest
 from attrs import field
 
 from crdt import classes
+from mesh.gossip.messages import HaveItem
 
 
 def made(define: Any) -> Any:
@@ -23,9 +24,9 @@ def made(define: Any) -> Any:
     return Thing
 
 
-@pytest.mark.parametrize("name", ["define", "frozen"])
+@pytest.mark.parametrize("name", ["define", "frozen", "statically_frozen"])
 def test_repr_matches_attrs(name: str) -> None:
-    theirs, ours = made(getattr(attrs, name)), made(getattr(classes, name))
+    theirs, ours = made(attrs.define), made(getattr(classes, name))
     assert repr(ours("a", b"secret", 255)) == repr(theirs("a", b"secret", 255))
     assert "secret" not in repr(ours("a", b"secret", 255))
 
@@ -47,6 +48,19 @@ def test_equality_and_hash_match_attrs(module: Any) -> None:
     assert machine(1) == machine(1) != machine(2)
     with pytest.raises(TypeError, match="unhashable"):
         hash(machine(1))
+
+
+def test_a_statically_frozen_class_is_a_value_whose_writes_only_tests_refuse(monkeypatch) -> None:
+    with pytest.raises(attrs.exceptions.FrozenInstanceError):
+        HaveItem(0, 1, 1, 1).seq = 2
+    monkeypatch.setattr(classes, "checks_every_write", False)
+
+    @classes.statically_frozen
+    class Thing:
+        size: int
+
+    assert len({Thing(1), Thing(1), attrs.evolve(Thing(1), size=2)}) == 2
+    assert Thing.__setattr__ is object.__setattr__
 
 
 def test_a_recursive_object_has_a_repr() -> None:
