@@ -900,6 +900,7 @@ class LoopTakeArgs(TypedDict):
     handler: bool
     request: str | None
     probe: float | None
+    skip: tuple[str, ...]
     seconds: float
     owner: str | None
     loop: int | None

@@ -11,8 +11,9 @@ A program that waits for its tasks must end even if they all fail. So a Python l
 - The failure is known to come from the input (`InputFaults`), unless it is part of a streak beside
   a healthy worker.
 - No other worker could do the task, and at most `FEW_TASKS` are open, as in a test.
-- None of its runs has succeeded for `OUTAGE_S_MAX`, and no other worker is known to be healthy or
-  it gets one of at most `FEW_TASKS` open tasks again.
+- None of its runs has succeeded for `OUTAGE_S_MAX`, and no other worker is known to be healthy.
+
+Each probe may be paid for, so a paused loop excuses each task only a few times (`RESTS_S`).
 """
 
 from __future__ import annotations
@@ -40,6 +41,10 @@ BATCH_PAUSE_S_MAX: Final = 10.0
 LOOP_PAUSE_S_MAX: Final = 30.0
 FEW_TASKS: Final = 20
 OUTAGE_S_MAX: Final = 600.0
+#: How long a paused loop leaves a task to others after each failure that it excuses. Together they
+#: last about as long as the longest outage. A further failure of that task uses an attempt.
+RESTS_S: Final = (1.0, 8.0, 60.0, 240.0, 300.0)
+EXCUSED_MAX: Final = len(RESTS_S)
 #: A later reset time is treated as this far away: a week.
 RESET_S_MAX: Final = 604_800.0
 #: Tasks that probes remember having tried.
@@ -156,6 +161,8 @@ class Breaker:
     _outage_began_s: float = math.inf
     #: When a Python loop's pause began. A run from before that does not show that it may end.
     _paused_s: float = -math.inf
+    #: For each task that a Python loop has excused: how often, and until when probes skip it.
+    _rests: dict[str, tuple[int, float]] = field(factory=dict)
 
     def admits(self, job: str, now_s: float) -> bool:
         """
@@ -174,6 +181,12 @@ class Breaker:
     def needs_outlook(self, reason: str) -> bool:
         """Whether an `Outlook` could change what a failure with this *reason* leads to."""
         return not self.input_faults.has(reason) or len(self.suspects) + 1 >= STREAK_TASKS
+
+    def resting(self, now_s: float) -> dict[str, float]:
+        """Return the tasks that a probe must skip, each with the seconds for which that lasts."""
+        return {
+            task: until_s - now_s for task, (_, until_s) in self._rests.items() if until_s > now_s
+        }
 
     @property
     def probe_place(self) -> float:
@@ -212,7 +225,7 @@ class Breaker:
             now_s: The time.
             releases: How often the task has been released before, which bounds its free runs.
             began_s: When the run began.
-            outlook: For a failure in a Python loop. It bounds the pause, in place of *releases*.
+            outlook: For a failure in a Python loop. With it, *releases* is not used.
         """
         is_probe = self._prober == job
         if is_probe:
@@ -244,8 +257,8 @@ class Breaker:
                 return report
             self._close()
         # A worker that alone gets each retry of a few tasks would otherwise use up their attempts.
-        is_repeat = task in self.suspects
-        is_left_to_others = is_repeat and outlook is not None and outlook.others is not Others.NONE
+        has_others = outlook is not None and outlook.others is not Others.NONE
+        is_left_to_others = has_others and task in self.suspects
         self._signature = signature(report.text)
         if task not in self.suspects:
             self.suspects = [*self.suspects[1 - _SUSPECTS_MAX :], task]
@@ -253,23 +266,17 @@ class Breaker:
         is_streak = len(self.suspects) >= STREAK_TASKS or is_left_to_others
         if is_closed and report.outcome is Outcome.TASK_FAILED and not is_streak:
             return report
-        if outlook is not None and not self._is_pause_useful(
-            report, outlook, now_s, is_repeat=is_repeat
-        ):
+        if outlook is not None and not self._is_pause_useful(report, outlook, now_s):
             self._resume()
             return report
         if is_closed and outlook is not None:
             self._paused_s = now_s
         self._open(report, now_s, backs_off=is_closed or is_probe)
-        return self._excused(report, releases)
+        if outlook is None:
+            return self._excused(report, releases)
+        return self._rested(task, report, now_s)
 
-    def _is_pause_useful(
-        self, report: Report, outlook: Outlook, now_s: float, *, is_repeat: bool
-    ) -> bool:
-        has_lasted = now_s >= self._outage_began_s + OUTAGE_S_MAX
-        if has_lasted and is_repeat and outlook.open <= FEW_TASKS:
-            # A healthy worker would have taken these few by now. Each probe may be paid for.
-            return False
+    def _is_pause_useful(self, report: Report, outlook: Outlook, now_s: float) -> bool:
         if self.input_faults.has(report.text):
             # That was mistaken if two workers have broken alike, one after the other.
             return outlook.others is Others.HEALTHY and len(self.suspects) >= STREAK_TASKS
@@ -277,7 +284,14 @@ class Breaker:
             return True
         if outlook.others is Others.NONE and outlook.open <= FEW_TASKS:
             return False
-        return not has_lasted
+        return now_s < self._outage_began_s + OUTAGE_S_MAX
+
+    def _rested(self, task: str, report: Report, now_s: float) -> Report:
+        excused, _ = self._rests.get(task, (0, now_s))
+        if excused == EXCUSED_MAX:
+            return report
+        _remember(self._rests, task, (excused + 1, now_s + RESTS_S[excused]))
+        return evolve(report, outcome=Outcome.WORKER_FAILED)
 
     def _excused(self, report: Report, releases: int) -> Report:
         # An agent's run finds out by itself when a refusal is the task's.
@@ -307,7 +321,7 @@ class Breaker:
         self.resume_at_s = max(self.resume_at_s, now_s + self._backoff.pause_s, reset_at_s)
 
     def _close(self) -> None:
-        self._signature, self.suspects = "", []
+        self._signature, self.suspects, self._rests = "", [], {}
         self._resume()
 
     def _resume(self) -> None:

@@ -20,6 +20,7 @@ from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.queues import Claim, Wanted
 from mesh.core.errors import MeshError
 from mesh.core.sessions import read_process
+from mesh.operations.arguments import ITEMS_MAX
 from mesh.runs.breaker import LOOP_PAUSE_S_MAX, Breaker, Others, Outlook
 from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.storage.loop_registry import LoopRegistration, Trouble
@@ -71,12 +72,20 @@ class Loop:
             if breaker.cause is None:
                 claims = await queue.take(wanted, most, **identity)
             else:
-                claims = await queue.take(wanted, 1, probe=breaker.probe_place, **identity)
+                claims = await queue.take(wanted, 1, **self._probe(), **identity)
             if claims and not await self._may_start(job, claims):
                 continue
             if claims is not None:
                 return claims
         return []
+
+    def _probe(self) -> dict[str, Any]:
+        """Return the arguments of `loop_take` by which a paused loop chooses its next task."""
+        resting = self._breaker.resting(anyio.current_time())
+        skipped = (
+            {"skip": [*resting][-ITEMS_MAX:], "seconds": min(resting.values())} if resting else {}
+        )
+        return {"probe": self._breaker.probe_place, **skipped}
 
     async def _identity(self) -> dict[str, Any]:
         if self._registration is None or not await self.claims.link.has_runs():

@@ -233,8 +233,8 @@ class NodeQueue:
         try:
             taken = await link.ask(
                 "loop_take", **wanted.filters, count=most, until_empty=wanted.until_empty,
-                handler=wanted.is_served, seconds=_WAIT_S, request=request,
-                owner=link.caller.owner, **more,
+                handler=wanted.is_served, request=request, owner=link.caller.owner,
+                **{"seconds": _WAIT_S, **more},
             )  # fmt: skip
         except (Unknown, anyio.get_cancelled_exc_class()):
             # The node may have claimed tasks of which this program will never hear.

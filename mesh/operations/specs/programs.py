@@ -54,6 +54,7 @@ FAMILY: Final = Family(
                     most=1,
                     help="Prefer the task at this fraction of the queue, as a paused loop does.",
                 ),
+                Argument("skip", "texts", default=(), help="As for `worker_claim`."),
                 _SECONDS,
                 _OWNER,
                 _LOOP,

@@ -177,7 +177,21 @@ def test_an_error_that_was_taken_for_the_inputs_still_pauses_beside_a_healthy_wo
     assert [fail(breaker, task, 10, healthy) for task in "bc"] == [True, False]
 
 
-def test_a_last_bad_task_that_the_healthy_worker_never_gets_is_not_tried_for_ever():
+def test_a_last_bad_task_that_the_healthy_worker_never_gets_is_excused_five_times():
     breaker, outlook = Breaker(pause_s_max=30), Outlook(Others.HEALTHY, open=1)
-    uses_attempts = [fail(breaker, "bad", at_s, outlook) for at_s in range(0, 900, 60)]
-    assert uses_attempts == [True, *[False] * 10, *[True] * 4]
+    tries = {}
+    for at_s in range(700):
+        if breaker.admits("bad", at_s) and "bad" not in breaker.resting(at_s):
+            tries[at_s] = fail(breaker, "bad", at_s, outlook)
+    excused = [at_s for at_s, uses_attempt in tries.items() if not uses_attempt]
+    assert excused == [1, 2, 10, 70, 310]
+    assert min(set(tries) - {0, *excused}) == 610
+
+
+def test_a_success_ends_the_rests():
+    breaker = Breaker()
+    for task in "abc":
+        fail(breaker, task, 0)
+    assert breaker.resting(0) == {"c": 1}
+    succeed(breaker, "good", 1)
+    assert breaker.resting(0) == {}
