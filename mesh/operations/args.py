@@ -1478,6 +1478,10 @@ class ValuesResultsArgs(TypedDict):
     seconds: float
 
 
+class ValuesRunningArgs(TypedDict):
+    under: str | None
+
+
 class ValuesWaitsArgs(TypedDict):
     nodes: tuple[str, ...]
 

@@ -69,6 +69,8 @@ class Offers:
     #: The node's record, for a caller that keeps looking during a head start. Any other caller is
     #: given the task, and sleeps through it.
     head_starts: HeadStarts | None = None
+    #: Whether *wanted* is false for all children of a container; it too only saves time.
+    is_barred: Callable[[WorknodeId], bool] | None = None
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* belongs to a region other than this node's."""
@@ -123,7 +125,13 @@ class Offers:
         self, regions: Collection[str] | None, in_regions: Callable[[WorknodeId], bool]
     ) -> Iterator[WorknodeId]:
         backlog, abandoned = self.backlog, self._abandoned(in_regions)
-        free = backlog.ready(self.now.wall_ms, regions, under=self.under, besides=self.besides)
+        free = backlog.ready(
+            self.now.wall_ms,
+            regions,
+            under=self.under,
+            besides=self.besides,
+            is_barred=self.is_barred,
+        )
         ready = filter(self.wanted, free)
         first = next(abandoned, None)
         for task in ready:
@@ -205,7 +213,9 @@ class Offers:
             yield from takewhile(lambda task: self.backlog.priority(task) == priority, tasks)
 
     def _least_urgent(self, region: str) -> Iterator[WorknodeId]:
-        last = self.backlog.ready(self.now.wall_ms, (region,), from_last=True)
+        last = self.backlog.ready(
+            self.now.wall_ms, (region,), from_last=True, is_barred=self.is_barred
+        )
         if (shares := self.shares()) is None:
             return filter(self.wanted, last)
         # A share is worked on from its beginning, since the other side takes it from the end.

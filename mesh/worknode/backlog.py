@@ -15,7 +15,8 @@ from __future__ import annotations
 import sys
 from bisect import bisect_left, insort
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from heapq import heappop, heappush, merge
 from itertools import islice
 from typing import Final, Protocol
@@ -51,7 +52,7 @@ from mesh.worknode.urgency import rises_at
 _INHERITED_MAX: Final = 64
 #: Scheduled priority rises per row, beyond which those of evicted tasks are removed.
 _RISES_PER_ROW_MAX: Final = 16
-#: After this many tasks of other subtrees in a row, a subtree's own tasks are sorted instead, if
+#: After this many unwanted tasks in a row, the tasks of the other parents are sorted instead, if
 #: there are few enough. Both are guesses.
 _MISSES_MAX: Final = 64
 _SORTED_MAX: Final = 1_024
@@ -214,13 +215,14 @@ class Backlog:
         from_last: bool = False,
         under: WorknodeId | None = None,
         besides: Sequence[set[WorknodeId]] = (),
+        is_barred: Callable[[WorknodeId], bool] | None = None,
     ) -> Iterator[WorknodeId]:
         """
         Yield the tasks that can be started now, the most urgent first.
 
         *regions* restricts them to tasks of these regions, and *under* to a subtree. The tasks in
-        *besides* are left out if that saves time. Exhaust or drop the iterator before the next
-        query.
+        *besides*, and the children of a container that *is_barred*, are left out if that saves
+        time. Exhaust or drop the iterator before the next query.
         """
         self._advance(now_ms)
         full = self.full(with_promised=True)
@@ -234,9 +236,9 @@ class Backlog:
         if refused > max(_MISSES_MAX, len(self._placed) - _SORTED_MAX) and not from_last:
             places = ((self._placed[task], task) for task in set(self._placed).difference(*besides))
             ranked = sorted((urgency, task) for (name, urgency), task in places if name in named)
-        if under is not None:
-            assert not from_last, "a subtree is read only from its most urgent task"
-            ranked = self._ranked_below(ranked, under, named)
+        if under is not None or is_barred is not None:
+            is_unwanted = cache(partial(self._is_unwanted, under, is_barred))
+            ranked = self._ranked_unless(is_unwanted, ranked, named, from_last=from_last)
         for _, node in ranked:
             row = self._rows[node]
             if node in self.promised or row.retry_ms > now_ms:
@@ -251,26 +253,47 @@ class Backlog:
             if not is_blocked:
                 yield node
 
-    def _ranked_below(
-        self, ranked: Iterable[tuple[int, WorknodeId]], under: WorknodeId, regions: Collection[str]
+    def _is_unwanted(
+        self,
+        under: WorknodeId | None,
+        is_barred: Callable[[WorknodeId], bool] | None,
+        parent: WorknodeId | None,
+    ) -> bool:
+        if parent is None:
+            return under is not None
+        if under not in {None, parent} and under not in ancestors_of(self.store, parent):
+            return True
+        # The subtask that checks a task is exempt from rates and budgets.
+        return is_barred is not None and not self._is_task(parent) and is_barred(parent)
+
+    def _ranked_unless(
+        self,
+        is_unwanted: Callable[[WorknodeId | None], bool],
+        ranked: Iterable[tuple[int, WorknodeId]],
+        regions: Collection[str],
+        *,
+        from_last: bool,
     ) -> Iterator[tuple[int, WorknodeId]]:
-        """Yield the free tasks of *ranked* that are below *under*, skipping long runs of others."""
+        """Yield *ranked* without the children of unwanted parents, skipping long runs of those."""
         misses = 0
         for rank in ranked:
-            misses = 0 if under in ancestors_of(self.store, rank[1]) else misses + 1
+            misses = misses + 1 if is_unwanted(self._rows[rank[1]].parent) else 0
             if not misses:
                 yield rank
-            elif misses == _MISSES_MAX and (own := self._free_below(under)) is not None:
-                places = ((self._placed[task], task) for task in own)
+            elif misses == _MISSES_MAX and (wanted := self._free_unless(is_unwanted)) is not None:
+                places = ((self._placed[task], task) for task in wanted)
                 ranks = ((urgency, task) for (name, urgency), task in places if name in regions)
-                yield from sorted(later for later in ranks if later > rank)
+                rest = (it for it in ranks if (it < rank if from_last else it > rank))
+                yield from sorted(rest, reverse=from_last)
                 return
 
-    def _free_below(self, under: WorknodeId) -> list[WorknodeId] | None:
-        """Return a subtree's free tasks; None if too many to sort. Cost: O(parents of tasks)."""
+    def _free_unless(
+        self, is_unwanted: Callable[[WorknodeId | None], bool]
+    ) -> list[WorknodeId] | None:
+        """Return other parents' free tasks; None if too many to sort. Cost: O(parents of tasks)."""
         found: list[WorknodeId] = []
         for parent, tasks in self._tasks_below.items():
-            if parent == under or under in ancestors_of(self.store, parent):
+            if not is_unwanted(parent):
                 found += islice(filter(self._placed.__contains__, tasks), _SORTED_MAX + 1)
                 if len(found) > _SORTED_MAX:
                     return None
@@ -342,6 +365,14 @@ class Backlog:
             if (row := self.row(task)) is not None and row.holder is None:
                 held.update(ancestors_of(self.store, task))
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
+
+    def offered_max(self, own: NodeKey) -> int:
+        """Return a cheap upper bound on the tasks that the node *own* could claim or take over."""
+        return len(self._placed) + sum(map(self.claims.count, self.claims.authors() - {own}))
+
+    def claimed_children(self, parent: WorknodeId) -> int:
+        """Return how many of an item's children are claimed, as of the last `refresh`."""
+        return len(self._held_below.get(parent, ()))
 
     def exceeds_limit(self, task: WorknodeId) -> bool:
         """

@@ -7,6 +7,7 @@ and the submitter has nothing to store.
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import sys
@@ -26,8 +27,10 @@ from mesh.api.sdk.results import WAIT_S, Awaited, ResultWaits, value_of
 from mesh.api.sdk.values import json_text, task_fields
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
 
-#: The open tasks of one map, and the size of their inputs, which every node keeps in memory.
+#: The open tasks of one map, and the size of their inputs, which every node keeps in memory. It may
+#: have more tasks, up to `OPEN_PER_RUNNING` for each one that is running beside them.
 OPEN_MAX: Final = 1_000
+OPEN_PER_RUNNING: Final = 2
 OPEN_CHARACTERS_MAX: Final = 64 * 1024 * 1024
 #: One call creates this many tasks, or those with this much input, or those read in this time.
 BATCH_TASKS: Final = 100
@@ -36,6 +39,8 @@ _BATCH_S: Final = 0.2
 _TITLE_CHARACTERS_MAX: Final = 80
 #: A map that ends sooner shows no progress.
 _QUIET_S: Final = 1.0
+#: How often a map that has no room for more tasks counts those that are running.
+_COUNT_S: Final = 1.0
 
 
 @frozen
@@ -106,7 +111,8 @@ class Batch:
         self._unsent: list[_Input] = []
         self._open: dict[str, _Input] = {}
         self._read = self._ended = self._failed = self._open_characters = 0
-        self._unsent_characters = 0
+        self._unsent_characters = self._running = 0
+        self._counted_s, self._is_growing = -math.inf, False
         self._began_s = self._stepped_s = time.monotonic()
         self._is_unused = self._total != 0
 
@@ -121,11 +127,12 @@ class Batch:
         return self.is_read and not self._unsent and not self._open
 
     @property
+    def _has_enough_tasks(self) -> bool:
+        return len(self._open) + BATCH_TASKS > max(OPEN_MAX, OPEN_PER_RUNNING * self._running)
+
+    @property
     def wants_input(self) -> bool:
-        has_room = (
-            len(self._open) + BATCH_TASKS <= OPEN_MAX
-            and self._open_characters < OPEN_CHARACTERS_MAX
-        )
+        has_room = not self._has_enough_tasks and self._open_characters < OPEN_CHARACTERS_MAX
         is_full = len(self._unsent) >= BATCH_TASKS or self._unsent_characters >= _BATCH_CHARACTERS
         is_late = bool(self._unsent) and time.monotonic() > self._stepped_s + _BATCH_S
         return has_room and not (self.is_read or is_full or is_late)
@@ -148,8 +155,9 @@ class Batch:
             if self._unsent:
                 await self._create()
             if self._open:
+                await self._count_running()
                 is_first = time.monotonic() < self._began_s + _QUIET_S
-                wait_s = _QUIET_S if is_first or self._unsent else WAIT_S
+                wait_s = _QUIET_S if is_first or self._unsent or self._is_growing else WAIT_S
                 may_go_on = self.wants_input and not self._unsent
                 self._collect(await self._awaited.ended(0 if may_go_on else wait_s))
             elif self._unsent:
@@ -159,6 +167,16 @@ class Batch:
             # The program may print next.
             if is_shown:
                 _draw("")
+
+    async def _count_running(self) -> None:
+        """Find out whether the mesh has jobs for more tasks than this map has open."""
+        if self.is_read:
+            self._is_growing = False
+        elif self._has_enough_tasks and anyio.current_time() >= self._counted_s + _COUNT_S:
+            self._counted_s = anyio.current_time()
+            if await self._link.has_runs():
+                running = await self._link.repeated("values_running", under=self._under)
+                self._is_growing, self._running = running > self._running, running
 
     async def _create(self) -> None:
         if not await self._link.has_values():

@@ -215,7 +215,8 @@ class Session(Aliases):
         """
         Create a task for each input, and yield an `Outcome` as each ends.
 
-        Tasks are created as you iterate, and at most 1,000 are open at a time.
+        Tasks are created as you iterate. At most 1,000 are open at a time, or twice as many as are
+        running below *under* if that is more.
 
         Args:
             inputs: Values with a JSON form.

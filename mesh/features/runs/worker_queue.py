@@ -36,6 +36,7 @@ from mesh.features.tasks.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.ready import count, offered
 from mesh.features.tasks.trust import LocalTrust
 from mesh.node.first_sync import CatchingUp, catch_up, is_catching_up, why_claims_wait
+from mesh.node.node import Node
 from mesh.node.subscriptions import Subscription
 from mesh.operations import provisional
 from mesh.operations.args import (
@@ -59,6 +60,8 @@ _FOLLOWER_POLL_S: Final = 10.0
 #: Events within this time are handled together. The delay is random, so that a node that hears of
 #: another's claim in time can spare its own.
 _DEBOUNCE_S_MAX: Final = 0.1
+#: Without such a rival, the delay only keeps searches in vain to a tenth of the node's time.
+_REST_PER_SEARCH: Final = 9
 #: A request that has waited this long for a catch-up returns, so that its worker shows the reason.
 _CATCH_UP_S: Final = 10.0
 #: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
@@ -141,6 +144,8 @@ class _Waiter:
     keeps_looking: bool = False
     #: When the first of those head starts ends.
     _head_start_end_s: float = math.inf
+    #: The earliest time of the next search, if no other node competes for tasks.
+    _rested_s: float = -math.inf
     _line: trio.StrictFIFOLock | None = None
     #: Holds the turn and the event subscription while this waiter is first in line.
     _turn: ExitStack = field(factory=ExitStack)
@@ -162,10 +167,13 @@ class _Waiter:
         self.keeps_looking = self.deadline_s > trio.current_time()
         try:
             while True:
+                began_s = trio.current_time()
                 with provisional.readings() as missing:
                     if (claimed := await self._claim_once_caught_up(task_filter)) is not None:
                         return claimed
                     is_empty = self.args["until_empty"] and _is_empty(self.context, task_filter)
+                now_s = trio.current_time()
+                self._rested_s = now_s + min(_DEBOUNCE_S_MAX, _REST_PER_SEARCH * (now_s - began_s))
                 if missing:
                     await self._wait_for(missing)
                 elif is_empty:
@@ -313,9 +321,21 @@ class _Waiter:
                 return
             await anext(self._events)
             self._has_news = True
-            await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
+            if _has_rival(self.context.node):
+                await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
+            else:
+                await trio.sleep_until(self._rested_s)
             with closing(self.context.node.subscribe()) as latest:
                 self._events.cursor = latest.cursor
+
+
+def _has_rival(node: Node) -> bool:
+    """Whether another node has agents, idle or busy, or has not said so yet."""
+    beats = node.beats
+    return any(
+        (beat := beats.last_beat(author)) is None or beat.idle or node.tasks.claims.count(author)
+        for author in {*beats.links.values(), *beats.alive(node.now())}
+    )
 
 
 def _require_not_revoked(context: Context) -> None:
@@ -421,7 +441,7 @@ async def claim_several(
 
     The further claims are made beside the first, so they share its commit and its wait for peers.
     """
-    queue, tasks = context.services.get(WorkerQueue), list[WorkView]()
+    node, queue, tasks = context.node, context.services.get(WorkerQueue), list[WorkView]()
     unstarted, is_dry, is_empty, refusal = most - 1, False, False, None
 
     async def claim_another() -> None:
@@ -442,7 +462,7 @@ async def claim_several(
     def start_others(task: WorknodeId) -> None:
         nonlocal unstarted
         loop.on_selected(task)
-        for _ in range(unstarted):
+        for _ in range(min(unstarted, node.tasks.offered_max(node.node_key) - 1)):
             nursery.start_soon(claim_another)
         unstarted = 0
 

@@ -196,13 +196,18 @@ class Eligibility:
             return obstacle
         return self._for_caller(task_id)
 
+    def is_barred(self, container: WorknodeId) -> bool:
+        """Return whether a rate or a budget keeps all children of *container* from starting."""
+        is_reached = self._rates is not None and self._rates.on(container) is not None
+        return is_reached or over_budget(self.context, container) is not None
+
     def accepts(self, task_id: WorknodeId) -> bool:
         """Return whether the caller may be offered an unclaimed or abandoned task."""
         accept, refusals = self.task_filter.accept, self.refusals
         if refusals is not None and task_id in refusals:
             return False
         row, reason = self.context.node.tasks.row(task_id), None
-        # Thousands of siblings may wait for one rate, so spare them the other rules.
+        # Thousands of subtasks may wait for one rate, so spare them the other rules.
         parent = row.parent if row is not None and VALIDATE not in row.skills else None
         if parent is not None and self._rates is not None and self._rates.on(parent):
             return False

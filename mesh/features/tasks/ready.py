@@ -64,7 +64,15 @@ def offers(context: Context, task_filter: TaskFilter) -> Offers:
     wanted = eligibility.accepts, node.distances(), eligibility.under
     refused = eligibility.refusals.sets if eligibility.refusals else ()
     shares = partial(node.services.get(Claimants).shares, node.replica, node.beats, node.now())
-    return Offers(node.beats, node.tasks, node.now(), *wanted, refused, shares)
+    return Offers(
+        node.beats,
+        node.tasks,
+        node.now(),
+        *wanted,
+        refused,
+        shares,
+        is_barred=eligibility.is_barred,
+    )
 
 
 def offered(context: Context, task_filter: TaskFilter = ALL_TASKS) -> Iterator[WorknodeId]:

@@ -16,7 +16,12 @@ from mesh.features.agents.claim_views import standing_failure
 from mesh.features.tasks.claim_outcomes import is_called_off
 from mesh.features.tasks.item_watch import ItemWatch
 from mesh.features.tasks.results import whole_result
-from mesh.operations.args import ValuesCreateArgs, ValuesInputArgs, ValuesResultsArgs
+from mesh.operations.args import (
+    ValuesCreateArgs,
+    ValuesInputArgs,
+    ValuesResultsArgs,
+    ValuesRunningArgs,
+)
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import failure, status_of
@@ -133,6 +138,11 @@ async def input_(context: Context, args: ValuesInputArgs) -> str | None:
     if (text := input_of(replica, task)) is None:
         require_unpruned(replica.store, task)
     return text
+
+
+async def running(context: Context, args: ValuesRunningArgs) -> int:
+    await refresh_backlog(context.node, TimeSlices(context.node))
+    return context.node.tasks.claimed_children(context.subtree(args["under"]))
 
 
 async def results(

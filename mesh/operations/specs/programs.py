@@ -190,6 +190,18 @@ FAMILY: Final = Family(
             subtree=("node",),
         ),
         Operation(
+            "values_running",
+            "mesh.features.tasks.values:running",
+            (Argument("under", help="The parent's id, id prefix or path; by default the root."),),
+            effect="read",
+            is_command=False,
+            help="Count the claimed children of an item, so that a `map` can keep all jobs busy.",
+            answer="their number",
+            errors=(MISSING,),
+            may="read",
+            subtree=("under",),
+        ),
+        Operation(
             "values_results",
             "mesh.features.reporting.result_waits:results",
             (

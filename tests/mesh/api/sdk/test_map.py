@@ -2,6 +2,7 @@
 
 import itertools
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -39,6 +40,7 @@ def runs(node_home, jobs):
 def small(monkeypatch):
     monkeypatch.setattr(mapping, "OPEN_MAX", 6)
     monkeypatch.setattr(mapping, "BATCH_TASKS", 3)
+    monkeypatch.setattr(mapping, "OPEN_PER_RUNNING", 0)
 
 
 def results(outcomes):
@@ -67,6 +69,23 @@ def test_endless_inputs_are_read_only_as_tasks_end(m, jobs):
     numbers = itertools.count()
     assert len(list(itertools.islice(m.map(numbers, under=jobs), 10))) == 10
     assert next(numbers) <= 10 + 6
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("small")
+def test_one_map_fills_more_jobs_than_it_opens_tasks_at_first(m, jobs, node_home, monkeypatch):
+    def wait_for_all(_):
+        together.wait()
+
+    monkeypatch.setattr(mapping, "OPEN_PER_RUNNING", 2)
+    together, numbers = threading.Barrier(20, timeout=60), itertools.count()
+    with ThreadPoolExecutor() as pool, mesh.connect(home=node_home) as worker:
+        serving = pool.submit(worker.serve, wait_for_all, under=jobs, jobs=20)
+        assert next(m.map(numbers, under=jobs)).stage == "done"
+        together.abort()
+        worker.call(worker.session.leave)
+        serving.result(30)
+    assert 20 <= next(numbers) <= 2 * 20 + 3
 
 
 @pytest.mark.usefixtures("small")

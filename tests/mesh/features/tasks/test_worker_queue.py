@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -184,6 +185,63 @@ async def test_a_search_for_work_does_not_read_other_projects(tmp_path: Path) ->
         titles = [task["title"] for task in await anna.do("ready", under=mine)]
         assert titles == [title for title in everything if title != "other"]
         assert sorted(titles) == ["last", "nested", "urgent"]
+
+
+@pytest.mark.parametrize(
+    ("operation", "limit", "wider"),
+    [
+        ("budget_rate", {"rate": "1/1h"}, {"rate": "9/1h"}),
+        ("budget_set", {"runs": 1}, {"runs": 9}),
+        ("budget_set", {"runs": 1, "hard": True}, {"runs": 9, "hard": True}),
+    ],
+)
+async def test_a_search_does_not_read_the_queue_behind_a_limit(tmp_path, operation, limit, wider):
+    async with mesh_of(tmp_path) as mesh:
+        anna, calls = mesh.anna, []
+        limited, other = [await anna.new(title, kind="swarm") for title in ("limited", "free")]
+        await anna.do(operation, node=limited, **limit)
+        first = await anna.new("first", under=limited)
+        await anna.do("done", "busy", node=(await anna.do("claim", "busy", node=first))["id"])
+        for count in (100, 400):
+            await fill(anna, limited, count)
+            assert await title_claimed(anna, "idle") is None
+            with counted_calls() as work:
+                assert not list(offered(anna.context))
+            calls.append(work.calls)
+        assert calls[1] <= calls[0]
+
+        await anna.new("last", under=other, priority="4")
+        await anna.new("urgent", under=other, priority="0")
+        await anna.new("plain")
+        assert [task["title"] for task in await anna.do("ready")] == ["urgent", "plain", "last"]
+        await anna.do(operation, node=limited, **wider)
+        assert [await title_claimed(anna, name) for name in "ab"] == ["urgent", "other"]
+
+
+async def test_a_worker_pauses_before_its_claim_only_if_another_node_has_agents(
+    tmp_path, monkeypatch
+):
+    async def pauses_of_a_claim(name):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(partial(title_claimed, streamed, name, seconds=60))
+            await until(lambda: any(it._events for it in waiters))
+            pauses.clear()
+            await anna.new(name)
+        return len(pauses)
+
+    pauses = []
+    chance = SimpleNamespace(uniform=lambda *_: pauses.append(0) or 0)
+    monkeypatch.setattr(worker_queue, "random", chance)
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        streamed = Member(evolve(anna.context, has_listener=True))
+        waiters = anna.node.services.get(WorkerQueue).waiters
+        await until(lambda: anna.node.beats.last_beat(ben.node.node_key))
+        assert await pauses_of_a_claim("alone") == 0
+
+        await ben.do("claim", "agent", node=await ben.new("for ben"))
+        await until(lambda: anna.node.tasks.claims_of(ben.node.node_key))
+        assert await pauses_of_a_claim("rival") > 0
 
 
 @pytest.mark.parametrize(
