@@ -35,16 +35,19 @@ if TYPE_CHECKING:
         MeshError,
         NotFound,
         Precondition,
+        Pruned,
         Unavailable,
         Unknown,
         UsageError,
     )
+    from mesh.testing import Cluster
 
 __all__ = [
     "FOLDER",
     "BackPressure",
     "Blocking",
     "BlockingTask",
+    "Cluster",
     "Conflict",
     "Denied",
     "Event",
@@ -54,6 +57,7 @@ __all__ = [
     "NotFound",
     "Outcome",
     "Precondition",
+    "Pruned",
     "Session",
     "Snooze",
     "Stopped",
@@ -75,6 +79,7 @@ _SDK = {
     "BackPressure": "core.errors",
     "Blocking": "api.sdk.blocking",
     "BlockingTask": "api.sdk.work",
+    "Cluster": "testing",
     "Conflict": "core.errors",
     "Denied": "core.errors",
     "Event": "api.sdk.documents",
@@ -84,6 +89,7 @@ _SDK = {
     "NotFound": "core.errors",
     "Outcome": "api.sdk.mapping",
     "Precondition": "core.errors",
+    "Pruned": "core.errors",
     "Session": "api.sdk.session",
     "Snooze": "api.sdk.errors",
     "Stopped": "api.sdk.errors",

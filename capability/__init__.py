@@ -32,7 +32,7 @@ to the task.
 
 `Keyring` issues, attenuates, verifies and revokes grants in programs that run no node.
 
-The package does no I/O and reads no clock. docs/internals/formats/log.md specifies the format and
+The package does no I/O and reads no clock. docs/development/formats/log.md specifies the format and
 the rules.
 """
 

@@ -6,7 +6,7 @@ it is valid and its author is above a valid grant to the lane's author, as for a
 entries are treated as if the adopter had written them: each operation is checked against the
 adopter's authority. An adoption overrides missing grants and cuts, but never a fork.
 
-Source: docs/internals/formats/log.md, rule 12.
+Source: docs/development/formats/log.md, rule 12.
 """
 
 from __future__ import annotations

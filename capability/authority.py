@@ -5,7 +5,7 @@ Everything here is a pure function of the bytes of a grant and its parents. Sign
 when the entries were admitted. Ids are hashes of these bytes, so a result can be cached permanently
 under the grant's id. The ledger decides whether the grant is currently valid.
 
-Source: docs/internals/formats/log.md §Authority bodies; Miller, Yee, Shapiro: Capability Myths
+Source: docs/development/formats/log.md §Authority bodies; Miller, Yee, Shapiro: Capability Myths
     Demolished, 2003 (attenuation); Birgisson et al.: Macaroons, NDSS 2014 (caveats as a
     conjunction).
 """

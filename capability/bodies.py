@@ -5,7 +5,7 @@ Each `decode_x` takes the body's bytes and raises only FormError. Each `encode` 
 error for a value that could not be decoded again. Rows and pairs are strictly ascending, so every
 value has exactly one encoding. The other authority bodies are in `capability.reserved`.
 
-Source: docs/internals/formats/log.md §Authority bodies.
+Source: docs/development/formats/log.md §Authority bodies.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ each other. If several cuts are binding, an entry must satisfy all of them.
 The grant itself stays valid, so a revoked member stays known and its earlier entries can still be
 fetched and validated.
 
-Source: docs/internals/formats/log.md, rule 11.
+Source: docs/development/formats/log.md, rule 11.
 """
 
 from __future__ import annotations

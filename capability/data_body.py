@@ -4,7 +4,7 @@ The body of a data entry: tables of references, items and names, and the ops.
 `decode_data` validates the tables. `parse_op` validates each op separately, so a malformed op, or
 one from a later version, is stored without effect and does not invalidate the others.
 
-Source: docs/internals/formats/log.md §Data body, §Operations.
+Source: docs/development/formats/log.md §Data body, §Operations.
 """
 
 from __future__ import annotations

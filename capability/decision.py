@@ -5,7 +5,7 @@ A writer states which decision it last saw for the field. Of all writers that sa
 voters accept only one. The signed value is stored next to the plain value, which versions without
 decisions continue to show.
 
-Source: docs/internals/formats/log.md §Decided fields.
+Source: docs/development/formats/log.md §Decided fields.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ Only the header is signed, so two headers suffice to prove a fork. The id is the
 without the signature, because a signer can produce many signatures for one header and those are not
 forks.
 
-Source: docs/internals/formats/log.md §Entry.
+Source: docs/development/formats/log.md §Entry.
 """
 
 from __future__ import annotations

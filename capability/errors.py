@@ -6,7 +6,7 @@ class CapabilityError(Exception):
 
 
 class FormError(CapabilityError):
-    """Signed data is malformed, and was not applied. See docs/internals/formats/log.md."""
+    """Signed data is malformed, and was not applied. See docs/development/formats/log.md."""
 
 
 class SignatureRefused(CapabilityError):

@@ -17,7 +17,7 @@ grants lets a single frontier row describe the lane. With a branch per grant, tw
 validate two branches, and the row would cover only one. A pin has no effect until the entry that it
 names is stored.
 
-Source: docs/internals/formats/log.md, rule 9.
+Source: docs/development/formats/log.md, rule 9.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 Format checks shared by all decoders of signed data; each raises only FormError.
 
 A check returns its argument with a narrowed type, so a decoder reads like the format's
-specification. `what` is the field's name in docs/internals/formats/log.md.
+specification. `what` is the field's name in docs/development/formats/log.md.
 """
 
 from __future__ import annotations

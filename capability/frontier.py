@@ -5,7 +5,7 @@ Each lane number has its own tree of 256 buckets, chosen by the author's first b
 encoded rows sorted by author. Equal roots imply equal rows. A changed row marks its bucket dirty,
 and computing the root rehashes only dirty buckets: O(rows in the bucket) + 8 KiB of hashing.
 
-Source: docs/internals/formats/state.md §Frontier root.
+Source: docs/development/formats/state.md §Frontier root.
 """
 
 from __future__ import annotations

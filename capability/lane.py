@@ -8,7 +8,7 @@ depends on it: `fork_seq`, `proof` and paths are functions of the set of stored 
 The ledger decides where a lane ends. See `stray` for the limit on stored entries that have no
 effect.
 
-Source: docs/internals/formats/log.md, rules 2 and 9.
+Source: docs/development/formats/log.md, rules 2 and 9.
 """
 
 from __future__ import annotations

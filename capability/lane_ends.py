@@ -7,7 +7,7 @@ make an entry dead. Whether an entry is within the limit depends only on its pre
 authority lanes, which never depend on a data lane. Replicas with the same entries therefore agree,
 regardless of arrival order. A change of authority can move an end in either direction.
 
-Source: docs/internals/formats/log.md, rule 3.
+Source: docs/development/formats/log.md, rule 3.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ Cost: O(1) for a data entry and O(chain) for a grant. A proof, pin or pinned tip
 forked authority lane revalidates up to all a grants and pins in O(a log a). A forked data lane does
 not, because no grant depends on it.
 
-Source: docs/internals/formats/log.md, rules 1, 2, 3, 7, 9 and 11.
+Source: docs/development/formats/log.md, rules 1, 2, 3, 7, 9 and 11.
 """
 
 from __future__ import annotations

@@ -46,9 +46,9 @@ CITES_MAX: Final = 8
 KILLS_MAX: Final = 1024
 #: A field's or event type's name in UTF-8 bytes.
 NAME_BYTES_MAX: Final = 128
-#: Maximum length of an authority lane, valid or not (docs/internals/formats/log.md, rule 3).
+#: Maximum length of an authority lane, valid or not (docs/development/formats/log.md, rule 3).
 AUTHORITY_SEQ_MAX: Final = 1 << 20
-#: Dead entries after which a data lane ends (docs/internals/formats/log.md, rule 3). An estimate:
+#: Dead entries after which a data lane ends (docs/development/formats/log.md, rule 3). An estimate:
 #: one per minute for a day.
 VOID_SUFFIX_MAX: Final = 1440
 #: Limits that a genesis sets for its mesh.

@@ -6,7 +6,7 @@ confers, or the reason why it confers none, never changes. Validity also depends
 ledger decides it, as well as which authors are introduced. Data entries are not indexed by id, so a
 leaf that names anything but a grant looks missing, and entries that cite it stay undecided.
 
-Source: docs/internals/formats/log.md, rules 1 and 2.
+Source: docs/development/formats/log.md, rules 1 and 2.
 """
 
 from __future__ import annotations

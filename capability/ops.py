@@ -4,7 +4,7 @@ The operations in a data entry, as values. `capability.data_body` encodes them.
 A cell is identified by (node, ns, name, op type). Because the type is part of the op, no schema
 change can alter the effect of an entry.
 
-Source: docs/internals/formats/log.md §Operations.
+Source: docs/development/formats/log.md §Operations.
 """
 
 from __future__ import annotations

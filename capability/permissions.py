@@ -4,7 +4,7 @@ Permission bits, as plain integers so that checking attenuation takes one AND.
 No bit implies another, and there is no all-powerful administrator bit, so `child & ~parent == 0` is
 the complete check.
 
-Source: docs/internals/formats/log.md §Permissions.
+Source: docs/development/formats/log.md §Permissions.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ permit to this one task. The voters decide who holds the task next, and each sig
 permit's index is the decision's position among all decisions of these voters, and also the attempt
 number.
 
-Source: docs/internals/formats/log.md §Permits.
+Source: docs/development/formats/log.md §Permits.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The signed record of a pruning: the keeper's order, and the manifest that it nam
 The order is no entry. A member that was away could not chain it to the keeper's lane, since the
 entries before it may be gone.
 
-Source: docs/internals/formats/pruning.md.
+Source: docs/development/formats/pruning-order.md.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@ The recovery code, which the founder writes down, and the key derived from it.
 
     code  base32 (lower case, in groups of four) of secret b16 ‖ 4 check bytes
 
-Source: docs/internals/formats/log.md §11.
+Source: docs/development/formats/log.md §11.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ Bodies of the authority entries that administer a mesh: revoke, seal, adopt and 
 root keys. `Rules`, `Quorum` and `Checkpoint` are reserved: no version issues them yet. Their format
 is fixed so that a later version can introduce them without changing the log format.
 
-Source: docs/internals/formats/log.md §Authority bodies.
+Source: docs/development/formats/log.md §Authority bodies.
 """
 
 from __future__ import annotations

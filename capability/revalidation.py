@@ -5,7 +5,7 @@ Work proceeds by rank. At each rank, a fork is resolved by pins and grants of lo
 change affects only higher ranks. So each authority entry is validated once, after everything that
 it depends on.
 
-Source: docs/internals/formats/log.md, rules 9 and 11. A property test in
+Source: docs/development/formats/log.md, rules 9 and 11. A property test in
     tests/capability/test_revalidation.py compares the result with a full validation in rank order.
 """
 

@@ -7,7 +7,7 @@ cite. Their earlier entries stay valid, and so do the members that they admitted
 before everything else and depends only on the recovery key's own log. The first valid rotation
 takes effect; none does while that log is forked at its position.
 
-Source: docs/internals/formats/log.md, rule 13.
+Source: docs/development/formats/log.md, rule 13.
 """
 
 from __future__ import annotations

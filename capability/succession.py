@@ -5,7 +5,7 @@ Voters leave or move to other machines. A majority of a task's voters then signs
 voters, and issues no further permits. The handover gives the task a new lot, so the same voters can
 return later. The new voters continue the numbering of decisions.
 
-Source: docs/internals/formats/log.md §Permits.
+Source: docs/development/formats/log.md §Permits.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ the chain from the genesis to that grant, so any member can admit the bearer, ev
 received the grant. Its contents are untrusted until `verify_ticket` has checked them. No message or
 repr in this module reveals the seed.
 
-Source: docs/internals/formats/log.md §Ticket.
+Source: docs/development/formats/log.md §Ticket.
 """
 
 from __future__ import annotations

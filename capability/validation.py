@@ -4,7 +4,7 @@ Entry validation: the steps that lead to a verdict, and their caches.
 The ledger stores the entries and reports changes. Only the ledger may modify the lanes, links and
 pins that it shares with this module.
 
-Source: docs/internals/formats/log.md, rules 1, 3, 7, 9, 11 and 12.
+Source: docs/development/formats/log.md, rules 1, 3, 7, 9, 11 and 12.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ The grammar of values in fields, sets, logs and events. There are no floats.
     tags   [0, v…] list · [1, [key str, v]…] pairs · [2, b16] node · [3, str] decimal
            [4, i] instant in ms since 1970 · [5, b32, size u, media str] attachment
 
-Source: docs/internals/formats/log.md §Values.
+Source: docs/development/formats/log.md §Values.
 """
 
 from __future__ import annotations

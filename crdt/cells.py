@@ -4,7 +4,7 @@ Cells: the compact, mutable form in which a node stores each field.
 The general lattices are too large and slow for millions of fields. A cell gives the same value as
 its lattice but keeps no causal context. Operations can be applied in any order, but the caller must
 apply each exactly once: a repeated increment is counted twice, and a repeated add restores a
-removed value. docs/internals/replication.md explains how a replica guarantees this.
+removed value. docs/development/replication.md explains how a replica guarantees this.
 
 Here a dot is a local integer, `n << 16 | index`, where *n* is the entry's number on this replica
 and *index* is the operation's position in the entry. Replicas exchange and hash its global id
@@ -19,7 +19,7 @@ from typing import Final
 from crdt.classes import define, field
 from crdt.codec import Value
 
-#: A cell type is the code of the operation that adds to it (docs/internals/formats/log.md).
+#: A cell type is the code of the operation that adds to it (docs/development/formats/log.md).
 REGISTER: Final = 3
 MULTI: Final = 4
 SET: Final = 5

@@ -10,7 +10,7 @@ excluded.
 
 A run depends only on the code and its parameters (`run.Plan`), so a seed reproduces it. `scenarios`
 has named presets, `sweep` runs many seeds, and `shrink` minimizes a failure. See
-docs/internals/simulator.md.
+docs/development/simulator.md.
 
 The tools are built on the simulator, which never imports them. Each is a `python -m` command:
 `drills` tests the checkers by seeding known `bugs`, `meetings` and `tally` count what has been run,

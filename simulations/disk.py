@@ -22,7 +22,7 @@ from mesh.core.records import PutEntry, Record
 from mesh.storage.memory import MemoryStore
 
 #: One transaction with its fsync, in µs. Source: SQLite in WAL mode with `synchronous=FULL` took
-#: 0.18 ms inline and 0.36 ms by a thread on the machine of docs/internals/benchmarks.md.
+#: 0.18 ms inline and 0.36 ms by a thread on the machine of docs/development/benchmarks.md.
 COMMIT_US: Final = 360
 #: The extra time per entry in a transaction, in µs. Source: the same measurement, 70,000 entries
 #: per second.

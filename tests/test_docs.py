@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 import pytest
 
+import worknode_mesh
 from cli.group import mesh
 from mesh.core import errors
 from tools import cli_reference as reference
@@ -148,6 +149,14 @@ def test_every_name_in_the_python_reference_exists() -> None:
             assert attribute in {getattr(node, "name", None) for node in nodes}, target
 
 
+def test_the_python_reference_has_exactly_the_public_names() -> None:
+    page = (DOCS / "reference/python.md").read_text()
+    documented = set(re.findall(r"^::: mesh\.\S*?(\w+)$", page, re.MULTILINE))
+    assert documented == {*importlib.import_module("mesh").__all__, "Cluster"}
+    assert documented == set(worknode_mesh.__all__) - {"FOLDER", "main", "offer"}
+    assert {getattr(worknode_mesh, name).__name__ for name in documented} == documented
+
+
 @pytest.mark.full
 @pytest.mark.skipif(
     importlib.util.find_spec("material") is None or importlib.util.find_spec("mkdocs") is None,
@@ -176,7 +185,7 @@ EVENT = re.compile(
 
 
 def test_every_log_event_is_documented_with_its_level() -> None:
-    page = (DOCS / "reference/log-events.md").read_text()
+    page = (DOCS / "operations/monitoring.md").read_text()
     rows = re.findall(r"^\| (`[^|]+`) \| (info|warning|error) \|", page, re.MULTILINE)
     on_page = {event: level for events, level in rows for event in re.findall(r"`([^`]+)`", events)}
     found: dict[str, str | None] = {}
@@ -209,7 +218,21 @@ def test_every_exit_code_is_documented() -> None:
 
 
 def test_the_guides_of_one_repository_give_no_two_tasks_the_same_title() -> None:
-    section = (DOCS / "index.md").read_text().partition("## One repository")[2].partition("##")[0]
-    text = "".join((DOCS / name).read_text() for name in ("quickstart.md", *LINK.findall(section)))
+    guides = ("goals", "steering", "project-file", "pull-requests", "machines")
+    names = ("start/first-night.md", *(f"agents/{name}.md" for name in guides))
+    text = "".join((DOCS / name).read_text() for name in names)
     titles = re.findall(r"mesh create '([^']+)'", text)
     assert len(set(titles)) == len(titles) > 10
+
+
+def test_no_two_pages_have_the_same_name() -> None:
+    names = [page.name for page in DOCS.rglob("*.md")]
+    assert len(set(names)) == len(names)
+
+
+def test_every_page_that_the_source_names_exists() -> None:
+    packages = ("capability", "cli", "crdt", "mesh", "simulations", "tools")
+    sources = (path for name in packages for path in (ROOT / name).rglob("*.py"))
+    pages = {it for path in sources for it in re.findall(r"docs/[\w/-]+\.md", path.read_text())}
+    assert "docs/reference/cli.md" in pages
+    assert sorted(page for page in pages if not (ROOT / page).exists()) == []

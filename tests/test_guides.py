@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.cli.machine import ROOT
+from tests import manual
 from tests.mesh.worker.git.projects import ENVIRONMENT, landed_titles, sh
 from tests.test_manual import SECOND, Reader, reader
 
@@ -31,7 +31,7 @@ LANDED = ["Read the rates", "Convert the cart"]
 
 
 def follow(reader: Reader, name: str):
-    origin, page = reader.make_shop(), (ROOT / "docs/guides" / name).read_text()
+    origin, page = reader.make_shop(), manual.page(f"agents/{name}")
     (agent := reader.folder / "bin/agent").write_text(AGENT)
     agent.chmod(0o755)
     for plan in re.findall(r"(?ms)^```markdown\n(.*?)^```", page):

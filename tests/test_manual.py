@@ -1,5 +1,5 @@
 """
-Run the `sh` blocks of the quickstart and of some guides as written, with real nodes on loopback.
+Run the `sh` blocks of the first use and of some guides as written, with real nodes on loopback.
 
 A block that starts with `# On the second machine` uses a second home. The tests check the resulting
 state, not the printed text.
@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import manual
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 from tests.released.mixed import converge
@@ -24,6 +25,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration]
 
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
 SECOND = "# On the second machine"
+FIRST_USE = "start/first-night.md"
 WITHOUT_AGENT = "## Without a repository or an agent"
 
 
@@ -83,9 +85,8 @@ class Reader:
             f"{SECOND * is_second}\n{export}\n{script}", "second-shop" if is_second else "shop"
         )
 
-    def follow(self, page: str, start: str = "") -> None:
-        text = (ROOT / "docs" / page).read_text()
-        blocks = BLOCK.findall(text[text.index(start) :])
+    def follow(self, page: str, start: str | None = None, end: str | None = None) -> None:
+        blocks = BLOCK.findall(manual.page(page, start, end))
         assert blocks
         for block in blocks:
             self.type(block)
@@ -101,15 +102,15 @@ def reader(tmp_path: Path) -> Iterator[Reader]:
 
 @pytest.mark.timeout(300)
 def test_the_quickstart_lands_a_task_and_adds_a_machine(reader: Reader) -> None:
-    origin, page = reader.make_shop(), (ROOT / "docs/quickstart.md").read_text()
-    for block in BLOCK.findall(page.partition(WITHOUT_AGENT)[0]):
+    origin, page = reader.make_shop(), manual.page(FIRST_USE, end="## Leave it for a night")
+    for block in BLOCK.findall(page):
         reader.type_in_shop(block)
     assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
     assert reader.second.ok("link", cwd=reader.folder / "second-shop")["title"] == "shop"
 
 
 def test_the_quickstart_completes_all_its_tasks_on_two_machines(reader: Reader) -> None:
-    reader.follow("quickstart.md", WITHOUT_AGENT)
+    reader.follow(FIRST_USE, WITHOUT_AGENT)
     tasks = reader.first.ok("list", "--kind", "task")
     assert [task["status"] for task in tasks] == ["completed"] * 5
     result = reader.first.ok("show", "/Website/Publish")["result"]
@@ -120,8 +121,9 @@ def test_the_quickstart_completes_all_its_tasks_on_two_machines(reader: Reader) 
 
 def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up; mesh create Urgent -p 0; mesh create Later -p 4")
-    for page in ("guides/queries", "guides/triggers", "reference/plans"):
-        reader.follow(f"{page}.md")
+    reader.follow("tasks/queries.md")
+    reader.follow("tasks/triggers.md", end="## Event filters")
+    reader.follow("tasks/gates.md", "## Plans")
     assert [task["title"] for task in reader.first.ok("view", "show", "urgent")] == ["Urgent"]
     assert len(reader.first.ok("trigger", "list")) >= 4
     assert [plan["phase"] for plan in reader.first.ok("plan", "show")] == ["build"]
@@ -129,20 +131,20 @@ def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:
 
 def test_the_guide_to_workers_runs(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up")
-    reader.follow("guides/workers.md")
+    reader.follow("tasks/workers.md", "### Naming an agent or a command", "## The command")
     assert reader.first.ok("logs", "/Report")["text"] == "50% halfway\nwrote Report\n"
 
 
 def test_the_reference_on_budgets_runs(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up")
-    reader.follow("reference/budgets.md")
+    reader.follow("tasks/budgets.md")
     shown = reader.first.ok("show", "/Shop/Login")
     assert shown["budgets"][0]["used"] == {"runs": 1, "tokens": 52_900, "cost_usd": 0.31}
 
 
 def test_the_guide_to_files_runs(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up")
-    reader.follow("guides/files.md")
+    reader.follow("tasks/files.md")
     assert (reader.folder / "results" / "timings.txt").read_text() == "42 ms\n"
     assert [file["state"] for file in reader.first.ok("file", "list", "Benchmark")] == ["deleted"]
 

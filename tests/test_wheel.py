@@ -124,7 +124,7 @@ def test_short_package_names_resolve_to_ours_when_unused(installed: Environment)
 
 
 def test_the_library_examples_print_what_they_say(installed: Environment) -> None:
-    page = (ROOT / "docs/guides/libraries.md").read_text()
+    page = (ROOT / "docs/reference/python.md").read_text()
     examples = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     assert len(examples) == 2
     for example in examples:

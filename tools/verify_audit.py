@@ -4,7 +4,7 @@ Verify a file from `mesh audit --export` offline, without a node or trust in its
     python tools/verify_audit.py FILE
 
 It needs Python, PyNaCl and msgpack, and shares no code with the mesh: it was written from
-docs/internals/formats/log.md. For each entry marked as valid it checks the signatures, the grant
+docs/development/formats/log.md. For each entry marked as valid it checks the signatures, the grant
 chain from the founder's key, the grants' validity periods and scopes, revocations, and the
 permission for each operation. A file therefore cannot show a permission that was never granted.
 
@@ -78,7 +78,7 @@ def worknode(parent: bytes, key_class: int, key: bytes) -> bytes:
 
 
 class Pruning(NamedTuple):
-    """What the signer of a pruning vouches for (docs/internals/formats/pruning.md)."""
+    """What the signer of a pruning vouches for (docs/development/formats/pruning-order.md)."""
 
     keeper: bytes
     floors: dict[tuple[bytes, int], int]

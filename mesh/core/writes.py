@@ -2,7 +2,7 @@
 Writes that a local session requests, before they are authorized, timestamped and signed.
 
 Field writes carry their namespace and type, so applying them needs no schema; handlers fill these
-in from the kind's schema. Values follow the value grammar in docs/internals/formats/log.md.
+in from the kind's schema. Values follow the value grammar in docs/development/formats/log.md.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ The pin names the tip and each header names its predecessor, so a peer cannot su
 entries. The entries are then requested by id, lowest first, and the replica accepts them even if
 the lane has reached its size limit.
 
-Source: docs/internals/formats/wire.md §Forks.
+Source: docs/development/formats/wire.md §Forks.
 """
 
 from __future__ import annotations

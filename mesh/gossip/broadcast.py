@@ -32,7 +32,7 @@ Differs: One tree per author instead of a shared one, which halves the hops when
     source, and is a star on a full mesh. A link that delivers nothing new is pruned for all future
     authors. The author's own link is kept and the relay is pruned. Grafts are answered from the
     log, not a cache. If no peer is expected to push, an announcer is asked at once. See
-    docs/internals/decisions.md.
+    docs/development/decisions.md.
 """
 
 from __future__ import annotations

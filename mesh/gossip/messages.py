@@ -1,5 +1,5 @@
 """
-Peer messages, as defined in docs/internals/formats/wire.md. `mesh.engine.wire` encodes them.
+Peer messages, as defined in docs/development/formats/wire.md. `mesh.engine.wire` encodes them.
 
 An instance is only known to be well-formed; its handler must validate the content.
 """

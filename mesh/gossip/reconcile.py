@@ -23,7 +23,7 @@ The engine drives it as follows. Each method returns effects or a `Reconciled`.
 False rows cost a bounded number of requests. A peer that does not deliver what it advertises is
 reported and backed off, and its lanes are requested from other links.
 
-Source: docs/internals/formats/wire.md §Exchange.
+Source: docs/development/formats/wire.md §Exchange.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
 The connection handshake, in which both ends prove their keys, with a timeout per message.
 
-Source: docs/internals/formats/wire.md; the size limits are in `mesh.channel.channel`.
+Source: docs/development/formats/wire.md; the size limits are in `mesh.channel.channel`.
 """
 
 from __future__ import annotations

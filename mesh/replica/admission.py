@@ -1,5 +1,5 @@
 """
-Admission of entries received from peers (see docs/internals/formats/log.md).
+Admission of entries received from peers (see docs/development/formats/log.md).
 
     bad encoding, hash, size, signature   close the link
     wrong mesh, or timestamp too early    reject permanently, and report

@@ -7,7 +7,7 @@ The state hash, which two replicas compare to verify that they hold the same sta
 It is additive, so a change costs one leaf, and lazy, so a burst of writes costs one too. It detects
 bugs. No security decision may rely on it, because sums of hashes can be forged.
 
-Source: docs/internals/formats/state.md §State hash.
+Source: docs/development/formats/state.md §State hash.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ the total order (hlc, author, seq, entry id, index), so every replica reaches th
 whatever the order of arrival. This is where concurrent claims are decided. No clock or other field
 has any effect.
 
-Source: docs/internals/formats/log.md §Task state.
+Source: docs/development/formats/log.md §Task state.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 The invariants of pruning, checked beside a replica that never prunes (`History.unpruned`).
 
 `agreement` makes all honest hosts equal at rest, so those checks read only the keeper. The
-exemptions are listed in docs/internals/simulator.md.
+exemptions are listed in docs/development/simulator.md.
 """
 
 from __future__ import annotations

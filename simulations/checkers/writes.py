@@ -278,7 +278,7 @@ class ExactlyOnce(Checker):
         Whether an item is legitimately missing, because the log that created it lost data.
 
         Other hosts' writes to it remain in their logs but are not visible, and items created under
-        it wait for its creation (docs/internals/formats/log.md, rule 2).
+        it wait for its creation (docs/development/formats/log.md, rule 2).
         """
         exists = host.running.replica.store.exists
         if exists(node):

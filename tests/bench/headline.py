@@ -1,5 +1,5 @@
 """
-The table of docs/internals/benchmarks.md: each figure beside its baseline, from one run.
+The table of docs/development/benchmarks.md: each figure beside its baseline, from one run.
 
     python -m tests.bench.headline [--quick] [SECTION …]
 

@@ -10,7 +10,7 @@ second; all figures come from that log. The phases are:
 3. One worker is cut off, and both sides run into a hard budget. They meet, and it is raised.
 4. A worker and then the submitter are killed, and started again.
 
-It fails if a result is wrong or missing, or if a bound of docs/reference/budgets.md is exceeded.
+It fails if a result is wrong or missing, or if a bound of docs/tasks/budgets.md is exceeded.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class Trial:
         self.hosts = {host.name: host for host in lan.build(("hub", *WORKERS))}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.marks_s: dict[str, float] = {}
-        guide = (REPOSITORY / "docs/guides/swarm.md").read_text()
+        guide = (REPOSITORY / "docs/start/python-swarm.md").read_text()
         [labels] = re.findall(r"```python\n(# labels\.py\n.*?)```", guide, re.DOTALL)
         for name, text in (("labels.py", labels), ("model.py", _MODEL), ("calls", "")):
             (folder / name).write_text(text)

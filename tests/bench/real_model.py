@@ -51,7 +51,7 @@ def main() -> None:
 
     sys.modules["model"] = SimpleNamespace(REVIEWS=REVIEWS, classify=classify)
     mesh.init = partial(mesh.init, listen=[], mdns=False)
-    guide = (Path(__file__).parents[2] / "docs/guides/swarm.md").read_text()
+    guide = (Path(__file__).parents[2] / "docs/start/python-swarm.md").read_text()
     [program] = re.findall(r"```python\n(# labels\.py\n.*?)```", guide, re.DOTALL)
     with tempfile.TemporaryDirectory() as folder, chdir(folder):
         for _ in range(2):

@@ -32,7 +32,7 @@ def naive_row(author: bytes, seq: int, head: bytes, proof: bytes) -> bytes:
 
 
 def naive_root(rows: list[tuple[bytes, int, bytes, bytes]]) -> bytes:
-    """Compute the Merkle root directly from docs/internals/formats/state.md."""
+    """Compute the Merkle root directly from docs/development/formats/state.md."""
     hashes = []
     for first in range(256):
         bucket = sorted(row for row in rows if row[0][0] == first)

@@ -1,4 +1,4 @@
-"""Run the commands and agents of docs/examples/unattended-run.md as written."""
+"""Run the commands and agents of docs/agents/machines.md as written."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from attrs import define
 from mesh.api.socket.server import bind_socket, serve
 from mesh.features.automation.runner import Runner
 from mesh.node.node import open_node
+from tests import manual
 from tests.cli.machine import ROOT
 from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
 from tests.mesh.node.test_node import founded
 
 __all__ = ["clock"]
-PAGE = ROOT / "docs/examples/unattended-run.md"
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
 AGENT = re.compile(r"^`(\w+)` [^\n]*:\n\n```sh\n(#!/bin/sh\n.*?)^```", re.MULTILINE | re.DOTALL)
 
@@ -65,7 +65,7 @@ def set_up_terminal(folder: Path, page: str) -> Terminal:
 
 @pytest.mark.full
 async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) -> None:
-    page = PAGE.read_text()
+    page = manual.page("agents/machines.md", "## An unattended run")
     terminal, stop = set_up_terminal(tmp_path, page), trio.Event()
     once, work, *_, morning = (text for text in BLOCK.findall(page) if "#!" not in text)
     agents = dict(re.findall(r"(mesh work --skills (\w+) .*)", work))

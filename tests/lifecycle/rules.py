@@ -1,4 +1,4 @@
-"""The rules of docs/task-life.md, for machines that have met. Each yields what is broken."""
+"""The rules of task-life.md, for machines that have met. Each yields what is broken."""
 
 from mesh.features.landing.revert_records import reverts_of
 from mesh.features.reporting.outcomes import outcome_of

@@ -18,7 +18,7 @@ class Break:
     One seeded bug.
 
     Attributes:
-        guarantee: P1–P7 of docs/internals/testing.md, "one link", "landing" or "swarms".
+        guarantee: P1–P7 of docs/development/testing.md, "one link", "landing" or "swarms".
         tests: Arguments for pytest; at least one of the tests must fail.
     """
 

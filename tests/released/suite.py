@@ -77,7 +77,7 @@ def _assemble(folder):
         if (ROOT / name).is_file():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, folder / name)
-    exported = _git("archive", "--format=zip", "-0", COMMITS[LATEST], "tests", "docs")
+    exported = _git("archive", "--format=zip", "-0", COMMITS[LATEST], "tests", "docs", "README.md")
     with zipfile.ZipFile(io.BytesIO(exported)) as archive:
         archive.extractall(folder)
     shutil.copy(HERE / "selection.py", folder / "tests/released")

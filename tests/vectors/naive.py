@@ -1,5 +1,5 @@
 """
-An independent implementation of docs/internals/formats/log.md that writes the test vectors.
+An independent implementation of docs/development/formats/log.md that writes the test vectors.
 
 It imports nothing from the project, because a vector made by the code under test would prove
 nothing. `python -m tests.vectors.naive` regenerates the files; any change to them is a breaking

@@ -3,7 +3,7 @@ Audit export: a file that can be verified without a node and without trusting it
 
 It contains the whole authority log, the requested entries, and enough signed headers to prove which
 entries precede a revocation cutoff. `tools/verify_audit.py` reads it;
-docs/internals/formats/state.md defines the format.
+docs/development/formats/state.md defines the format.
 """
 
 from __future__ import annotations

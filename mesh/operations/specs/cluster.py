@@ -135,7 +135,7 @@ FAMILY: Final = Family(
             "mesh.features.cluster.handlers:status",
             has_custom_command=True,
             help="Show the state of this node and its peers.",
-            answer="see docs/reference/json.md",
+            answer="see docs/reference/conventions.md",
             may="read",
         ),
         Operation(

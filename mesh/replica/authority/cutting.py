@@ -7,7 +7,7 @@ out. It does so under a temporary grant to itself with their permissions, so tha
 becomes valid that was refused before. An adoption needs a valid grant to the author, who therefore
 gets one without permissions. Released nodes understand all of these entries.
 
-Source: docs/internals/formats/log.md, rules 11 and 12.
+Source: docs/development/formats/log.md, rules 11 and 12.
 """
 
 from __future__ import annotations

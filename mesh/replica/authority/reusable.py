@@ -6,7 +6,7 @@ but the ledger of any release decides whether its author may delegate those righ
 is revoked. An *admitter* issues an ordinary ticket under its own grant, and names the record in
 that ticket's label.
 
-Source: docs/internals/formats/log.md §Reusable ticket.
+Source: docs/development/formats/log.md §Reusable ticket.
 """
 
 from __future__ import annotations

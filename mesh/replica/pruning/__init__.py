@@ -6,5 +6,5 @@ member builds a new database from the manifest and its later entries (`rewrite`)
 for what it lacks (`exchange`). Late writes to pruned items get `write.stubs`.
 
 The long work is done by generators, between whose steps the replica may change. See
-docs/internals/pruning.md.
+docs/development/how-pruning-works.md.
 """

@@ -32,7 +32,7 @@ from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import may_issue, revoked_by, session_grant, session_of
 from mesh.worknode.store import Origins
 
-#: Errors for a log that has ended (docs/internals/formats/log.md, rule 3): peers accept no more.
+#: Errors for a log that has ended (docs/development/formats/log.md, rule 3): peers accept no more.
 ENDED: Final = f"{LOG_ENDED}: too many of its entries are invalid"
 FULL: Final = "this node has reached its limit of grants and pins"
 #: How a revoked node can rejoin.

@@ -7,5 +7,5 @@ relay is no member, and sees only addresses, keys, times and sizes. It stores no
 
 WebSocket passes the proxies and TLS front ends that let a web page through.
 
-Source: docs/internals/formats/relay.md.
+Source: docs/development/formats/relay-protocol.md.
 """

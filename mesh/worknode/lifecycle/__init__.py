@@ -25,5 +25,5 @@ Clocks only break ties, such as which of two rival deliveries is the current one
 - `legacy` derives facts from entries that have none.
 - `mirror` brings `status` and the registers, which released nodes read, back in line after a race.
 
-Source: docs/internals/history.md.
+Source: docs/development/history.md.
 """

@@ -6,7 +6,7 @@ executable specification of that state. A running node does not call it: it upda
 cells of `crdt.cells` in place, and property tests check that both give the same result.
 
 A delta depends only on its entry and on the ids of the entries it cites, never on the receiver's
-state. Authorization is not modelled here. See docs/internals/replication.md.
+state. Authorization is not modelled here. See docs/development/replication.md.
 
 Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018,
     https://arxiv.org/abs/1603.01529.

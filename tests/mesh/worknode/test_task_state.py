@@ -300,7 +300,7 @@ TABLE: tuple[tuple[str, When, str, str, Then], ...] = (
 
 
 def naive(history: Sequence[Action]) -> dict[str, object]:
-    """Apply the rules of docs/internals/formats/log.md as a decision table."""
+    """Apply the rules of docs/development/formats/log.md as a decision table."""
     task = Model(history)
     for at, action in enumerate(history):
         outcome = ""

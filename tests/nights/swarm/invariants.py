@@ -106,7 +106,7 @@ class Judge:
         return program.ending_s < math.inf or program.process.is_dead
 
     def _cause_of_rerun(self, earlier, call):
-        """Return the cause, of those in docs/guarantees.md, for which *call* may follow."""
+        """Return the cause, of those in guarantees.md, for which *call* may follow."""
         if self._is_unaware(call, of=earlier):
             earlier.has_rival = call.has_rival = True
             return "the machines were apart"

@@ -29,7 +29,7 @@ def measured(workload: str, topology: str, algorithm: str) -> Metrics:
 
 def check(workload: str, topology: str, algorithms: Sequence[str]) -> None:
     """Check these algorithms' payloads against the paper and against the table in the docs."""
-    page = (ROOT / "docs/internals/literature.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/development/literature.md").read_text(encoding="utf-8")
     line = re.search(rf"^\| {workload} {topology} \|(.*)$", page, re.MULTILINE)
     assert line is not None
     documented = dict(zip(LITERATURE, line[1].split("|"), strict=False))

@@ -1,4 +1,4 @@
-"""The example in docs/examples/five-agents.md, run as written."""
+"""The example in docs/python/five-agents.md, run as written."""
 
 from __future__ import annotations
 
@@ -9,18 +9,23 @@ from typing import Any
 import pytest
 
 from mesh import connect
+from tests import manual
 from tests.mesh.api.sdk.test_connection import served
 
-PAGE = Path(__file__).parents[4] / "docs/examples/five-agents.md"
+PAGE = "python/swarms.md"
 
 
 async def test_each_task_starts_after_its_dependencies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    code = re.search(r"^```python\n(.*?)^```", PAGE.read_text(), re.MULTILINE | re.DOTALL)
+    code = re.search(
+        r"^```python\n(.*?)^```",
+        manual.page(PAGE, "## Dependencies and skills"),
+        re.MULTILINE | re.DOTALL,
+    )
     assert code is not None
     namespace: dict[str, Any] = {"__name__": "five_agents"}
-    exec(compile(code[1], str(PAGE), "exec", dont_inherit=True), namespace)
+    exec(compile(code[1], PAGE, "exec", dont_inherit=True), namespace)
     async with served(tmp_path / "a") as home:
         monkeypatch.setenv("MESH_HOME", str(home))
         await namespace["main"]()

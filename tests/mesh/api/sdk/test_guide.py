@@ -1,4 +1,4 @@
-"""The programs of the README and the swarm guide, as they are written."""
+"""The programs of the README and the Python guides, as they are written."""
 
 import re
 import runpy
@@ -9,11 +9,19 @@ from functools import partial
 import pytest
 
 import mesh
+from tests import manual
 from tests.cli.machine import ROOT
 
 pytestmark = pytest.mark.integration
 BLOCK = re.compile(r"```python\n(.*?)```", re.DOTALL)
-BLOCKS = BLOCK.findall((ROOT / "docs/guides/swarm.md").read_text())
+PAGES = (
+    "start/python-swarm",
+    "python/swarms",
+    "python/failures",
+    "python/steps",
+    "python/simulations",
+)
+BLOCKS = [block for name in PAGES for block in BLOCK.findall(manual.page(f"{name}.md"))]
 LINES = [
     "Fast delivery {'mood': 'good', 'score': 0.9}",
     "It broke in a day {'mood': 'bad', 'score': 0.9}",
@@ -38,12 +46,13 @@ def folder(tmp_path, monkeypatch):
 
 def function(name):
     names = runpy.run_path("labels.py")
-    exec(next(block for block in BLOCKS if f"def {name}(" in block), names)
+    exec(next(block for block in BLOCKS if f"async def {name}(" in block), names)
     return names[name]
 
 
-def test_the_readmes_program_runs(capsys):
-    exec(*BLOCK.findall((ROOT / "README.md").read_text()), {"__name__": "__main__"})
+def test_the_readmes_swarm_runs(capsys):
+    swarm, _ = BLOCK.findall((ROOT / "README.md").read_text())
+    exec(swarm.replace("* 300", "* 1").replace("sleep(1)", "sleep(0)"), {"__name__": "__main__"})
     expected = ["Fast delivery {'words': 2}", "It broke in a day {'words': 5}"]
     assert sorted(capsys.readouterr().out.splitlines()) == expected
 
@@ -101,7 +110,7 @@ def test_the_guides_own_test_passes():
 @pytest.mark.full
 @pytest.mark.parametrize("setting", ["share", pytest.param("continue", marks=pytest.mark.slow)])
 def test_the_test_across_two_regions_passes_only_with_shares(setting):
-    [code] = BLOCK.findall((ROOT / "docs/guides/simulations.md").read_text())
+    [code] = (block for block in BLOCKS if block.startswith("# test_regions.py"))
     exec(code.replace('"share"', repr(setting)), names := {})
     with nullcontext() if setting == "share" else pytest.raises(AssertionError):
         names["test_a_batch_survives_a_silent_cut"]()

@@ -15,6 +15,7 @@ import pytest
 
 import mesh
 from mesh.testing import Cluster
+from tests import manual
 from tests.bench.capacity.nodes import wait_until
 from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.provider import provider
@@ -23,6 +24,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300
 ON_LOOPBACK = """
 import functools, mesh
 mesh.init = functools.partial(mesh.init, listen=[("127.0.0.1", 0)], mdns=False)
+mesh.join = functools.partial(mesh.join, listen=[("127.0.0.1", 0)], mdns=False)
 """
 #: The tools of the guide's agent. They ask the mock, so that all calls are in one ledger.
 SHOP = """
@@ -45,7 +47,7 @@ def folder(tmp_path, monkeypatch):
 
 
 def block(page, name):
-    text = (ROOT / "docs/guides" / page).read_text()
+    text = manual.page(page)
     [code] = re.findall(rf"```python\n(# {name}\n.*?)```", text, re.DOTALL)
     return code
 
@@ -106,7 +108,7 @@ def test_another_machine_finishes_the_agent_after_a_death_at_each_step(
         program = "import mesh, support; mesh.connect().__enter__().serve(support.support)"
         return python("-c", program, env={**os.environ, "MESH_HOME": str(cluster.home(name))})
 
-    (tmp_path / "support.py").write_text(block("swarm.md", "support.py"))
+    (tmp_path / "support.py").write_text(block("python/steps.md", "support.py"))
     (tmp_path / "shop.py").write_text(SHOP)
     approved = []
     with (
@@ -128,9 +130,65 @@ def test_another_machine_finishes_the_agent_after_a_death_at_each_step(
     assert len(refunds) == 1, "a repeated refund has the same idempotency key"
 
 
+def readme_program(name, *replacements):
+    [code] = re.findall(rf"(?s)```python\n(# {name}\n.*?)```", (ROOT / "README.md").read_text())
+    for old, new in replacements:
+        assert old in code
+        code = code.replace(old, new)
+    return ON_LOOPBACK + code
+
+
+@pytest.mark.parametrize("killed", ["hub", pytest.param("agent", marks=pytest.mark.slow)])
+def test_the_readmes_swarm_survives_a_killed_machine(tmp_path, killed):
+    def calls(name):
+        return (tmp_path / f"{name}.calls").read_text().split()
+
+    def start(name, **variables):
+        (tmp_path / f"{name}.calls").touch()
+        environment = {**os.environ, "CALLS": f"{name}.calls", **variables}
+        return python("-c", program, env=environment, stdout=subprocess.PIPE)
+
+    # Each call is noted, and none ends until both machines are at work.
+    call = """print(task.id, file=open(os.environ["CALLS"], "a"), flush=True)
+    while not os.path.exists("go"):
+        await asyncio.sleep(0.05)"""
+    program = readme_program(
+        "swarm.py",
+        ("* 300", "* 20"),
+        ("await asyncio.sleep(1)", call),
+        ('home="', 'beat_s=0.5, home="'),
+    )
+    with start("hub") as hub:
+        wait_until(lambda: len(calls("hub")) == 4, "the hub's calls")
+        with mesh.connect(home=tmp_path / "hub") as m:
+            ticket = m.invite()
+        with start("agent", MESH_TICKET=ticket) as agent:
+            wait_until(lambda: len(calls("agent")) == 4, "the agent's calls")
+            dead, survivor = (hub, agent) if killed == "hub" else (agent, hub)
+            dead.kill()
+            (tmp_path / "go").touch()
+            printed, _ = survivor.communicate(timeout=120)
+    assert survivor.returncode == 0
+    assert len(printed.splitlines()) == 40
+    made = calls("hub") + calls("agent")
+    assert (len(made), len(set(made))) == (44, 40)
+
+
+def test_the_readmes_agent_pays_after_its_approval(tmp_path):
+    def has_asked():
+        with suppress(mesh.MeshError), mesh.connect(home=tmp_path / "desk") as m:
+            return m.questions()
+
+    with python("-u", "-c", readme_program("refunds.py"), stdout=subprocess.PIPE) as agent:
+        wait_until(has_asked, "the question")
+        with mesh.connect(home=tmp_path / "desk") as m:
+            m.answer("/Complaint", "yes")
+        assert agent.stdout.readline() == "Refunded $30\n"
+
+
 def test_the_agents_program_runs_as_the_guide_says(tmp_path, monkeypatch):
     for name in ("support.py", "shop.py"):
-        (tmp_path / name).write_text(block("swarm.md", name))
+        (tmp_path / name).write_text(block("python/steps.md", name))
     program = ON_LOOPBACK + "import runpy; runpy.run_path('support.py', run_name='__main__')"
     with provider(scripted) as mock:
         monkeypatch.setenv("OPENAI_BASE_URL", f"{mock.url}/v1")
@@ -168,7 +226,7 @@ def kernel(tmp_path, monkeypatch):
 
 def test_the_notebook_survives_a_rerun_an_interrupt_and_a_restart(kernel, tmp_path):
     manager, client = kernel
-    first, second = (block("notebooks-and-servers.md", f"Cell {n}") for n in (1, 2))
+    first, second = (block("python/sessions.md", f"Cell {n}") for n in (1, 2))
     check = "assert counts == {'Fast delivery': 2, 'It broke in a day': 5}"
 
     def run(*cells):
@@ -192,7 +250,7 @@ def test_the_notebook_survives_a_rerun_an_interrupt_and_a_restart(kernel, tmp_pa
 
 
 def test_the_processes_of_a_web_server_share_their_tasks(tmp_path, monkeypatch):
-    (tmp_path / "server.py").write_text(block("notebooks-and-servers.md", "server.py"))
+    (tmp_path / "server.py").write_text(block("python/sessions.md", "server.py"))
     command, texts = ("-m", "uvicorn", "server:app", "--workers", "2", "--uds", "web"), []
 
     def put(name):

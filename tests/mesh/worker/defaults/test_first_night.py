@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.cli.machine import ROOT
+from tests import manual
 from tests.mesh.worker.defaults.shop import proposing
 from tests.mesh.worker.git.projects import sh
 
@@ -20,7 +20,9 @@ def test_the_guide_meets_its_goal_and_prints_what_it_shows(shop):
         plan() {{ {proposing("List the items").replace("Assumed: ", "")}; }}
         work() {{ touch "$TITLE"; printf '{summary}'; }}"""
     )
-    page = (ROOT / "docs/guides/first-night.md").read_text()
+    page = manual.page(
+        "start/first-night.md", "## Leave it for a night", "## Without a repository or an agent"
+    )
     for script, shown in re.findall(r"(?s)```sh\n(.*?)```(?:\n\n```text\n(.*?)```)?", page):
         typed = script.replace("mesh work", "mesh work --until-empty")
         typed = typed.replace("--unattended", "--unattended --yes")

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from tests.cli.machine import ROOT
+from tests import manual
 from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import sh
 from tests.test_manual import BLOCK, reader
@@ -33,7 +33,7 @@ def test_every_task_of_the_guide_is_merged(reader, gitea):
     )
     reader.type(f"mesh setup --yes --agent custom -- sh -c {shlex.quote(AGENT)}", "shop")
     gitea.protect(approvals=1)
-    blocks = BLOCK.findall((ROOT / "docs/guides/pull-requests.md").read_text())
+    blocks = BLOCK.findall(manual.page("agents/pull-requests.md", end="## Several machines"))
 
     def follow(count):
         for _ in range(count):

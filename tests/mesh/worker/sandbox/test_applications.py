@@ -18,6 +18,7 @@ from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import identity
 from mesh.worker.project.file import PATH, parse
 from mesh.worker.services import Services
+from tests import manual
 from tests.cli.commands.test_clone_setup import CUSTOM, PUSH, accepted, failures, set_up
 from tests.cli.machine import ROOT
 from tests.mesh.worker.git.projects import landed_titles
@@ -25,7 +26,9 @@ from tests.mesh.worker.sandbox.site import MARKS
 
 pytestmark = MARKS
 
-GUIDE = (ROOT / "docs/guides/application.md").read_text()
+GUIDE = manual.page(
+    "agents/project-file.md", "## An application with a database", "## Services and variables"
+)
 RECIPES = "".join(re.findall(r"(?s)<<'END'\n(.*?)END\n", GUIDE))
 needs_servers = pytest.mark.skipif(
     not all(map(shutil.which, ("pg_ctlcluster", "redis-server", "curl", "chromium"))),
