@@ -236,8 +236,8 @@ class Backlog:
         if refused > max(_MISSES_MAX, len(self._placed) - _SORTED_MAX) and not from_last:
             places = ((self._placed[task], task) for task in set(self._placed).difference(*besides))
             ranked = sorted((urgency, task) for (name, urgency), task in places if name in named)
-        if under is not None or is_barred is not None:
-            is_unwanted = cache(partial(self._is_unwanted, under, is_barred))
+        if full or under is not None or is_barred is not None:
+            is_unwanted = cache(partial(self._is_unwanted, full, under, is_barred))
             ranked = self._ranked_unless(is_unwanted, ranked, named, from_last=from_last)
         for _, node in ranked:
             row = self._rows[node]
@@ -246,7 +246,7 @@ class Backlog:
             if (row.expires_ms is not None or self._expiring) and self.has_expired(node, now_ms):
                 continue
             if (is_blocked := blocked.get(row.parent)) is None:
-                is_blocked = blocked[row.parent] = self._blocks_children(node, full, now_ms)
+                is_blocked = blocked[row.parent] = self._blocks_children(node, now_ms)
             # Neither a check nor a task that an ancestor waits for need wait with its siblings.
             if is_blocked and (row.blocks or self._waiting.get(node) or VALIDATE in row.skills):
                 is_blocked = self.obstacle(node, now_ms) is not None
@@ -255,13 +255,15 @@ class Backlog:
 
     def _is_unwanted(
         self,
+        full: frozenset[WorknodeId],
         under: WorknodeId | None,
         is_barred: Callable[[WorknodeId], bool] | None,
         parent: WorknodeId | None,
     ) -> bool:
         if parent is None:
             return under is not None
-        if under not in {None, parent} and under not in ancestors_of(self.store, parent):
+        lineage = (parent, *ancestors_of(self.store, parent))
+        if not full.isdisjoint(lineage) or (under is not None and under not in lineage):
             return True
         # The subtask that checks a task is exempt from rates and budgets.
         return is_barred is not None and not self._is_task(parent) and is_barred(parent)
@@ -299,17 +301,15 @@ class Backlog:
                     return None
         return found
 
-    def _blocks_children(self, child: WorknodeId, full: frozenset[WorknodeId], now_ms: int) -> bool:
+    def _blocks_children(self, child: WorknodeId, now_ms: int) -> bool:
         """
         Return whether the ancestors of *child* keep it and its siblings from being started.
 
         The caller must recheck a sibling that other items depend on: an ancestor may be waiting for
-        that very task, and then does not block it. *full* contains the items that are at their
-        limit of concurrently claimed tasks.
+        that very task, and then does not block it.
         """
         return (
             not self._is_in_tree(child)
-            or not full.isdisjoint(ancestors_of(self.store, child))
             or self.held_back(child, now_ms, ignore_dependants=True) is not None
         )
 

@@ -101,6 +101,17 @@ def test_a_fresh_start_has_no_steps(m, task, calls, start):
     assert m.result(task) == ["a 4", "b 5", "c 6"]
 
 
+def test_a_rejected_review_starts_without_steps(m, node_home, jobs, calls):
+    task = m.create("Agent", under=jobs)
+    m.ask("gate_add", name="review", on=jobs, human=True)
+    handler = three_steps("plain", calls, [])
+    serve(m, handler, task)
+    with mesh.connect(home=node_home, session="reviewer") as reviewer:
+        reviewer.ask("review", node=task.id, reject="Try again")
+    serve(m, handler, task)
+    assert calls == [*"abc", *"abc"]
+
+
 def test_a_step_that_raises_stores_nothing(m, task, calls):
     def flaky():
         if calls.pay("flaky") == "flaky 1":
@@ -379,6 +390,21 @@ def test_a_map_below_its_own_task_is_refused(m, task):
     serve(m, lambda claimed: claimed.map("times", [1], under=claimed), task)
     with pytest.raises(mesh.TaskFailed, match="subtasks would block it"):
         m.result(task)
+
+
+def test_a_map_without_the_permission_to_create_is_denied(tmp_path):
+    def coordinate(claimed):
+        with pytest.raises(mesh.Denied):
+            claimed.map("times", [1], under=elsewhere)
+        return "denied"
+
+    with mesh.init(home=tmp_path / "hub", listen=[("127.0.0.1", 0)], mdns=False) as m:
+        jobs, elsewhere = (m.create(title, kind="swarm") for title in ("Jobs", "Calls"))
+        task, ticket = m.create("Agent", under=jobs), m.invite(role="worker", under=jobs)
+        with mesh.join(ticket, home=tmp_path / "confined", listen=[], mdns=False) as worker:
+            serve(worker, coordinate, task)
+            assert m.result(task, timeout_s=30) == "denied"
+        assert m.list(under=elsewhere, kind="task") == []
 
 
 def test_options_become_fields(m, jobs, tmp_path):

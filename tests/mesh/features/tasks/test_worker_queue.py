@@ -193,6 +193,7 @@ async def test_a_search_for_work_does_not_read_other_projects(tmp_path: Path) ->
         ("budget_rate", {"rate": "1/1h"}, {"rate": "9/1h"}),
         ("budget_set", {"runs": 1}, {"runs": 9}),
         ("budget_set", {"runs": 1, "hard": True}, {"runs": 9, "hard": True}),
+        ("update", {"set": [["agents_max", 1]]}, {"set": [["agents_max", 9]]}),
     ],
 )
 async def test_a_search_does_not_read_the_queue_behind_a_limit(tmp_path, operation, limit, wider):
@@ -201,7 +202,7 @@ async def test_a_search_does_not_read_the_queue_behind_a_limit(tmp_path, operati
         limited, other = [await anna.new(title, kind="swarm") for title in ("limited", "free")]
         await anna.do(operation, node=limited, **limit)
         first = await anna.new("first", under=limited)
-        await anna.do("done", "busy", node=(await anna.do("claim", "busy", node=first))["id"])
+        await anna.do("claim", "busy", node=first)
         for count in (100, 400):
             await fill(anna, limited, count)
             assert await title_claimed(anna, "idle") is None
