@@ -6,7 +6,7 @@ import pytest
 
 from tests.bench.capacity import report
 from tests.bench.capacity.homes import aged_home
-from tests.bench.capacity.nodes import CURRENT
+from tests.bench.capacity.nodes import CURRENT, SERVE, Node
 from tests.bench.capacity.trial import Plan, next_hold, next_machines, run_trial
 from tests.bench.capacity.workload import Result, Trial
 
@@ -34,6 +34,17 @@ def test_replayed_landings_complete_their_tasks_in_the_home_and_on_the_running_n
     assert [step.agents for step in trial.steps] == [200]
     # Each machine has at least played the recording's setup, which lands four tasks.
     assert trial.replayed[0] >= 8
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_node_copies_its_share_of_the_files_of_replayed_python_agents(tmp_path):
+    aged = aged_home(tmp_path, CURRENT, SERVE, 20, recorded=4)
+    with Node(aged.path).running() as node:
+        assert [it["hard"] for it in node.ask("budget_show")] == [True]
+    trial = run_trial(aged, tmp_path, Plan(seconds=12, machines=[3], jobs=2))
+    assert trial.replayed[0] >= 0.8 * trial.replayed[1]
+    assert trial.copies > 0
 
 
 @pytest.mark.parametrize("limit", [0, 1, 3, 4, 40, 399, 500])

@@ -1,5 +1,5 @@
 """
-Measure how many agents a mesh carries, with the traffic of real `mesh work` on an aged home.
+Measure how many agents a mesh carries, with the traffic of real workers on an aged home.
 
 For each version and mode, a worker's entries are recorded and then replayed with fresh ids: first
 into a home, as its history, and then to the running node, as the work of N other machines. Each has
@@ -9,7 +9,12 @@ index is ten seconds behind. The greatest N is then held for two minutes, and lo
 keeps up for that long.
 
 Tasks are tiny in the modes `plain` and `land`. In `kilobyte`, which uses no git, each has a
-description and a result of that size.
+description and a result of that size. These three are tasks of `mesh work`, of which each other
+machine has only four running.
+
+The mode `serve` is harder. Python agents run tasks of a minute under a hard budget, with an input
+and a result of a kilobyte, and attach a file. The node runs 100 of them, and must copy its share of
+the other machines' files within 30 s.
 
 Building a home takes up to 20 minutes, and each trial about five.
 """
@@ -42,7 +47,7 @@ def main(arguments: Sequence[str]) -> None:
     )
     add = parser.add_argument
     add("--versions", nargs="+", choices=(CURRENT, *COMMITS), default=(CURRENT, LATEST))
-    add("--modes", nargs="+", choices=MODES, default=("kilobyte", "plain"))
+    add("--modes", nargs="+", choices=MODES, default=("kilobyte", "serve"))
     add("--tasks", type=int, default=100_000, help="finished tasks in each home")
     add("--keep", type=Path, metavar="FOLDER", help="keep recordings and homes, and reuse them")
     add("--machines", nargs="+", type=int, default=(), metavar="N", help="run only these N")
@@ -58,7 +63,8 @@ def main(arguments: Sequence[str]) -> None:
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
             aged = aged_home(options.keep or Path(folder), version, mode, options.tasks)
             times = {"hold_s": options.hold, "search_s": options.search}
-            plan = Plan(options.seconds, options.machines, near=near, on_step=on_step, **times)
+            jobs = MODES[mode].local_jobs
+            plan = Plan(options.seconds, options.machines, jobs, near, on_step=on_step, **times)
             results[name] = run_trial(aged, Path(folder), plan)
         print(report.tables({name: results[name]}), file=sys.stderr)
     print(f"{machine()}. Load average before the run: {load:.1f}.\n\n{report.tables(results)}")

@@ -48,7 +48,11 @@ def _commit(store: SqliteStore, replica: Replica, effects: list[Effect]) -> None
 
 
 def _admit(store: SqliteStore, replica: Replica, count: int, now: Now) -> list[Author]:
-    authors, rights = [], ((replica.store.root,), permissions.MEMBER, 4, NEVER_MS)
+    # A recording may set a budget.
+    authors, rights = (
+        [],
+        ((replica.store.root,), permissions.MEMBER | permissions.PLAN, 4, NEVER_MS),
+    )
     for signer in map(signer_of, range(count)):
         effects, leaf = replica.issue_grant(IssueGrant(1, signer.public, MEMBER, *rights), now)
         _commit(store, replica, effects)

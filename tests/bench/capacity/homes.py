@@ -1,5 +1,5 @@
 """
-Aged homes: a recording of real `mesh work`, replayed until the home has many finished tasks.
+Aged homes: a recording of a real worker, replayed until the home has many finished tasks.
 
     python -m tests.bench.capacity.homes FOLDER [--mode land] [--tasks 100000] [--version 0.2.0]
 
@@ -26,15 +26,26 @@ from capability.entry import LANE_DATA
 from mesh.storage import SqliteStore
 from mesh.storage.blobs import BlobStore
 from mesh.transfer.placement import COPIES
-from tests.bench.capacity.nodes import CURRENT, MODES, Node, Project, environment, linked, settle
+from tests.bench.capacity.nodes import (
+    CURRENT,
+    MODES,
+    SERVE,
+    Node,
+    Project,
+    environment,
+    linked,
+    settle,
+)
 from tests.bench.capacity.replay import Recording
 from tests.bench.capacity.workload import AGENTS, TASK_S
 from tests.released.release import COMMITS
 
-RECORDED_TASKS: Final = 48
 #: The limit on the CPU time for writing a home's history.
 BUILD_S_MAX: Final = 1_200.0
-_JOBS: Final = 4
+#: The short tasks that precede the round. As many come at once, so that no job waits for its next.
+_FIRST_TASKS: Final = 4
+#: The hard budget of the mode `serve`, in US dollars. It is never reached.
+_BUDGET: Final = 1_000_000
 
 
 @frozen
@@ -50,23 +61,26 @@ class AgedHome:
     grants: list[bytes]
 
 
-def record(version: str, mode: str, tasks: int = RECORDED_TASKS) -> Recording:
+def record(version: str, mode: str, tasks: int) -> Recording:
     """
-    Run `mesh work` at the pace of one machine of the reference load, and return what it wrote.
+    Run a worker at the pace of one machine of the reference load, and return what it wrote.
 
     The pace matters for whatever a node writes by the clock. The other nodes confirm copies.
     """
-    pause_s = TASK_S / AGENTS
+    pause_s, jobs = TASK_S / AGENTS, min(MODES[mode].recorded_jobs, tasks)
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         with linked(Path(folder), COPIES, version) as nodes:
             origin = nodes[0]
             project, ends = Project(origin, Path(folder, "project"), mode), []
-            with project.worker(_JOBS):
-                for count in (_JOBS, tasks):
+            if mode == SERVE:
+                origin.ask("budget_set", node="/", cost=_BUDGET, hard=True)
+            with project.worker(jobs):
+                for count in (_FIRST_TASKS, tasks):
+                    began_s = time.monotonic()
                     for number in range(count):
-                        project.add(_JOBS * pause_s)
-                        # The first tasks come at once, so that a job never waits for its next.
-                        time.sleep(pause_s if number >= _JOBS else 0)
+                        due_s = began_s + (number - _FIRST_TASKS) * pause_s
+                        time.sleep(max(0, due_s - time.monotonic()))
+                        project.add(min(jobs, count) * pause_s)
                     project.wait_until_done()
                     ends.append(settle(nodes))
         with SqliteStore(origin.home / "mesh.db") as store:
@@ -80,11 +94,9 @@ def record(version: str, mode: str, tasks: int = RECORDED_TASKS) -> Recording:
     return Recording(entries[0].id, tuple(authors), *encoded, tasks, contents)
 
 
-def aged_home(
-    folder: Path, version: str, mode: str, tasks: int, recorded: int = RECORDED_TASKS
-) -> AgedHome:
+def aged_home(folder: Path, version: str, mode: str, tasks: int, recorded: int = 0) -> AgedHome:
     """Return a home below *folder* with about *tasks* finished tasks, or what the time allowed."""
-    folder = folder / f"{version}-{mode}"
+    folder, recorded = folder / f"{version}-{mode}", recorded or MODES[mode].recorded_tasks
     folder.mkdir(parents=True, exist_ok=True)
     recording, home = folder / "recording.pickle", folder / f"home-{tasks}"
     if not recording.exists():
@@ -101,7 +113,9 @@ def aged_home(
             node.wait_until_idle()
             # Only valid replayed entries complete a task.
             completed = node.completed()
-            assert completed == json.loads(written)["rounds"] * loaded.tasks + _JOBS, completed
+            assert completed == json.loads(written)["rounds"] * loaded.tasks + _FIRST_TASKS, (
+                completed
+            )
         summary.write_text(json.dumps(json.loads(written) | {"tasks": completed}))
     found = json.loads(summary.read_text())
     mesh_id, *grants = map(bytes.fromhex, found["ids"])

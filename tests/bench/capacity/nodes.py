@@ -1,4 +1,4 @@
-"""Real nodes and real `mesh work`, of this checkout or of a release, as child processes."""
+"""Real nodes and real workers, of this checkout or of a release, as child processes."""
 
 from __future__ import annotations
 
@@ -11,12 +11,20 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from mesh.storage import Home
-from tests.bench.capacity.workload import KILOBYTE, LOG_BYTES, RESULT_BYTES, TITLE_BYTES, text
+from tests.bench.capacity.workload import (
+    AGENTS,
+    KILOBYTE,
+    LOCAL_AGENTS,
+    LOG_BYTES,
+    RESULT_BYTES,
+    TITLE_BYTES,
+    text,
+)
 from tests.bench.measure import cpu_s
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
@@ -43,17 +51,36 @@ _EDIT: Final = f'echo "$MESH_TASK_ID {text(1_000)}" > "$MESH_TASK_ID.txt"'
 
 
 class Mode(NamedTuple):
-    """A kind of task: the options of `mesh work`, the command, and the size of the description."""
+    """
+    A kind of task.
 
-    options: tuple[str, ...]
-    script: str
+    Attributes:
+        options: Those of `mesh work`.
+        script: Its command.
+        description_bytes: The size of the description, or of the input.
+        recorded_jobs: The tasks that run at once in the recording, which sets their length.
+        recorded_tasks: The tasks of a round.
+        local_jobs: The agents of the node under test.
+    """
+
+    options: tuple[str, ...] = ()
+    script: str = ""
     description_bytes: int = 0
+    recorded_jobs: int = 4
+    recorded_tasks: int = 48
+    local_jobs: int = LOCAL_AGENTS
 
+
+#: The mode of `handler.py`, under a hard budget. Its round has three minutes with all jobs busy.
+SERVE: Final = "serve"
 
 MODES: Final = {
     "plain": Mode((), _PLAIN),
     "kilobyte": Mode((), _WORDY, KILOBYTE),
     "land": Mode(("--land", "main", "--check", "git rev-parse HEAD"), _EDIT + _PLAIN),
+    SERVE: Mode(
+        description_bytes=KILOBYTE, recorded_jobs=AGENTS, recorded_tasks=400, local_jobs=AGENTS
+    ),
 }
 
 
@@ -179,7 +206,7 @@ def settle(nodes: Sequence[Node]) -> int:
 
 
 class Project:
-    """A project with its own repository, and the `mesh work` that runs its tasks."""
+    """A project with its own repository, and the worker that runs its tasks."""
 
     def __init__(self, node: Node, folder: Path, mode: str) -> None:
         folder.mkdir()
@@ -198,18 +225,30 @@ class Project:
         """Create a task whose command takes this long."""
         title = f"{seconds:g} {text(TITLE_BYTES)}"[:TITLE_BYTES]
         size = MODES[self._mode].description_bytes
-        more = {"description": text(size)} if size else {}
-        created = self._node.ask("create", title=title, under=self.id, answer="short", **more)
+        if self._mode == SERVE:
+            more = {"under": self.id, "input": json.dumps({"seconds": seconds, "text": text(size)})}
+            [created] = self._node.ask("values_create", tasks=[[title, more]])["created"]
+        else:
+            more = {"description": text(size)} if size else {}
+            created = self._node.ask("create", title=title, under=self.id, answer="short", **more)
         self.tasks.append(created["id"])
 
     @contextmanager
     def worker(self, jobs: int) -> Iterator[subprocess.Popen[bytes]]:
-        options, script, _ = MODES[self._mode]
+        start = self._handler if self._mode == SERVE else self._mesh_work
+        with start(jobs) as self._worker:
+            yield self._worker
+
+    def _handler(self, jobs: int) -> AbstractContextManager[subprocess.Popen[bytes]]:
+        program = Node(self._node.home, self._node.version, ("-m", "tests.bench.capacity.handler"))
+        return program.spawn(self.id, str(jobs), str(self._starts.parent))
+
+    def _mesh_work(self, jobs: int) -> AbstractContextManager[subprocess.Popen[bytes]]:
+        options, script, *_ = MODES[self._mode]
         script = f"echo >> {shlex.quote(str(self._starts))}\n{script}"
         words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
         words += ("--no-keep-awake",) if self._node.version in {CURRENT, *SINCE_0_4} else ()
-        with self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone) as self._worker:
-            yield self._worker
+        return self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone)
 
     def wait_until_done(self) -> None:
         """Wait until the worker has completed every task, with few and cheap calls."""

@@ -5,6 +5,9 @@ The links are those of a large, settled mesh. Each author's messages arrive on o
 other links announce its entries; and the node relays everything once, to an observer. Lag is
 measured there, so it includes the commit. The peers serve the files that the node wants to copy,
 confirm claims at once, and always report equal roots, so the node does no anti-entropy.
+
+The recorded confirmations of a file usually arrive before the node would copy it. In the mode
+`serve`, they are left out for the files that placement gives to the node, which must copy them.
 """
 
 from __future__ import annotations
@@ -40,13 +43,16 @@ from mesh.gossip.messages import (
 from mesh.node.clock import wall_ms
 from mesh.node.file_subjects import pack_subject
 from mesh.node.handshake import ChannelKeys, run_handshake
+from mesh.storage import Home
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
 from mesh.transfer.packs import PREFIX_BYTES, encode_pack
+from mesh.transfer.placement import copy_delay_s
 from tests.bench.capacity.history import signer_of
 from tests.bench.capacity.homes import AgedHome
+from tests.bench.capacity.nodes import SERVE
 from tests.bench.capacity.replay import Author, Log, Player, Script
 from tests.bench.capacity.workload import AGENTS, TASK_S
 from tests.bench.measure import SEED
@@ -105,6 +111,7 @@ class Peers:
         written: The number of entries so far.
         most: The most machines that can be played.
         served: The hashes of the files that the node has asked for.
+        uncopied_s: When each file that the node has yet to copy was attached, by hash.
     """
 
     def __init__(self, home: AgedHome, nursery: trio.Nursery) -> None:
@@ -121,6 +128,23 @@ class Peers:
         self.lags_s: list[float] = []
         self.written, self.most = 0, len(self._authors)
         self.served: set[bytes] = set()
+        self.uncopied_s: dict[bytes, float] = {}
+        self._node_key = SeedSigner(Home.open(home.path).seed()).public
+        #: The entries of the round that a new machine may skip.
+        self._skipped = range(len(self._script.round))
+        if home.mode == SERVE:
+            self._log.leaves_copy = self._leaves_copy
+            # A long round is joined once its jobs are busy, which takes far fewer entries.
+            ramp = self._script.ramp
+            self._skipped = range(ramp, ramp + round(home.recording.entries_per_task))
+
+    def _leaves_copy(self, author: bytes, digest: bytes) -> bool:
+        online = {it.signer.public for it in self._authors[: self._online]}
+        others = (online | {self._observer.public}) - {author}
+        if copy_delay_s(self._node_key, digest, 0, copies=1, candidates=others):
+            return False
+        self.uncopied_s[digest] = trio.current_time()
+        return True
 
     async def connect(self, address: tuple[str, int]) -> None:
         """Open the links, and shape the broadcast trees."""
@@ -148,7 +172,7 @@ class Peers:
         return link
 
     async def grow(self, machines: int) -> None:
-        """Start machines up to this number, each at a random point of its first round."""
+        """Start machines up to this number, each at some point of its first round."""
         for number in range(self._online, max(machines, _SOURCES)):
             signer, link = self._authors[number].signer, self._links[number % _SOURCES]
             self._nursery.start_soon(self._beat, signer, link)
@@ -158,7 +182,7 @@ class Peers:
             others = self._authors[:number] + self._authors[number + 1 : self._online]
             holders = self._random.sample(others, len(script.recording.authors) - 1)
             self._players.append(Player(script, self._log, [self._authors[number], *holders]))
-            for _ in range(len(script.setup) + self._random.randrange(len(script.round))):
+            for _ in range(len(script.setup) + self._random.choice(self._skipped)):
                 self._write(self._players[-1], trio.current_time())
             await self.drain(_SKIPPED_MAX)
         await self.drain()
@@ -225,7 +249,9 @@ class Peers:
         is_pack = subject[:1] == pack_subject(())
         starts = range(1, len(subject), PREFIX_BYTES) if is_pack else [1]
         files = [self._log.content(subject[start:]) or b"" for start in starts]
-        self.served.update(hashlib.sha256(file).digest() for file in files)
+        for digest in (hashlib.sha256(file).digest() for file in files):
+            self.served.add(digest)
+            self.uncopied_s.pop(digest, None)
         return encode_pack(files) if is_pack else files[0]
 
     def _handle(self, link: _Link, message: Any) -> None:

@@ -11,7 +11,8 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain, cycle, islice, takewhile
 from typing import Any, Final
 
@@ -29,7 +30,7 @@ from capability.ids import (
 )
 from capability.keys import SeedSigner
 from capability.limits import HEADS_MAX
-from capability.ops import Create
+from capability.ops import OP_RESULT, Create
 from crdt.codec import encode
 from crdt.hlc import COUNTER_BITS
 from mesh.worknode.text import id_text
@@ -45,7 +46,7 @@ _SALT_BYTES: Final = 8
 @frozen
 class Recording:
     """
-    The data entries of a mesh in which `mesh work` ran, in causal order.
+    The data entries of a mesh in which a worker ran, in causal order.
 
     Attributes:
         authors: The worker's node, and then the nodes that kept copies of its files.
@@ -75,6 +76,7 @@ class _Template:
         creates: (id, parent, key class, pieces of the key) of each item that the entry creates.
         fresh: The nonces and hashes that occur here for the first time.
         files: (item, hash) for each operation that names an attached file.
+        items: The items that the entry writes to.
     """
 
     entry: Entry
@@ -85,6 +87,7 @@ class _Template:
     creates: list[tuple[bytes, bytes, int, list[bytes]]]
     fresh: list[bytes]
     files: list[tuple[bytes, bytes]]
+    items: tuple[bytes, ...]
 
 
 def _spellings(item: bytes) -> tuple[bytes, ...]:
@@ -115,6 +118,12 @@ class Script:
         self.setup = [self._template(data, is_setup=True) for data in recording.setup]
         self.round = [self._template(data, is_setup=False) for data in recording.round]
 
+    @property
+    def ramp(self) -> int:
+        """The entries of the round before its first result, by which time all jobs are busy."""
+        codes = ([op[0] for op in decode_data(it.entry.body).ops] for it in self.round)
+        return next(number for number, found in enumerate(codes) if OP_RESULT in found)
+
     def _template(self, encoded: bytes, *, is_setup: bool) -> _Template:
         entry, known = decode_entry(encoded), self._known
         data, creates, fresh = decode_data(entry.body), [], []
@@ -137,7 +146,9 @@ class Script:
         pieces = _split(tables, known)
         known.add(entry.id)
         files = [(item, found) for item, found in hashes if found in self.recording.blobs]
-        return _Template(entry, data.session, data.refs, data.nheads, pieces, creates, fresh, files)
+        return _Template(
+            entry, data.session, data.refs, data.nheads, pieces, creates, fresh, files, data.nodes
+        )
 
 
 @define(eq=False)
@@ -158,11 +169,14 @@ class Log:
     Attributes:
         files: The recorded content and the salt of each replayed file, by the id of its record.
         id_bytes: The length of those ids, since a peer may name a file by a prefix.
+        leaves_copy: Given a new file's author and hash, whether the node under test is to copy
+            it. The recorded confirmations of that file are then left out.
     """
 
     mesh_id: bytes
     id_bytes: int = WORKNODE_BYTES
     files: dict[bytes, tuple[bytes, bytes]] = field(factory=dict)
+    leaves_copy: Callable[[bytes, bytes], bool] = lambda _author, _digest: False
     _hlc: int = 0
     _latest: dict[Author, bytes] = field(factory=dict)
 
@@ -212,6 +226,10 @@ class Player:
         self._new = {key: author.signer.public for key, author in self._authors.items()}
         self._rename(root_worknode(script.recording.mesh_id), root_worknode(log.mesh_id))
         self._salts: dict[bytes, bytes] = {}
+        self._origin = authors[0]
+        #: The recorded ids of the files that are left to the node under test.
+        self._left: set[bytes] = set()
+        self._recent: deque[bytes] = deque(maxlen=HEADS_MAX)
 
     def _rename(self, old: bytes, new: bytes) -> None:
         self._new.update(zip(_spellings(old), _spellings(new), strict=True))
@@ -228,9 +246,17 @@ class Player:
         filled[1::2] = map(self._new.__getitem__, pieces[1::2])
         return b"".join(filled)
 
+    def _next_template(self) -> _Template:
+        while True:
+            template = next(self._templates)
+            is_own = self._authors[template.entry.header.author] is self._origin
+            if is_own or self._left.isdisjoint(template.items):
+                return template
+            self._new[template.entry.id] = b""
+
     def write(self, wall_ms: int) -> Entry:
         """Sign the next entry."""
-        template, new, log = next(self._templates), self._new, self._log
+        template, new, log = self._next_template(), self._new, self._log
         recorded = template.entry
         author = self._authors[recorded.header.author]
         new[encode(recorded.header.hlc)] = encode(log.tick(wall_ms))
@@ -240,7 +266,13 @@ class Player:
             self._rename(item, worknode_id(new[parent], key_class, self._fill(key)))
         for item, old in template.files:
             log.files[new[item][: log.id_bytes]] = self._blobs[old], self._salts[old]
+            if old in template.fresh:
+                is_left = log.leaves_copy(author.signer.public, new[old])
+                (self._left.add if is_left else self._left.discard)(item)
         refs, nheads = [new[ref] for ref in template.refs], template.nheads
+        # A confirmation that was left out is only ever a head, so any other entry can replace it.
+        unnamed = (entry for entry in self._recent if entry not in refs)
+        refs = [ref or next(unnamed) for ref in refs]
         if len(refs) < HEADS_MAX:
             # Operations cite references by position, so further heads can only come last. That
             # makes heads of the cited entries too, which the author has seen anyway.
@@ -250,4 +282,5 @@ class Player:
         start = b"".join(map(encode, (template.session, tuple(refs), nheads)))
         entry = log.append(author, _BODY_START + start + self._fill(template.pieces))
         new[recorded.id] = entry.id
+        self._recent.append(entry.id)
         return entry

@@ -159,6 +159,7 @@ async def _step(
     gc.freeze()
     await local.recover()
     peers.lags_s.clear()
+    peers.uncopied_s.clear()
     before = clocks()
     with trio.move_on_after(seconds):
         async with trio.open_nursery() as nursery:
@@ -168,12 +169,14 @@ async def _step(
                 if is_lost():
                     nursery.cancel_scope.cancel()
     took_s, node_s, own_s, entries = (b - a for a, b in zip(before, clocks(), strict=True))
+    copy_s = trio.current_time() - min(peers.uncopied_s.values(), default=math.inf)
     await peers.drain()
     result = Result(
         machines=machines,
         entries_per_s=entries / took_s,
         lag_s=_p99(peers.lags_s),
         delay_s=max(_p99(local.delays_s), local.overdue_s),
+        copy_s=max(0.0, copy_s),
         cpu=node_s / took_s,
         generator_cpu=own_s / took_s,
         memory_bytes=rss_bytes(node.pid),

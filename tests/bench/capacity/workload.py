@@ -18,6 +18,8 @@ LOCAL_AGENTS: Final = 20
 LAG_S_MAX: Final = 1.0
 #: The limit on how far the search index is behind.
 INDEX_S_MAX: Final = 10.0
+#: The limit on how long a file has waited for the node's copy, in the mode `serve`.
+COPY_S_MAX: Final = 30.0
 TITLE_BYTES: Final = 40
 RESULT_BYTES: Final = 200
 LOG_BYTES: Final = 2_000
@@ -46,6 +48,7 @@ class Result:
             99th percentile.
         delay_s: From when a local task was due until the node had created it; 99th percentile.
         index_s: How many seconds of the load the search index lacked at the end.
+        copy_s: For how long the oldest file that the node had yet to copy had waited by then.
         cpu: The share of one core that the node used.
         generator_cpu: The same for the process that plays the peers.
     """
@@ -58,6 +61,7 @@ class Result:
     generator_cpu: float
     memory_bytes: int
     index_s: float = 0.0
+    copy_s: float = 0.0
     is_held: bool = False
 
     @property
@@ -71,7 +75,7 @@ class Result:
 
     @property
     def keeps_up(self) -> bool:
-        return self.worst_s < LAG_S_MAX and self.index_s < INDEX_S_MAX
+        return self.worst_s < LAG_S_MAX and self.index_s < INDEX_S_MAX and self.copy_s < COPY_S_MAX
 
 
 @frozen(kw_only=True)
