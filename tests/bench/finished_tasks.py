@@ -22,7 +22,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
-from tests.bench.capacity.homes import AgedHome, aged_home
+from tests.bench.capacity.history import AgedHome
+from tests.bench.capacity.homes import aged_home
 from tests.bench.capacity.nodes import CURRENT, MODES, Node
 from tests.bench.measure import Results, Row, cpu_s, rss_bytes, table
 
@@ -78,7 +79,7 @@ def _rows(few: AgedHome, many: AgedHome, folder: Path) -> Iterator[Row]:
 
 def run_benchmark(kept: str = "", version: str = CURRENT, *more: str) -> Results:
     rows: list[Row] = []
-    sizes, modes = more[:2] or SIZES, more[2:] or MODES
+    sizes, modes = more[:2] or SIZES, more[2:] or [it for it in MODES if MODES[it].script]
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         for mode in modes:
             homes = (aged_home(Path(kept or folder), version, mode, int(n)) for n in sizes)

@@ -6,9 +6,11 @@ import pytest
 
 from tests.bench.capacity import report
 from tests.bench.capacity.homes import aged_home
-from tests.bench.capacity.nodes import CURRENT, SERVE, Node
+from tests.bench.capacity.nodes import CURRENT, Node
 from tests.bench.capacity.trial import Plan, next_hold, next_machines, run_trial
-from tests.bench.capacity.workload import Result, Trial
+from tests.bench.capacity.workload import SERVE, Result, Trial
+from tests.bench.replica_cost.__main__ import compare
+from tests.bench.replica_cost.node import Load
 
 _WORK = {
     "aged_tasks": 9,
@@ -45,6 +47,18 @@ def test_the_node_copies_its_share_of_the_files_of_replayed_python_agents(tmp_pa
     trial = run_trial(aged, tmp_path, Plan(seconds=12, machines=[3], jobs=2))
     assert trial.replayed[0] >= 0.8 * trial.replayed[1]
     assert trial.copies > 0
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_cost_of_a_replica_is_measured_for_both_versions(tmp_path):
+    aged = aged_home(tmp_path, CURRENT, "kilobyte", 20, recorded=4)
+    costs = compare(aged, Load(machines=3, seconds=10, slow=0.4), tmp_path)
+    assert len(costs) == 2
+    for cost in costs.values():
+        # Four machines, including the node's, complete 67 tasks in that time.
+        assert 40 < cost.tasks < 100
+        assert 0 < cost.task_s < cost.settled_task_s
 
 
 @pytest.mark.parametrize("limit", [0, 1, 3, 4, 40, 399, 500])

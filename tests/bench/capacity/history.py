@@ -17,6 +17,8 @@ import time
 from pathlib import Path
 from typing import Final
 
+from attrs import frozen
+
 from capability import permissions
 from capability.bodies import MEMBER
 from capability.keys import SeedSigner
@@ -36,6 +38,19 @@ MACHINES_MAX: Final = 400
 _TASK_MS: Final = 12_000
 _SNAPSHOT_ENTRIES: Final = 20_000
 _PROGRESS_ROUNDS: Final = 100
+
+
+@frozen
+class AgedHome:
+    """A stopped node's home, with the grants of the members that have not written yet."""
+
+    path: Path
+    version: str
+    mode: str
+    recording: Recording
+    tasks: int
+    mesh_id: bytes
+    grants: list[bytes]
 
 
 def signer_of(machine: int) -> SeedSigner:

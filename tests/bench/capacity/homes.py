@@ -20,16 +20,14 @@ import time
 from pathlib import Path
 from typing import Final
 
-from attrs import frozen
-
 from capability.entry import LANE_DATA
 from mesh.storage import SqliteStore
 from mesh.storage.blobs import BlobStore
 from mesh.transfer.placement import COPIES
+from tests.bench.capacity.history import AgedHome
 from tests.bench.capacity.nodes import (
     CURRENT,
     MODES,
-    SERVE,
     Node,
     Project,
     environment,
@@ -37,7 +35,7 @@ from tests.bench.capacity.nodes import (
     settle,
 )
 from tests.bench.capacity.replay import Recording
-from tests.bench.capacity.workload import AGENTS, TASK_S
+from tests.bench.capacity.workload import AGENTS, SERVE, TASK_S
 from tests.released.release import COMMITS
 
 #: The limit on the CPU time for writing a home's history.
@@ -46,19 +44,6 @@ BUILD_S_MAX: Final = 1_200.0
 _FIRST_TASKS: Final = 4
 #: The hard budget of the mode `serve`, in US dollars. It is never reached.
 _BUDGET: Final = 1_000_000
-
-
-@frozen
-class AgedHome:
-    """A stopped node's home, with the grants of the members that have not written yet."""
-
-    path: Path
-    version: str
-    mode: str
-    recording: Recording
-    tasks: int
-    mesh_id: bytes
-    grants: list[bytes]
 
 
 def record(version: str, mode: str, tasks: int) -> Recording:

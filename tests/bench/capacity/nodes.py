@@ -22,6 +22,7 @@ from tests.bench.capacity.workload import (
     LOCAL_AGENTS,
     LOG_BYTES,
     RESULT_BYTES,
+    SERVE,
     TITLE_BYTES,
     text,
 )
@@ -71,13 +72,11 @@ class Mode(NamedTuple):
     local_jobs: int = LOCAL_AGENTS
 
 
-#: The mode of `handler.py`, under a hard budget. Its round has three minutes with all jobs busy.
-SERVE: Final = "serve"
-
 MODES: Final = {
     "plain": Mode((), _PLAIN),
     "kilobyte": Mode((), _WORDY, KILOBYTE),
     "land": Mode(("--land", "main", "--check", "git rev-parse HEAD"), _EDIT + _PLAIN),
+    # Its round has three minutes in which all jobs are busy.
     SERVE: Mode(
         description_bytes=KILOBYTE, recorded_jobs=AGENTS, recorded_tasks=400, local_jobs=AGENTS
     ),

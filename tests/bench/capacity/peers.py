@@ -50,11 +50,9 @@ from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
 from mesh.transfer.packs import PREFIX_BYTES, encode_pack
 from mesh.transfer.placement import copy_delay_s
-from tests.bench.capacity.history import signer_of
-from tests.bench.capacity.homes import AgedHome
-from tests.bench.capacity.nodes import SERVE
+from tests.bench.capacity.history import AgedHome, signer_of
 from tests.bench.capacity.replay import Author, Log, Player, Script
-from tests.bench.capacity.workload import AGENTS, TASK_S
+from tests.bench.capacity.workload import AGENTS, SERVE, TASK_S
 from tests.bench.measure import SEED
 
 #: The dialling side of a link sends the pings.

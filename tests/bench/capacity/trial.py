@@ -18,7 +18,7 @@ from attrs import define, evolve, field
 
 from mesh.api.socket.server import LOAD_S
 from mesh.storage.blobs import BlobStore
-from tests.bench.capacity.homes import AgedHome
+from tests.bench.capacity.history import AgedHome
 from tests.bench.capacity.nodes import Node, Project, wait_until
 from tests.bench.capacity.peers import Peers
 from tests.bench.capacity.workload import LAG_S_MAX, LOCAL_AGENTS, TASK_S, Result, Trial

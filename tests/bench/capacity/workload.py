@@ -14,6 +14,8 @@ AGENTS: Final = 100
 TASK_S: Final = 60.0
 #: The agents of the node under test. With more, their git commands starve it on two cores.
 LOCAL_AGENTS: Final = 20
+#: The mode of the Python agents in `handler.py`. The other modes run `mesh work`.
+SERVE: Final = "serve"
 #: The limit on replication lag and on the delay of local calls, at the 99th percentile.
 LAG_S_MAX: Final = 1.0
 #: The limit on how far the search index is behind.

@@ -1,0 +1,1 @@
+"""A replica's CPU time per task: `python -m tests.bench.replica_cost --help`."""

@@ -1,0 +1,107 @@
+"""
+Measure a replica's CPU time per task at the pace of 10,000 agents, beside the last release.
+
+Both versions get the same home and the same load of `tests.bench.capacity`. Each runs the whole
+daemon on a clock that follows its own CPU time, and they take turns on the processor, so the
+machine may be busy. The time includes a search at the end, and the last snapshot. What a node does
+in the following minute, such as work that it has deferred, is given separately.
+
+With `--slow 1`, the lag shows whether a node keeps up on a core like this one. The ratio then means
+less, because a saturated node batches more and leaves work undone.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import pickle
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from attrs import evolve
+
+from tests.bench.capacity.history import AgedHome
+from tests.bench.capacity.homes import aged_home
+from tests.bench.capacity.nodes import CURRENT, MODES, environment
+from tests.bench.capacity.report import markdown
+from tests.bench.measure import machine
+from tests.bench.replica_cost.node import Cost, Load
+from tests.released.release import LATEST
+
+_AGED_TASKS: Final = 300
+_TURN_S: Final = 0.25
+_HEADER: Final = (
+    *("", "CPU per task", "Ratio", "With the following minute", "Ratio"),
+    *("Share of the core", "Lag, p99", "Local delay, p99", "Search", "Tasks", "Files copied"),
+)
+
+
+def compare(aged: AgedHome, load: Load, folder: Path) -> dict[str, Cost]:
+    """Return the cost of the last release and of this version, which run in turns."""
+    processes = {}
+    with ExitStack() as stack:
+        for version in (LATEST, CURRENT):
+            home = evolve(aged, path=shutil.copytree(aged.path, folder / version))
+            (job := folder / f"{version}.pickle").write_bytes(pickle.dumps((home, load)))
+            command = [sys.executable, "-m", "tests.bench.replica_cost.clock", str(job)]
+            variables = environment(version) | {"PYTHONHASHSEED": "1"}
+            process = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE)
+            processes[version] = stack.enter_context(process)
+            stack.callback(process.kill)
+            process.send_signal(signal.SIGSTOP)
+        while running := [it for it in processes.values() if it.poll() is None]:
+            for process in running:
+                process.send_signal(signal.SIGCONT)
+                time.sleep(_TURN_S)
+                process.send_signal(signal.SIGSTOP)
+        if failed := [version for version, it in processes.items() if it.returncode]:
+            raise RuntimeError(f"the node failed: {', '.join(failed)}")
+        return {version: Cost(**json.load(it.stdout)) for version, it in processes.items()}
+
+
+def _row(name: str, cost: Cost, base: Cost) -> tuple[str, ...]:
+    return (
+        name,
+        f"{1e3 * cost.task_s:.2f} ms",
+        f"{cost.task_s / base.task_s:.2f}",
+        f"{1e3 * cost.settled_task_s:.2f} ms",
+        f"{cost.settled_task_s / base.settled_task_s:.2f}",
+        f"{cost.core:.0%}",
+        *(f"{seconds:.2f} s" for seconds in (cost.lag_s, cost.delay_s, cost.search_s)),
+        f"{cost.tasks:,}",
+        f"{cost.copies:,}",
+    )
+
+
+def main(arguments: Sequence[str]) -> None:
+    parser = argparse.ArgumentParser(
+        "python -m tests.bench.replica_cost",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("--modes", nargs="+", choices=MODES, default=("kilobyte", "serve"))
+    add("--keep", type=Path, metavar="FOLDER", help="keep recordings and homes, and reuse them")
+    add("--machines", type=int, default=100, metavar="N", help="of 100 agents each")
+    add("--seconds", type=float, default=20.0, help="the length of the load")
+    add("--slow", type=float, default=0.4, help="the node's seconds per second of CPU time")
+    options, rows = parser.parse_args(arguments), []
+    load = Load(options.machines, options.seconds, options.slow)
+    for mode in options.modes:
+        with tempfile.TemporaryDirectory(prefix="bench-") as folder:
+            aged = aged_home(options.keep or Path(folder), CURRENT, mode, _AGED_TASKS)
+            costs = compare(aged, load, Path(folder))
+        rows += [_row(f"{name}, {mode}", cost, costs[LATEST]) for name, cost in costs.items()]
+    print(f"{machine()}.\n\n{markdown(_HEADER, rows)}")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
