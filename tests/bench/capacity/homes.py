@@ -72,7 +72,11 @@ def record(version: str, mode: str, tasks: int) -> Recording:
             entries = [stored.entry for stored in store.entries()]
         blobs = BlobStore.of(origin.home)
         contents = {digest: blobs.path(digest).read_bytes() for digest in blobs.scan()}
-    parts = (entries[: ends[0]], entries[ends[0] : ends[1]])
+    # An entry may have arrived before one that it names.
+    parts = (
+        sorted(part, key=lambda entry: entry.header.hlc)
+        for part in (entries[: ends[0]], entries[ends[0] : ends[1]])
+    )
     setup, repeated = ([e for e in part if e.header.lane == LANE_DATA] for part in parts)
     authors = dict.fromkeys(entry.header.author for entry in (entries[0], *setup, *repeated))
     encoded = (tuple(entry.encode() for entry in part) for part in (setup, repeated))
