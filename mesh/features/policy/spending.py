@@ -10,8 +10,9 @@ known spending stands in for it (`mesh.operations.provisional`).
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
@@ -103,6 +104,25 @@ class Spending:
         return self.used.unpriced_runs - self.budget.is_hard * self.used.estimated_runs
 
 
+#: What the current `one_reading` block has read, by subtree.
+_READ: Final[ContextVar[dict[WorknodeId, Spending] | None]] = ContextVar("read", default=None)
+
+
+@contextmanager
+def one_reading() -> Iterator[None]:
+    """
+    Read each budget only once within a block, which must neither await nor write.
+
+    A reading of a hard budget costs O(machines), and each running task needs several.
+    """
+    known = _READ.get()
+    token = _READ.set({} if known is None else known)
+    try:
+        yield
+    finally:
+        _READ.reset(token)
+
+
 def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
     """Return the budget that is set on *subtree* itself, ignoring malformed values."""
     if (settings := settings_of(store, subtree)) is None:
@@ -132,12 +152,15 @@ def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -
     With *may_lag*, the runs of the last few seconds may be missing, as for `lagging_index`.
     Cost: O(depth) if there are none.
     """
-    store = node.replica.store
-    return [
-        _ledger(node).spending(subtree, budget, node.now().wall_ms, may_lag=may_lag)
-        for subtree in (worknode_id, *ancestors_of(store, worknode_id))
-        if (budget := budget_of(store, subtree)) is not None
-    ]
+    store, known = node.replica.store, _READ.get()
+    if known is None or may_lag:
+        known = {}
+    subtrees = (worknode_id, *ancestors_of(store, worknode_id))
+    for subtree in subtrees:
+        if subtree not in known and (budget := budget_of(store, subtree)) is not None:
+            now_ms = node.now().wall_ms
+            known[subtree] = _ledger(node).spending(subtree, budget, now_ms, may_lag=may_lag)
+    return [known[subtree] for subtree in subtrees if subtree in known]
 
 
 def all_spending(node: Node, *, may_lag: bool = False) -> list[Spending]:

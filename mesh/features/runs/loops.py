@@ -32,6 +32,7 @@ from mesh.features.agents.prices import UNKNOWN_RATES, estimate_micros, rates_of
 from mesh.features.agents.registry import loop_writes
 from mesh.features.agents.usage import MICROS_PER_USD, Reported, report_write
 from mesh.features.policy.running_totals import RunningTotals
+from mesh.features.policy.spending import one_reading
 from mesh.features.runs import steps, takers
 from mesh.features.runs.attempt_end import perform_all
 from mesh.features.runs.metering import note_worker
@@ -258,7 +259,8 @@ async def watch(context: Context, args: LoopWatchArgs) -> list[RunState]:
     deadline_s = trio.current_time() + (args["seconds"] if context.has_listener else 0)
     with running.watching(context, runs, claims) as changes:
         while True:
-            states = (_run_state(context, *run) for run in runs)
+            with one_reading():
+                states = [_run_state(context, *run) for run in runs]
             news = [it for it in states if it["stop"] or it["state"] is not ClaimState.HELD]
             news += [_run_state(context, *it) for it in claims if not _is_holder(context, it[0])]
             if news or trio.current_time() >= deadline_s:
@@ -307,13 +309,14 @@ async def report(context: Context, args: LoopReportArgs) -> list[RunState]:
                 refusals.append(None)
             except MeshError as error:
                 refusals.append({**failure(error), "status": status_of(error)})
-    return [
-        {
-            **_run_state(context, task, run["attempt"], is_resumable=run["between_steps"]),
-            "refusal": refusal,
-        }
-        for (task, run), refusal in zip(reports, refusals, strict=True)
-    ]
+    with one_reading():
+        return [
+            {
+                **_run_state(context, task, run["attempt"], is_resumable=run["between_steps"]),
+                "refusal": refusal,
+            }
+            for (task, run), refusal in zip(reports, refusals, strict=True)
+        ]
 
 
 async def _end(

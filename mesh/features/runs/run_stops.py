@@ -18,6 +18,7 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import MeshError
 from mesh.core.workers import is_job_session
 from mesh.features.policy.running_totals import RunningTotals
+from mesh.features.policy.spending import one_reading
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.hard_budgets import hard_spending, is_costly, is_free, whole_limits
 from mesh.features.tasks.precedence import work_ahead
@@ -57,7 +58,7 @@ def stop_reason(
     if context.node.replica.store.worknodes[task].is_exclusive:
         return None
     # A worker that waited for exact spending could not learn of the brake meanwhile.
-    with provisional.readings():
+    with provisional.readings(), one_reading():
         is_budgeted = bool(hard_spending(context.node, task)) and not is_free(context, task)
         for stop in _STOPS:
             if stop.needs_hard_budget and not is_budgeted:

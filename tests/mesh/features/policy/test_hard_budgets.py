@@ -13,6 +13,7 @@ import trio
 from mesh.api.socket.client import NodeError
 from mesh.core.workers import job_session
 from mesh.features.agents.prices import UNKNOWN_RATES
+from mesh.features.policy.budget_shares import BudgetShares
 from mesh.features.runs import run_stops
 from mesh.features.tasks.reruns import INTERRUPTED, RERUNS_MAX
 from mesh.node.clock import wall_ms
@@ -132,6 +133,22 @@ async def test_totals_reach_peers_outside_the_log_and_are_logged_once_a_minute(
         assert await other.spend_all() == 480
         await trio.sleep(2)
         assert await one.spend(0)
+
+
+async def test_a_look_at_many_runs_reads_their_budget_once_and_afresh(mesh, monkeypatch):
+    async with mesh(tasks=5, tokens=1_000) as it:
+        await it.a.do("create", title="Elsewhere")
+        tasks = [await it.a.do("claim", node=f"/Shop/t{n}", session="bot") for n in range(5)]
+        tasks.append(await it.a.do("claim", node="/Elsewhere", session="bot"))
+        runs, readings = [[task["id"], 1] for task in tasks], []
+        read = BudgetShares.out_of_reach
+        with monkeypatch.context() as patch:
+            patch.setattr(BudgetShares, "out_of_reach", lambda *a: readings.append(a) or read(*a))
+            assert await it.a.do("loop_watch", session="bot", runs=runs, seconds=0) == []
+        assert len(readings) == 1
+        await it.a.do("budget_set", node="/Shop", tokens=0)
+        stopped = await it.a.do("loop_watch", session="bot", runs=runs, seconds=0)
+        assert [run["id"] for run in stopped] == [task["id"] for task in tasks[:5]]
 
 
 async def test_usage_outlives_a_worker_that_never_records_it(mesh, autojump_clock):
