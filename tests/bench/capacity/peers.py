@@ -191,6 +191,12 @@ class Peers:
             while len(self.due_s) > most:  # noqa: ASYNC110 - nothing is measured meanwhile
                 await trio.sleep(0.05)
 
+    @property
+    def tasks_due(self) -> int:
+        """About how many tasks the entries so far complete."""
+        unfinished = len(self._players) * self._skipped.start
+        return round((self.written - unfinished) / self._script.recording.entries_per_task)
+
     def rate(self, machines: int) -> float:
         """Return the entries a second of this many machines."""
         return machines * AGENTS / TASK_S * self._script.recording.entries_per_task

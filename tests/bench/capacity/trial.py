@@ -253,7 +253,7 @@ def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
         steps=steps,
         aged_tasks=aged.tasks,
         entries_per_task=entries_per_task,
-        replayed=(replayed, round(peers.written / entries_per_task)),
+        replayed=(replayed, peers.tasks_due),
         local=(own, local.created),
         copies=len(BlobStore.of(node.home).scan().keys() & peers.served),
     )
