@@ -72,10 +72,15 @@ def has_program_id(session: str) -> bool:
     return is_detected(session) and "=" in session
 
 
+def is_job(session: str) -> bool:
+    """Whether the name is that of a job of `mesh work`, which its command inherits."""
+    return session.startswith(f"{DETECTED_PREFIX}worker-")
+
+
 def worker_name(session: str) -> str:
     """Return the name given to the worker whose job this session is; empty if there is none."""
     program = session.partition(":")[0]
-    return program.partition(".")[2] if program.startswith(f"{DETECTED_PREFIX}worker-") else ""
+    return program.partition(".")[2] if is_job(program) else ""
 
 
 def program_of(session: str) -> str:

@@ -250,6 +250,7 @@ class CreateArgs(TypedDict):
     input: str | None
     batch: str | None
     batch_size: int | None
+    made_by: str | None
     acceptance: tuple[str, ...]
     attach: tuple[str, ...]
     follow_up: bool
@@ -1296,12 +1297,6 @@ class StepsLoadArgs(TypedDict):
     node: str
 
 
-class StepsMadeArgs(TypedDict):
-    node: str
-    items: tuple[str, ...]
-    era: str | None
-
-
 class StepsQuestionArgs(TypedDict):
     node: str
     key: str
@@ -1466,6 +1461,8 @@ class UsageRecordArgs(TypedDict):
 
 class ValuesCreateArgs(TypedDict):
     tasks: tuple[tuple[str, Any], ...]
+    made_by: str | None
+    era: str | None
 
 
 class ValuesInputArgs(TypedDict):

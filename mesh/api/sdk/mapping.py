@@ -221,7 +221,8 @@ class Batch:
         title = "".join(c if c.isprintable() else " " for c in title).strip()
         if len(title) > _TITLE_CHARACTERS_MAX:
             title = title[: _TITLE_CHARACTERS_MAX - 1] + "…"
-        key = f"map:{self._key}:{sent.number}"
+        # A pruning would take the children of `task.map` for a map of 0.6.0, which stays whole.
+        key = f"{'map' if self._number_of is None else 'step'}:{self._key}:{sent.number}"
         return [title, {**self._options, **batch, **arguments, "under": self._under, "key": key}]
 
     def _collect(self, ended: list[dict[str, Any]]) -> None:

@@ -149,15 +149,6 @@ class Run:
         """Record what the run has archived. If that is its own task, it still completes it."""
         self._has_archived_itself |= any(item["id"] == self.id for item in items)
 
-    async def note_made(self, items: list[str]) -> None:
-        """Have the items that the run has created under a key kept for its task's later runs."""
-        era = self.scope.innermost().era
-        # An agent that may not write to its task can still create items.
-        with suppress(Denied) if era is None else nullcontext():
-            await even_if_cancelled(
-                partial(self.link.repeated, "steps_made", node=self.id, items=items, era=era)
-            )
-
     def lose(self, state: ClaimState = ClaimState.SUPERSEDED) -> None:
         # The result of a claim by hand is always sent, so that the program gets the refusal.
         self._terminate(events.ClaimChanged(state if self.is_from_loop else ClaimState.SUPERSEDED))

@@ -34,7 +34,7 @@ from mesh.operations.specs import OPERATIONS
 
 #: The operations that can return a task that they have claimed.
 _CLAIMING_OPERATIONS: Final = frozenset({"claim", "ready", "steal", "done"})
-_OF_A_RUN: Final = frozenset({"archive", "answer", "create", "values_create"})
+_OF_A_RUN: Final = frozenset({"archive", "answer"})
 _Task = TypeVar("_Task", bound=ClaimedTask)
 
 
@@ -58,6 +58,8 @@ class Session(Aliases):
             return await self._ask_unknown(operation, args)
         if operation == "prune" and "MESH_TASK_ID" in os.environ:
             raise Denied("a task's program may not prune", hint="a person can run `mesh prune`")
+        if operation == "values_create" or (operation == "create" and "key" in args):
+            args |= await self._maker(operation)
         if operation in _OF_A_RUN and (run := CURRENT.get()) is not None and not run.is_settled:
             return await self._ask_during(run, operation, args)
         with self.state.claims.performing(operation, str(args.get("node"))):
@@ -78,15 +80,17 @@ class Session(Aliases):
             return result
         if not await self.state.link.has_runs():
             return await self.perform(operation, args)
-        if operation == "answer":
-            return await self.perform(operation, {**args, "from_run": True})
-        result = await self.perform(operation, args)
-        creations = [more for _, more in args["tasks"]] if "tasks" in args else [args]
-        created = result["created"] if "tasks" in args else [result]
-        keyed = [it["id"] for it, more in zip(created, creations, strict=False) if more.get("key")]
-        if keyed and run.link.home == self.state.link.home:
-            await run.note_made(keyed)
-        return result
+        return await self.perform(operation, {**args, "from_run": True})
+
+    async def _maker(self, operation: str) -> dict[str, str]:
+        """Return the arguments that name the task whose run is creating items, if there is one."""
+        task, era, link = os.environ.get("MESH_TASK_ID"), None, self.state.link
+        if (run := CURRENT.get()) is not None and not run.is_settled:
+            task, era = run.id, run.scope.innermost().era
+        if task is None or not await link.has_runs():
+            return {}
+        is_step = era is not None and operation == "values_create"
+        return {"made_by": task, "era": str(era)} if is_step else {"made_by": task}
 
     async def _ask_unknown(self, operation: str, args: dict[str, Any]) -> Any:
         """A newer node may have the operation, but a misspelling is more likely."""

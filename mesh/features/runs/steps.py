@@ -16,8 +16,7 @@ from mesh.core.json_values import checked_input
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import permission_filter
 from mesh.features.tasks.claims import confirm
-from mesh.features.tasks.mapped_tasks import reopen_passed_on
-from mesh.operations.args import StepsLoadArgs, StepsMadeArgs, StepsWaitArgs
+from mesh.operations.args import StepsLoadArgs, StepsWaitArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.specs.steps import STEP
@@ -78,17 +77,6 @@ async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping
     fork = Fork(args["after_run"], args["after_steps"]) if args["after_run"] else None
     for batch in step_batches(task, step, args["era"], fork):
         await context.submit(batch)
-
-
-async def made(context: Context, args: StepsMadeArgs) -> None:
-    node, replica = context.node, context.node.replica
-    task, era = resolve_run(replica, args["node"]), args["era"]
-    items = [resolve(replica, name) for name in args["items"]]
-    async with node.one_entry():
-        if writes := made_tasks.note_writes(replica.store.worknodes[task], task, items, era):
-            await context.submit(writes)
-        if era is not None:
-            await reopen_passed_on(context, items)
 
 
 async def wait(context: Context, args: StepsWaitArgs) -> Room:

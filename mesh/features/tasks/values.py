@@ -15,7 +15,9 @@ from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
 from mesh.features.agents.claim_views import standing_failure
 from mesh.features.tasks.claim_outcomes import is_called_off
 from mesh.features.tasks.item_watch import ItemWatch
+from mesh.features.tasks.mapped_tasks import reopen_passed_on
 from mesh.features.tasks.results import whole_result
+from mesh.features.tree.made_items import maker_of, note_made
 from mesh.operations.args import (
     ValuesCreateArgs,
     ValuesInputArgs,
@@ -35,7 +37,7 @@ from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.record import STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import END_STAGES, Stage
-from mesh.worknode.text import id_text
+from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import kind_of
 
 #: Watches that are kept between calls. The owner of a dropped one names its tasks again.
@@ -118,6 +120,13 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
             response["created"].append(task)
             if response["differs"]:
                 break
+        if (maker := maker_of(context, args["made_by"])) is not None:
+            pairs = zip(response["created"], args["tasks"], strict=False)
+            keyed = (id_bytes(task["id"]) for task, (_, more) in pairs if more.get("key"))
+            items = list(filter(None, keyed))
+            await note_made(context, maker, items, args["era"])
+            if args["era"] is not None:
+                await reopen_passed_on(context, items)
     return response
 
 

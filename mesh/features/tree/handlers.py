@@ -35,6 +35,7 @@ from mesh.features.policy.quotas import check_quota
 from mesh.features.policy.when_apart import warn_of_older_members
 from mesh.features.query.durations import expected_s
 from mesh.features.query.listing import parse_context
+from mesh.features.tree.made_items import maker_of, note_made
 from mesh.features.tree.task_history import Costs, TaskHistory, costs_of, history_of
 from mesh.features.voting import field_writes
 from mesh.features.voting.levels import Levels, levels_of
@@ -70,7 +71,7 @@ from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
-from mesh.worknode.text import id_text, node_of, to_json
+from mesh.worknode.text import id_bytes, id_text, node_of, to_json
 from mesh.worknode.text_versions import VERSION_CELLS
 from mesh.worknode.view import WorknodeSummary, kind_of
 from mesh.worknode.voters import nearest_voters
@@ -121,6 +122,17 @@ async def _submit_if_any(context: Context, writes: Sequence[Write]) -> None:
 
 
 async def create(context: Context, args: CreateArgs) -> Created:
+    # A batch notes its tasks together.
+    is_noted = args["key"] is not None and context.outer_operation != "values_create"
+    if not is_noted or (maker := maker_of(context, args["made_by"])) is None:
+        return await _create(context, args)
+    async with context.node.one_entry():
+        created = await _create(context, args)
+        await note_made(context, maker, filter(None, [id_bytes(created["id"])]))
+    return created
+
+
+async def _create(context: Context, args: CreateArgs) -> Created:
     replica = context.node.replica
     fields = changes_of(args, name_of(context), is_create=True).initial()
     value = None if args["input"] is None else checked_input(args["input"])

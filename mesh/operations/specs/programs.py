@@ -168,6 +168,8 @@ FAMILY: Final = Family(
                     default=(),
                     help="Titles, each with the other arguments of `create`.",
                 ),
+                Argument("made_by", help="The id of the task whose run creates them."),
+                Argument("era", bytes_max=32, help="Given for the children of `task.map`."),
             ),
             effect="write",
             bytes_max=_DONE.bytes_max,

@@ -42,22 +42,6 @@ FAMILY: Final = Family(
             errors=(MISSING,),
         ),
         Operation(
-            "steps_made",
-            "mesh.features.runs.steps:made",
-            (
-                _TASK,
-                Argument("items", "texts", default=(), help="What its run has created by key."),
-                _ERA._replace(required=False, help="Given for the children of `task.map`."),
-            ),
-            effect="write",
-            acts=True,
-            is_command=False,
-            help="Record the items that a task needs for as long as it stays.",
-            answer="null",
-            needs="WRITE",
-            errors=(MISSING,),
-        ),
-        Operation(
             "steps_wait",
             "mesh.features.runs.steps:wait",
             (

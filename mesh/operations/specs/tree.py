@@ -132,6 +132,7 @@ _CREATE: Final = Operation(
             is_cli_argument=False,
             help="The number of that map's inputs.",
         ),
+        Argument("made_by", is_cli_argument=False, help="The id of the task whose run creates it."),
         Argument(
             "acceptance",
             "texts",

@@ -1,0 +1,44 @@
+"""Notes on a task what its run creates under a key; see `mesh.worknode.made_tasks`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import nullcontext, suppress
+
+from capability.ids import WorknodeId, session_id
+from mesh.core import sessions
+from mesh.core.errors import Denied
+from mesh.operations.context import Context
+from mesh.worknode.made_tasks import note_writes
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.text import id_bytes
+
+
+def maker_of(context: Context, made_by: str | None) -> WorknodeId | None:
+    """
+    Return the task whose run is calling: *made_by*, or else that of the caller's `mesh work` job.
+
+    A task that this node never claimed does not count, since a command may use another mesh.
+    """
+    node, store = context.node, context.node.replica.store
+    if made_by is not None:
+        task = id_bytes(made_by)
+        claims = () if task is None else store.task_state(task).claims
+        return task if any(author == node.node_key for author, _ in claims) else None
+    if not sessions.is_job(context.session):
+        return None
+    job, held = session_id(context.session), node.tasks.claims_of(node.node_key)
+    return next((task for task, claim in held.items() if claim.session == job), None)
+
+
+async def note_made(
+    context: Context, task: WorknodeId, items: Iterable[WorknodeId], era: str | None = None
+) -> None:
+    """Call it in the `one_entry` block that creates *items*, so that no crash comes between."""
+    store = context.node.replica.store
+    outside = (item for item in items if task not in ancestors_of(store, item))
+    record = store.worknodes.get(task)
+    if record is not None and (writes := note_writes(record, task, outside, era)):
+        # An agent that may not write to its task can still create items.
+        with suppress(Denied) if era is None else nullcontext():
+            await context.submit(writes)
