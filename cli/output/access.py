@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from cli.output.diagnostics import count
+from cli.output.policy import pruned_line
 from cli.output.render import UNKNOWN, fits, one_line, or_dash, peer_name, short, table
 from cli.output.reporting import provenance
 from cli.output.tree import author
@@ -195,6 +196,9 @@ def audit(data: dict[str, Any]) -> str:
             f"{one_line(pruning['by'])} last pruned this mesh at {pruning['at']}",
             "  writes to pruned items are gone, and the keeper vouches for blanked entries",
         ]
+    if data.get("pruned"):
+        where = "below this item" if data["what"] == "worknode" else "in the whole mesh"
+        lines.append(f"  pruned {where}: {pruned_line(data['pruned'])}")
     if data["file"]:
         lines += ["", f"✓ {data['file']}", "  to verify: python tools/verify_audit.py FILE"]
     return "\n".join(lines)

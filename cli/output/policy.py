@@ -198,6 +198,18 @@ def usage_line(usage: Mapping[str, Any]) -> str:
     return f"{runs}, {_amounts(usage)}{unpriced}"
 
 
+def pruned_line(pruned: Mapping[str, Any]) -> str:
+    """Format what prunings have removed, such as `3 runs, $0.31 of archived work`."""
+    parts = [f"{pruned['runs']:,} run{'' if pruned['runs'] == 1 else 's'}"]
+    if pruned["tokens"]:
+        parts.append(f"{pruned['tokens']:,} tokens")
+    if pruned["cost_usd"]:
+        parts.append("an estimated " * pruned["is_estimated"] + usd(pruned["cost_usd"]))
+    before = pruned["before"]
+    what = f"work that was archived, or ended before {before}" if before else "archived work"
+    return f"{', '.join(parts)} of {what}"
+
+
 def _amounts(usage: Mapping[str, Any]) -> str:
     parts = [span(round(usage["seconds"]))]
     if usage["tokens"] is not None:

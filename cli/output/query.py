@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cli.output.batches import batch_lines
-from cli.output.policy import budget_line, costliest_lines, usage_line
+from cli.output.policy import budget_line, costliest_lines, pruned_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
     cause_lines,
@@ -73,9 +73,7 @@ def report(data: dict[str, Any]) -> str:
         for row in data["duplicated"][:_TASKS_SHOWN]:
             lines += task_lines("  ", row, column=f"{row['why']:<20}  ")
     lines.append("")
-    if data.get("usage", {}).get("runs"):
-        lines += [f"usage{when}: {usage_line(data['usage'])}"]
-        lines += _models(data.get("models", []))
+    lines += _usage(data, when)
     lines += costliest_lines(data.get("costliest", []))
     for budget in data.get("hard_budgets", ()):
         lines += f"budget of {plain(budget['of']['title'])}: {budget_line(budget)}".split("\n")
@@ -86,6 +84,15 @@ def report(data: dict[str, Any]) -> str:
         lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
     lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]
     return fitted(lines).rstrip()
+
+
+def _usage(data: dict[str, Any], when: str) -> list[str]:
+    lines = []
+    if data.get("usage", {}).get("runs"):
+        lines += [f"usage{when}: {usage_line(data['usage'])}", *_models(data.get("models", []))]
+    if data.get("pruned"):
+        lines.append(f"pruned, and not counted here: {pruned_line(data['pruned'])}")
+    return lines
 
 
 def _goals(data: dict[str, Any], when: str) -> list[str]:

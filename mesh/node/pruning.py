@@ -35,6 +35,7 @@ from mesh.node.swap import remove
 from mesh.replica.pruning.compose import Composed
 from mesh.replica.pruning.exchange import Attempt
 from mesh.replica.pruning.rewrite import Rewrite, Steps, fetch_manifest, sign
+from mesh.replica.pruning.safeguards import reaches_floors
 from mesh.storage import SqliteStore
 from mesh.storage.index_file import delete_index
 from mesh.storage.side_readers import DatabaseInUse, without_side_readers
@@ -183,7 +184,9 @@ class Pruner:
         self.store.require_sole_use()
         metadata = rewrite.finish()
         # Subscribers that lag may still resume from events that are this recent.
-        target.copy_local_data(self.store, pack(rewrite.pruning.manifest.horizon_ms, 0))
+        since_hlc = pack(rewrite.pruning.manifest.horizon_ms, 0)
+        has_missed_events = not reaches_floors(rewrite.old, rewrite.pruning)
+        target.copy_local_data(self.store, since_hlc, skips_cursor=has_missed_events)
         target.commit(metadata)
         target.sync()
 

@@ -35,6 +35,7 @@ from mesh.replica.repair.reissue import Reissue
 from mesh.replica.repair.startup_rows import StartupRows, load_rows
 from mesh.replica.serving import Serving
 from mesh.replica.state import snapshot
+from mesh.replica.state.arrivals import Arrivals
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.entry_store import EntryStore, LaneKey
 from mesh.replica.state.event_drafts import correction
@@ -82,6 +83,7 @@ class Replica:
     recovery: Recovery
     startup_rows: StartupRows
     reissue: Reissue
+    arrivals: Arrivals
     next_cursor: int
     snapshot_n: int = 0
     #: The wall clock minus the monotonic clock, when they were last read.
@@ -134,6 +136,7 @@ class Replica:
             recovery=recovery,
             startup_rows=StartupRows.load(reader, entry_store, signer.public, pending, now),
             reissue=Reissue.load(reader, entry_store, writer),
+            arrivals=Arrivals(reader),
             next_cursor=reader.last_cursor() + 1,
             snapshot_n=entry_store.saved_n,
             clock_offset_ms=now.wall_ms - now.mono_ms,
@@ -165,6 +168,11 @@ class Replica:
         new.fold.drafts += [
             correction(it, new.clock.last) for it in changed if new.store.exists(it)
         ]
+        if (last_cursor := old.reader.last_cursor()) >= self.next_cursor:
+            # Subscribers notice a skipped cursor with the next event.
+            self.next_cursor = last_cursor + 1
+            new.fold.drafts.append(correction(new.store.root, new.clock.last))
+        self.arrivals = Arrivals(old.reader)
         self.entry_store = self.writer.entry_store = self.port.entry_store = new
         self.recovery.entry_store = self.startup_rows.entry_store = new
         self.writer.session_grants = SessionGrants(new, self.author)
@@ -304,6 +312,8 @@ class Replica:
             self._stop_writing(RESTORED)
             effects.append(Log("error", "home.restored", ()))
         outcome.records += self._proofs(outcome)
+        if outcome.stored and self.entry_store.ledger.is_keeper(self.author):
+            outcome.records += self.arrivals.note(outcome.stored, now.wall_ms)
         can_write_again = (
             self.author in outcome.introduced or (self.author, LANE_DATA) in outcome.ended
         )

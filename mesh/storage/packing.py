@@ -59,7 +59,7 @@ def pack_gap(last: int) -> EventRow:
     Return a placeholder row for the events table, so that the next event is number *last* + 1.
 
     A database repair uses it to skip numbers that lost events may have had, since subscribers may
-    have seen those.
+    have seen those. A pruning uses it for the events of entries that the node never had.
     """
     empty = _runs(())
     return last, last, encode((empty, empty, (), empty, empty, empty), depth_max=_DEPTH_MAX)

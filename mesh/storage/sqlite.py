@@ -35,7 +35,7 @@ from mesh.core.timing import Timing
 from mesh.storage.bootstrap import export_all, export_log, export_state, table_page
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.log import Log
-from mesh.storage.packing import rows_since, unpack_events, unpack_numbers
+from mesh.storage.packing import pack_gap, rows_since, unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged
 from mesh.storage.schema import damaged, is_unusable, open_reader, open_writer, storage_error
 from mesh.storage.side_readers import DatabaseInUse, side_reader, stands_alone
@@ -223,15 +223,20 @@ class SqliteStore:
         except sqlite3.Error as error:
             raise storage_error(self._path, "commit", error) from error
 
-    def copy_local_data(self, source: SqliteStore, since_hlc: int) -> None:
-        """Copy what the log does not give: metadata, peers, buffered writes, recent events."""
+    def copy_local_data(self, source: SqliteStore, since_hlc: int, *, skips_cursor: bool) -> None:
+        """
+        Copy what the log does not give: metadata, peers, buffered writes, recent events.
+
+        With *skips_cursor*, every subscriber learns that events are missing after those.
+        """
 
         def write(connection: sqlite3.Connection) -> None:
             for table in ("meta", "peer", "pending"):
                 rows = source._rows(f"SELECT * FROM {table}")  # noqa: S608 - names of ours
                 connection.executemany(f"INSERT INTO {table} VALUES (?, ?)", rows)  # noqa: S608
             rows = source._typed((int, int, bytes), "SELECT * FROM events ORDER BY first")
-            recent = rows_since(rows, since_hlc)
+            gap = [pack_gap(source.last_cursor() + 1)] if skips_cursor else []
+            recent = [*rows_since(rows, since_hlc), *gap]
             connection.executemany("INSERT INTO events VALUES (?, ?, ?)", recent)
 
         self.replace_log(write)

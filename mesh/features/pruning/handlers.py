@@ -130,7 +130,7 @@ def _archived(context: Context, name: str) -> WorknodeId:
 
 def _schedule(context: Context, period_s: int | None) -> None:
     node = context.node
-    noted = evolve(keeper_file.load(node), daily_s=period_s, ran_ms=node.now().wall_ms)
+    noted = evolve(keeper_file.load(node), daily_s=period_s, ran_ms=node.now().wall_ms, jumps=())
     keeper_file.save(node, noted)
     node.services.get(LastFailure).error = None
 

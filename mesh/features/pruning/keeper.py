@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from capability.ids import NodeKey, WorknodeId
+from mesh.features.pruning import held_back
 from mesh.features.pruning.plan import Plan, composed_with_notes, plan
 from mesh.features.pruning.readiness import require_no_offer, require_ready
 from mesh.node.node import Node
@@ -14,6 +15,8 @@ async def prune(node: Node, before_ms: int, subtree: WorknodeId | None = None) -
     await require_ready(node)
     async with node.pruner.lock:
         planned = await node.pruner.work(plan(node, before_ms, subtree))
+        if subtree is None:
+            held_back.remember(node, planned.selection.held_back)
         if planned.is_empty and not needs_new_order(node):
             return planned, False
         require_no_offer(node)

@@ -23,6 +23,10 @@ class KeeperFile:
     ran_ms: int = 0
     #: The ids of the members that could not follow a pruning when they were last connected.
     too_old: tuple[str, ...] = ()
+    #: The times that the daily pruning does not count; see `clock_jumps`.
+    jumps: tuple[tuple[int, int], ...] = ()
+    #: How many old tasks the last pruning kept for which failed ones; see `held_back`.
+    held_back: tuple[tuple[int, tuple[str, ...]], ...] = ()
 
 
 def _path(node: Node) -> Path:
@@ -33,7 +37,13 @@ def load(node: Node) -> KeeperFile:
     """Read the file. If it is missing, damaged or another key's, the daily pruning is off."""
     try:
         found = KeeperFile(**json.loads(_path(node).read_bytes())[node.node_key.hex()])
-        found = evolve(found, ran_ms=int(found.ran_ms), too_old=tuple(map(str, found.too_old)))
+        found = evolve(
+            found,
+            ran_ms=int(found.ran_ms),
+            too_old=tuple(map(str, found.too_old)),
+            jumps=tuple((int(start), int(end)) for start, end in found.jumps),
+            held_back=tuple((int(tasks), tuple(map(str, ids))) for tasks, ids in found.held_back),
+        )
     except (OSError, ValueError, TypeError, KeyError, OverflowError):
         return KeeperFile()
     is_period = type(found.daily_s) is int and found.daily_s >= 0

@@ -39,12 +39,19 @@ async def require_ready(node: Node) -> None:
             f"members are {members.names(node, others)}",
             hint=f"run `mesh up` here and on one of them, and try again; {_IF_GONE}",
         )
+    if (ahead_ms := clock_ahead_ms(node) or 0) > AHEAD_MS_MAX:
+        raise Precondition(
+            f"this machine's clock is {ahead_ms / 3_600_000:.1f} hours ahead of its peers'",
+            hint="correct the clocks, since they decide which work is old",
+        )
+
+
+def clock_ahead_ms(node: Node) -> float | None:
+    """Return how far this node's clock is ahead of its peers'; None if none is connected."""
     match node.status()["clock"]:
-        case {"skew_ms": int(skew_ms) | float(skew_ms)} if -skew_ms > AHEAD_MS_MAX:
-            raise Precondition(
-                f"this machine's clock is {-skew_ms / 3_600_000:.1f} hours ahead of its peers'",
-                hint="correct the clocks, since they decide which work is old",
-            )
+        case {"skew_ms": int(skew_ms) | float(skew_ms)}:
+            return -skew_ms
+    return None
 
 
 def require_no_offer(node: Node) -> None:

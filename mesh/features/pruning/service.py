@@ -11,11 +11,12 @@ from capability.pruning import Order
 from crdt.classes import define
 from mesh.core.errors import MeshError, Unavailable
 from mesh.features.pruning import keeper, keeper_file, members
+from mesh.features.pruning.clock_jumps import DAY_MS, horizon_ms, jumps_until
 from mesh.features.pruning.ended_agents import mark_ended_agents
+from mesh.features.pruning.readiness import AHEAD_MS_MAX, clock_ahead_ms, require_ready
 from mesh.node.node import Node
 from mesh.node.polling import poll
 
-DAY_MS: Final = 86_400_000
 #: The pause after a failure, since each try may read the whole log. A guess.
 RETRY_MS: Final = 600_000
 _PERIOD_S: Final = 1.0
@@ -72,5 +73,12 @@ async def _prune_if_due(node: Node) -> None:
     # A clock that was set back must not postpone it.
     if noted.daily_s is None or abs(now_ms - noted.ran_ms) < DAY_MS:
         return
-    await keeper.prune(node, max(0, now_ms - noted.daily_s * 1000))
-    keeper_file.save(node, evolve(keeper_file.load(node), ran_ms=now_ms))
+    period_ms = noted.daily_s * 1000
+    jumps = jumps_until(now_ms, noted.jumps, ran_ms=noted.ran_ms, period_ms=period_ms)
+    if jumps:
+        # That waits for the peers, which can tell whether the time has really passed.
+        await require_ready(node)
+        if (ahead_ms := clock_ahead_ms(node)) is not None and ahead_ms <= AHEAD_MS_MAX:
+            jumps = []
+    await keeper.prune(node, horizon_ms(now_ms, jumps, period_ms))
+    keeper_file.save(node, evolve(keeper_file.load(node), ran_ms=now_ms, jumps=tuple(jumps)))

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import Final, TypedDict
 
 from mesh.features.agents.principals import member_refs
-from mesh.features.pruning import keeper, keeper_file, members
+from mesh.features.pruning import held_back, keeper, keeper_file, members
 from mesh.features.pruning.service import LastFailure
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.replica.pruning.safeguards import PruningRefused
+from mesh.replica.pruning.safeguards import TWIN_REMEDY, PruningRefused
 from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.text import iso
 
@@ -62,7 +62,7 @@ def problems(node: Node) -> Iterator[PruningProblem]:
         yield {
             "subject": "twin",
             "found": f"a copy of the keeper has pruned differently: {members.names(node, twins)}",
-            "remedy": "run only one copy of the keeper, let it sync, and run `mesh prune` there",
+            "remedy": TWIN_REMEDY,
         }
     if (error := node.services.get(LastFailure).error) is not None:
         found = f"the automatic pruning has failed: {error.message}"
@@ -73,6 +73,15 @@ def warn_of_pruning(context: Context) -> None:
     node = context.node
     for problem in problems(node):
         context.warn(f"{problem['found']}; {problem['remedy']}")
+    if held := held_back.warning(node):
+        context.warn(held)
+    if (noted := keeper_file.load(node)).jumps and noted.daily_s is not None:
+        start_ms, end_ms = noted.jumps[-1]
+        context.warn(
+            f"the daily pruning does not count the time from {iso(start_ms)} to {iso(end_ms)}, as "
+            "this node was off or its clock jumped; if the clock is right: mesh prune "
+            f"--older-than {noted.daily_s}s --daily"
+        )
     if holders := members.holders(node):
         context.warn(
             f"these members still hold pruned data: {members.names(node, holders)}; let them "

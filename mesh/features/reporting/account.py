@@ -24,6 +24,7 @@ from mesh.features.reporting.outcomes import (
     changed_part,
     outcome_of,
 )
+from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_on
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.returns import returns_of
@@ -115,6 +116,8 @@ class Account(TypedDict):
     costliest: list[TaskCost]
     #: As they stand now, whatever the period.
     hard_budgets: list[BudgetView]
+    #: What all the other figures lack.
+    pruned: PrunedWork | None
 
 
 async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: int) -> Account:
@@ -166,17 +169,19 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         "reverted": reverted,
         "goals": goals,
         "open_goals": list(_unjudged(context, open_goals)),
-        "finished_work": [
-            it
-            for at, it in enumerate(work)
-            if at < LISTED_MAX or it["assumed"] or it["review_notes"]
-        ],
+        "finished_work": _listed(work),
         "changed_tests": changed["tests"],
         "changed_checks": changed["check"],
         "costliest": costliest(node, root, since_ms, until_ms),
         "hard_budgets": hard_budgets_around(context, root),
+        "pruned": pruned_work(node, root, since_ms, until_ms),
         "is_partial": max(count, others) > READ_MAX,
     }
+
+
+def _listed(work: list[DoneTask]) -> list[DoneTask]:
+    latest, earlier = work[:LISTED_MAX], work[LISTED_MAX:]
+    return latest + [it for it in earlier if it["assumed"] or it["review_notes"]]
 
 
 def _returned(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict, cast
+from typing import NotRequired, TypedDict, cast
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -32,6 +32,7 @@ from mesh.features.reporting.commits import (
 )
 from mesh.features.reporting.late_writes import late_results
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
+from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.staleness import Staleness, staleness
 from mesh.features.reporting.step_views import StepDetails, step_details
@@ -123,6 +124,12 @@ class PeriodSummary(summaries.PeriodSummary, Account):
     #: The tasks in `done` that are checks of gates.
     checks: list[str]
     stale: Staleness | None
+
+
+class Audit(log_audit.AuditResult):
+    """The result of `mesh audit`. `pruned` is that of the item, or else of the whole mesh."""
+
+    pruned: NotRequired[PrunedWork]
 
 
 class CommitAudit(log_audit.AuditResult):
@@ -278,10 +285,10 @@ def _message(context: Context, cause: Cause) -> messages.MessageView:
     }
 
 
-async def audit(context: Context, args: AuditArgs) -> log_audit.AuditResult | CommitAudit:
+async def audit(context: Context, args: AuditArgs) -> Audit | CommitAudit:
     """Audit a node, an agent, an entry or an item; if the name is none of these, a commit."""
     try:
-        return await log_audit.audit(context, args)
+        return _with_pruned(context, await log_audit.audit(context, args), args["what"])
     except NotFound:
         prefix = (args["what"] or "").strip().lower()
         if not COMMIT_PREFIX.fullmatch(prefix):
@@ -295,3 +302,12 @@ async def audit(context: Context, args: AuditArgs) -> log_audit.AuditResult | Co
     entries = await log_audit.audit(context, {**args, "what": id_text(task)})
     entries |= {"what": "commit", "name": prefix}
     return CommitAudit(**entries, task=provenance_of(context, task))
+
+
+def _with_pruned(context: Context, found: log_audit.AuditResult, name: str | None) -> Audit:
+    node, result = context.node, cast("Audit", found)
+    is_item = name is not None and found["what"] == "worknode"
+    root = resolve(node.replica, str(name)) if is_item else node.replica.store.root
+    if context.can_see(root) and (pruned := pruned_work(node, root, 0, node.now().wall_ms)):
+        result["pruned"] = pruned
+    return result

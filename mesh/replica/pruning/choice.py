@@ -93,13 +93,27 @@ def prunable(
         if not entry_store.table.should_apply(n):
             gone.difference_update(touched_by(entry_store.data_at(n)))
         yield
-    staying = store.in_page_order(node for node in store.origins if node not in gone)
+    staying = [node for node in store.origins if node not in gone]
+    yield
+    yield from keep(store, gone, store.in_page_order(staying), ties)
+    return gone
+
+
+def keep(
+    store: Store,
+    gone: set[WorknodeId],
+    items: Iterable[WorknodeId],
+    ties: Callable[[WorknodeId], Iterable[WorknodeId]],
+) -> Generator[None, None, list[WorknodeId]]:
+    """Take *items* and all that they need out of *gone*, and return those."""
+    staying = list(items)
+    gone.difference_update(staying)
     for node in staying:
         needed = [it for it in dict.fromkeys((*_needed_by(store, node), *ties(node))) if it in gone]
         gone.difference_update(needed)
         staying += needed
         yield
-    return gone
+    return staying
 
 
 def _needed_by(store: Store, node: WorknodeId) -> list[WorknodeId]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Set as AbstractSet
 from enum import StrEnum
 from typing import Final
 
@@ -62,12 +63,14 @@ class Expiry:
         choice: The floors and the horizon.
         before_ms: An item that has changed since stays.
         subtree: An archived item that a person has named. Nothing outside it goes.
+        late: The items with earlier changes that arrived since *before_ms*.
     """
 
     replica: Replica
     choice: Choice
     before_ms: int
     subtree: WorknodeId | None = None
+    late: AbstractSet[WorknodeId] = frozenset()
 
     def stays(self, item: WorknodeId) -> Stays | None:
         """Return why *item* stays; None if it may go."""
@@ -92,7 +95,8 @@ class Expiry:
 
     def _is_recent(self, item: WorknodeId) -> bool:
         changed_ms = milliseconds(self.replica.store.worknodes[item].updated[0])
-        return changed_ms >= self.before_ms or self.replica.pending.touches(item)
+        is_new = changed_ms >= self.before_ms or item in self.late
+        return is_new or self.replica.pending.touches(item)
 
     def _archived(self, item: WorknodeId, kind: str, *, top: WorknodeId) -> Stays | None:
         store = self.replica.store

@@ -7,14 +7,14 @@ An item goes if it has expired (`expiry`), and nothing that stays needs it (`tie
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Generator, Iterator
-from typing import Final
+from collections.abc import Callable, Generator, Hashable, Iterator
+from typing import Final, NamedTuple
 
 from attrs import evolve
 
 from capability.ids import CLASS_SHARED, WorknodeId
 from crdt.classes import define, field, frozen
-from mesh.replica.pruning.choice import Choice, Floors, prunable
+from mesh.replica.pruning.choice import Choice, Floors, keep, prunable
 from mesh.replica.pruning.expiry import Expiry, Stays, is_firing, machine_of
 from mesh.replica.pruning.ties import Ties
 from mesh.replica.replica import Replica
@@ -25,6 +25,7 @@ from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.markers import MARKER_KINDS
 from mesh.worknode.names import is_archived
 from mesh.worknode.node_profile import folder_of
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, CONTAINERS
 from mesh.worknode.task import row_of
 from mesh.worknode.text import to_json
@@ -34,6 +35,13 @@ from mesh.worknode.view import kind_of
 _RENEWABLE: Final = frozenset(
     {*CONTAINERS, "agent", "plan", "view", "trigger", "result", files.KIND, *MARKER_KINDS}
 )
+
+
+class HeldBack(NamedTuple):
+    """How many old tasks stay only for the *failed* tasks of one batch, or for a single one."""
+
+    tasks: int
+    failed: list[WorknodeId]
 
 
 @frozen
@@ -49,6 +57,7 @@ class Selection:
     staying: Counter[Stays]
     #: The size of the files that go, unless an item that stays has the same content.
     file_bytes: int
+    held_back: list[HeldBack]
 
 
 def select(
@@ -63,14 +72,16 @@ def select(
 
     Args:
         replica: The keeper's. It may change between steps, but must have nothing uncommitted.
-        before_ms: An item that has changed since stays. Without *subtree*, it is the horizon.
+        before_ms: An item that has changed or arrived since stays. Without *subtree*, it is the
+            horizon.
         subtree: An archived item. Nothing outside it goes, and the horizon stays.
         objection: Says why an expired item stays all the same.
     """
     store, choice = replica.store, empty_choice(replica)
     if subtree is None:
         choice = evolve(choice, horizon_ms=before_ms)
-    expiry = Expiry(replica, choice, before_ms, subtree)
+    late = yield from replica.arrivals.late_items(replica.entry_store, before_ms)
+    expiry = Expiry(replica, choice, before_ms, subtree, late)
     found = _Candidates(replica, Ties(replica, subtree))
     staying = Counter[Stays]()
     for item in store.in_page_order(store.origins):
@@ -78,23 +89,25 @@ def select(
         if subtree is not None and item != subtree and not store.tree.is_ancestor(subtree, item):
             continue
         reason, kind = expiry.stays(item) or objection(item), kind_of(store, item)
-        found.visit(item, kind, may_go=reason is None)
+        found.visit(item, kind, reason)
         if reason is not None and kind in CLAIMABLE:
             staying[reason] += 1
-    candidates = set(found.kinds)
+    # The failed tasks are kept last, to learn what stays only for them.
+    candidates = {*found.kinds, *found.failed}
     for needed in _needed_by_authority(replica, before_ms):
         candidates.difference_update(needed)
         yield
     if subtree is None:
         candidates.difference_update(task for _, task in found.last_landings.values())
     gone = yield from prunable(replica.entry_store, choice.floors, candidates, found.ties.needed_by)
+    held_back = yield from found.keep_failed(gone)
     staying[Stays.NEEDED] += sum(found.kinds[it] in CLAIMABLE for it in found.kinds.keys() - gone)
     # Other items' old values are read from the log: by merges of texts, landers and `mesh history`.
     records = {it for it in store.tree.family(folder_of(store.root)) if machine_of(store, it)}
     choice = evolve(choice, items=gone, keys=found.keyed & gone, thinned=records - gone)
     sizes = (size for (_, size), items in found.contents.items() if gone.issuperset(items))
     kinds = Counter(map(found.kinds.__getitem__, gone))
-    return Selection(choice, kinds, len(found.unfinished & gone), +staying, sum(sizes))
+    return Selection(choice, kinds, len(found.unfinished & gone), +staying, sum(sizes), held_back)
 
 
 def empty_choice(replica: Replica) -> Choice:
@@ -112,18 +125,21 @@ class _Candidates:
     kinds: dict[WorknodeId, str] = field(factory=dict)
     keyed: set[WorknodeId] = field(factory=set)
     unfinished: set[WorknodeId] = field(factory=set)
+    failed: list[WorknodeId] = field(factory=list)
     #: All files, by hash and size.
     contents: dict[tuple[bytes, int], list[WorknodeId]] = field(factory=dict)
     #: By target. A new clone learns from it that the branch has existed.
     last_landings: dict[str, tuple[int, WorknodeId]] = field(factory=dict)
 
-    def visit(self, item: WorknodeId, kind: str, *, may_go: bool) -> None:
+    def visit(self, item: WorknodeId, kind: str, reason: Stays | None) -> None:
         store = self.replica.store
         if kind == files.KIND and (file := files.file_record(store, item)) and not file.is_deleted:
             self.contents.setdefault((file.digest, file.size), []).append(item)
         if kind in CLAIMABLE and not is_plain(store.worknodes[item]):
             self._note_landing(item)
-        if may_go:
+        if reason is Stays.FAILED:
+            self.failed.append(item)
+        if reason is None:
             self.kinds[item] = kind
             self.ties.add(item, kind)
             is_withdrawn = kind in CLAIMABLE and is_archived(store, item)
@@ -131,6 +147,20 @@ class _Candidates:
                 self.unfinished.add(item)
             if self._must_not_recur(item, kind):
                 self.keyed.add(item)
+
+    def keep_failed(self, gone: set[WorknodeId]) -> Generator[None, None, list[HeldBack]]:
+        """Take the failed tasks and what they need out of *gone*."""
+        groups: dict[Hashable, list[WorknodeId]] = {}
+        for task in filter(gone.__contains__, self.failed):
+            batch = self.ties.batch(task, read_fields(self.replica, task))
+            groups.setdefault(task if batch is None else batch, []).append(task)
+            yield
+        held_back = []
+        for failed in groups.values():
+            kept = yield from keep(self.replica.store, gone, failed, self.ties.needed_by)
+            if tasks := sum(self.kinds.get(it) in CLAIMABLE for it in kept):
+                held_back.append(HeldBack(tasks, failed))
+        return held_back
 
     def _note_landing(self, task: WorknodeId) -> None:
         history = history_of(self.replica.store, task)

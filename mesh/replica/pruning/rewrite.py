@@ -33,7 +33,7 @@ from mesh.replica.pruning.erasing import Survivors
 from mesh.replica.pruning.exchange import IDS_MAX
 from mesh.replica.pruning.set_aside import set_aside_stubs
 from mesh.replica.replica import RULES_VERSION, Replica
-from mesh.replica.state import snapshot
+from mesh.replica.state import arrivals, snapshot
 from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIED, EntryStore
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.load import empty_entry_store, read_proof
@@ -194,8 +194,9 @@ class Rewrite:
         redactions = self._survivors.redactions()
         self.has_survivors = bool(redactions)
         stubs += [encode_data(build_data([op])) for op in redactions]
-        loan = (META_UNVERIFIED, META_BACKFILL, META_BOOTSTRAP_FAILED)
-        return [stubs_record(self.replica.stubs + stubs), *(PutMeta(key, b"") for key in loan)]
+        obsolete = [META_UNVERIFIED, META_BACKFILL, META_BOOTSTRAP_FAILED]
+        obsolete += (arrivals.meta_key(author) for author, _ in self.pruning.manifest.departed)
+        return [stubs_record(self.replica.stubs + stubs), *(PutMeta(key, b"") for key in obsolete)]
 
     def secrets(self) -> list[str]:
         """Return the redacted texts as the old log has them, even if the redactions are news."""
@@ -310,10 +311,16 @@ class Rewrite:
     def _store(self, entry: Entry) -> tuple[WorknodeId, ...]:
         n, touched, _ = self.new.add(entry, wall_ms=self.clock().wall_ms)
         self.new.fold.fold_due(self.new.clock.last)
+        self._follow_claims()
         self._records.append(PutEntry(n, entry, touched, own=False))
         if len(self._records) >= _COMMIT_ENTRIES:
             self._commit()
         return touched
+
+    def _follow_claims(self) -> None:
+        """Do it while the changed items are in memory, or `finish` would read each from disk."""
+        self.new.store.tree  # noqa: B018 - reading it applies queued moves, which change items
+        self.new.claims.refresh()
 
     def _evict(self) -> Steps[None]:
         for _ in prepare_snapshot(self.new):

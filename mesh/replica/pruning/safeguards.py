@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
+from typing import Final
 
 from capability.data_body import parse_op
 from capability.entry import LANE_AUTHORITY, LANE_DATA
@@ -33,11 +34,20 @@ def own_log_differs() -> PruningRefused:
     )
 
 
+#: The way out when two copies of the keeper have pruned. The two sides' logs cannot be joined.
+TWIN_REMEDY: Final = (
+    "choose one copy of the keeper; on the other copy and on each member that has its pruning, run "
+    "`mesh export > FILE`, then `mesh down`, and never start that home again; on the chosen copy, "
+    "run `mesh down`, `mesh doctor --repair --accept-absent`, `mesh up`, and for each of those "
+    "members `mesh forget NAME --everywhere`; let them join in new homes, and pass the lines of "
+    "the missing tasks to `mesh import`"
+)
+
+
 def twin_pruning() -> PruningRefused:
     return PruningRefused(
         "the pruning does not build on the one that this node has, so two keepers have pruned",
-        hint="after `mesh recover`, run that again here; otherwise stop one keeper, and prune on "
-        "the other; if this node still refuses, run `mesh export`, and join again in a new home",
+        hint=f"after `mesh recover`, run that again here; otherwise {TWIN_REMEDY}",
     )
 
 
@@ -79,7 +89,7 @@ def check_open_work(
     """
     pruning = new.ledger.pruning
     assert pruning is not None
-    if not _reaches_floors(old, pruning):
+    if not reaches_floors(old, pruning):
         return
     for node in old.store.unfinished():
         yield
@@ -96,7 +106,8 @@ def check_open_work(
             )
 
 
-def _reaches_floors(old: EntryStore, pruning: Pruning) -> bool:
+def reaches_floors(old: EntryStore, pruning: Pruning) -> bool:
+    """Whether a log has had every entry that the pruning covers."""
     earlier, manifest = old.ledger.pruning, pruning.manifest
     # A manifest does not list the lanes that earlier prunings dropped.
     is_next = pruning.order.generation == (earlier.order.generation if earlier else 0) + 1

@@ -13,6 +13,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import SET, RegisterCell
 from crdt.classes import define, field
 from mesh.replica.replica import Replica
+from mesh.worknode.batches import batch_of
 from mesh.worknode.inputs import INPUT
 from mesh.worknode.node_profile import NO_SESSION, folder_of
 from mesh.worknode.reading import FieldReader, read_fields
@@ -23,11 +24,13 @@ from mesh.worknode.task_messages import RECIPIENTS
 from mesh.worknode.text import id_bytes, node_of
 from mesh.worknode.view import kind_of
 
-#: The key and the title of a task of `map`; see `mesh.api.sdk.mapping`.
+#: The key and the title of a task of `map` in 0.6.0, which did not record its batch.
 _MAP_KEY: Final = re.compile(rb"map:(.+):\d+", re.DOTALL)
 _MAP_TITLE: Final = re.compile(r"(.{1,30}?) \d+: ")
 #: With a longer name, the keys of later inputs may be hashed.
 _MAP_NAME_BYTES_MAX: Final = KEY_BYTES_MAX - len("map::") - 10
+_HASHED_KEY_BYTES: Final = 32
+_TITLE_CHARACTERS: Final = 30
 
 
 @define
@@ -44,7 +47,7 @@ class Ties:
         store, fields = self.replica.store, read_fields(self.replica, candidate)
         owners: list[Hashable] = [*_linked(fields, "blocks", "also_child_of")]
         if kind in CLAIMABLE:
-            owners.append(self._batch(candidate, fields))
+            owners.append(self.batch(candidate, fields))
             # The subtasks of a rejected breakdown are archived, but its goal's history names them.
             creator = store.origins[candidate].parent
             if candidate != self.subtree and kind_of(store, creator) in CLAIMABLE:
@@ -63,6 +66,7 @@ class Ties:
         kind = kind_of(store, item)
         yield from self._tied.pop(item, ())
         yield from _linked(fields, "depends_on", "also_child_of")
+        # That includes what its runs have created under a key; see `mesh.worknode.made_tasks`.
         for cell in fields.cells.values():
             if isinstance(cell, RegisterCell) and (named := node_of(cell.value)):
                 yield named
@@ -72,28 +76,37 @@ class Ties:
             # What an alert is about, and the link between a task and its revert.
             yield from _linked(fields, "related")
         if kind in CLAIMABLE:
-            yield from self._tied.pop(self._batch(item, fields), ())
+            yield from self._tied.pop(self.batch(item, fields), ())
             if fields.register(*STATUS) not in CLOSED:
                 yield from _linked(fields, "discovered_from")
             for (author, _), claim in store.task_state(item).claims.items():
                 for session in {claim.session or NO_SESSION, NO_SESSION}:
                     yield worknode_id(folder_of(store.root), CLASS_OWN, own_key(author, session))
 
-    def _batch(self, task: WorknodeId, fields: FieldReader) -> Hashable:
+    def batch(self, task: WorknodeId, fields: FieldReader) -> Hashable:
         """Return what identifies the task's map or ordered list; None if it is in neither."""
         store = self.replica.store
         parent, origin = store.parent(task), store.origins[task]
         if parent is not None and is_ordered(store, parent):
             return (parent,)
+        if (batch := batch_of(self.replica, task)) is not None:
+            # A map that 0.6.0 has begun may have been resumed, so both must give the same name.
+            is_long = len(name := batch.key.encode()) > _MAP_NAME_BYTES_MAX
+            return origin.parent, _as_titled(batch.key[:_TITLE_CHARACTERS]) if is_long else name
         if origin.key_class != CLASS_SHARED:
             return None
         keyed = _MAP_KEY.fullmatch(origin.key)
         if keyed and len(keyed[1]) <= _MAP_NAME_BYTES_MAX:
             return origin.parent, keyed[1]
-        titled = _MAP_TITLE.match(str(fields.stored(NS_PLAIN, "title")))
+        has_long_name = keyed or len(origin.key) == _HASHED_KEY_BYTES
+        titled = has_long_name and _MAP_TITLE.match(str(fields.stored(NS_PLAIN, "title")))
         if titled and fields.stored(NS_PLAIN, INPUT) is not None:
-            return origin.parent, titled[1]
+            return origin.parent, _as_titled(titled[1])
         return None
+
+
+def _as_titled(name: str) -> str:
+    return "".join(filter(str.isprintable, name)).replace(" ", "")
 
 
 def _linked(fields: FieldReader, *names: str) -> Iterator[WorknodeId]:

@@ -9,7 +9,9 @@ from crdt.cells import LOG, REGISTER
 from mesh.core.errors import Denied, Pruned
 from mesh.core.records import PutSnapshot
 from mesh.core.writes import Append, SetRegister
+from mesh.node.driver import Driver
 from mesh.replica.pruning import safeguards
+from mesh.replica.state.open_claims import OwnClaims
 from mesh.storage import SqliteStore
 from mesh.worknode.record import STUB
 from tests.mesh.node.pruned import add_tasks, agree, finish, invited, offline, prune, running, until
@@ -110,3 +112,21 @@ async def test_a_member_refuses_to_drop_open_work(tmp_path, monkeypatch):
         assert "open on this node" in b.prunings.attempt().error.message
         assert b.replica.store.exists(task)
         assert not b.prunings.holds_claims()
+
+
+async def test_the_swap_reads_no_task_that_stays(tmp_path, monkeypatch):
+    read, of, alone = [], OwnClaims.of, Driver.alone
+
+    async def watched(driver, *steps):
+        with monkeypatch.context() as patch:
+            patch.setattr(OwnClaims, "of", lambda claims, it: read.append(it) or of(claims, it))
+            return await alone(driver, *steps)
+
+    async with running(founded(tmp_path / "a")) as node:
+        gone, *staying = await add_tasks(node, 20, done=True)
+        # The old state takes in its queued changes, as that of a running node has long since.
+        assert node.replica.store.parent(gone) == node.replica.store.root
+        await add_tasks(node, 1)
+        monkeypatch.setattr(Driver, "alone", watched)
+        await prune(node, [gone])
+    assert set(read).isdisjoint(staying)

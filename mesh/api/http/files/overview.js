@@ -126,9 +126,10 @@ function metrics(summary) {
       `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(data) && `; ${landingCounts(data)}`]),
     figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
     figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
-    figure('Cost', ({ usage }) => costOf(usage) ?? '–', ({ usage }) => [
+    figure('Cost', ({ usage }) => costOf(usage) ?? '–', ({ usage, pruned }) => [
       usage.tokens == null ? 'no tokens reported' : `${compact(usage.tokens)} tokens`,
       usage.estimated_cost_usd == null ? usage.unpriced_runs > 0 && `, ${usage.unpriced_runs} unpriced` : ', estimated',
+      pruned && `; without ${plural(pruned.runs, 'pruned run')}${pruned.cost_usd > 0 ? ` for ${costOf(pruned)}` : ''}`,
     ]));
 }
 
