@@ -595,4 +595,12 @@ BREAKS: Final = (
         "is_confirmation and YES in answers",
         _agents("once"),
     ),
+    Break(
+        "swarms",
+        "a pruning removes what an open task has created under a key",
+        "mesh/replica/pruning/ties.py",
+        "if isinstance(cell, RegisterCell) and (named := node_of(cell.value)):",
+        "if kind != 'task' and isinstance(cell, RegisterCell) and (named := node_of(cell.value)):",
+        _agents("kept"),
+    ),
 )
