@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.mesh.features.imports.test_plans import PLAN, TEST_FIRST
+from tests.mesh.features.imports.test_plans import MERGED_STORY, PLAN, STORY, TEST_FIRST
 
 pytestmark = pytest.mark.integration
 
@@ -38,3 +38,14 @@ def test_following_the_advice_leaves_one_task_for_each_heading(running, tmp_path
     path.write_text(TEST_FIRST.replace("[ ] **Step 2", "[x] **Step 2"))
     assert running.ok("import", str(path))["created"] == 0
     assert [task["title"] for task in running.ok("ready")] == ["Task 2: Rates"]
+
+
+def test_following_the_advice_makes_one_task_of_tests_and_their_code(running, tmp_path):
+    (path := tmp_path / "tasks.md").write_text(STORY)
+    assert "under one heading" in running.run("import", str(path), "--in-order").stderr
+    path.write_text(MERGED_STORY)
+    advice = running.run("import", str(path), "--by-heading").stderr
+    running.ok(*advice.rpartition(": mesh ")[2].split())
+    (task,) = running.ok("ready")
+    description = running.ok("show", task["id"])["fields"]["description"]
+    assert "T001" in description and "T002" in description

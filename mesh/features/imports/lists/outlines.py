@@ -17,6 +17,10 @@ from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists import checkboxes, headings
 from mesh.features.imports.lists.criteria import criteria_in, take_criteria
+from mesh.features.imports.lists.failing_tests import (
+    heading_of_failing_tests,
+    step_of_failing_tests,
+)
 from mesh.features.imports.lists.markdown import RULE, SPEC_KIT_TASK, STRUCK, Block, Line, lines_of
 from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.table_rows import read_table
@@ -56,8 +60,11 @@ def read_outline(text: str, *, is_plan: bool = False, by_heading: bool = False) 
         heading.box = heading.box or headings.box_for(statuses)
     if is_plan:
         take_criteria(lines, blocks)
+        if tests := heading_of_failing_tests(lines, blocks):
+            parsed.doubts.append(_cannot_pass(tests))
+        elif not by_heading:
+            parsed.doubts += _doubts(blocks)
         headings.absorb_steps(blocks, whole)
-        parsed.doubts += () if by_heading else _doubts(blocks)
     else:
         parsed.likely_criteria = [box.title for _, box in criteria_in(lines)]
     bullets = [block for block in blocks if not block.is_heading or block.box is not None]
@@ -97,8 +104,18 @@ def _doubts(blocks: list[Block]) -> Iterator[str]:
             f"each box is a task that must pass the check alone, but {step.title[:60]!r} (line "
             f"{step.line}) looks like a part of one; for one task per heading, add --by-heading"
         )
+    elif step := step_of_failing_tests(blocks):
+        yield _cannot_pass(step)
     elif headings.names_tasks(blocks):
         yield "only boxes are tasks; to make one of each heading such as `Task 1`, add --by-heading"
+
+
+def _cannot_pass(tests: Block) -> str:
+    return (
+        f"each task must pass the check alone, but {tests.title[:60]!r} (line {tests.line}) asks "
+        "for tests that fail until a later step; put such tests under one heading with their "
+        "code, and import the plan again with --by-heading"
+    )
 
 
 def _make_items(bullets: list[Block], *, is_by_kiro: bool) -> None:

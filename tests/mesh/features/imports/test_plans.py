@@ -179,3 +179,38 @@ def test_a_file_without_headings_of_tasks_is_refused(text, name):
 )
 def test_a_plan_that_may_not_run_as_it_is_read_causes_a_doubt(text, count):
     assert len(read_list(text.encode(), "plan.md", in_order=True).doubts) == count
+
+
+STORY = """\
+## Phase 3: User Story 1
+### Tests for User Story 1 (OPTIONAL)
+- [ ] T001 [P] [US1] Contract test for total()
+### Implementation for User Story 1
+- [ ] T002 [US1] Implement total()
+"""
+MERGED_STORY = "".join(line for line in STORY.splitlines(True) if not line.startswith("###"))
+
+
+@pytest.mark.parametrize("is_by_heading", [False, True])
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        (STORY, 2),
+        ("## Phase 3.2: Tests First (TDD)\n- [ ] T004 POST /users\n## Core\n- [ ] T005 Users", 1),
+        ("# A\n## Unit tests\nThey must FAIL.\n- [ ] Totals\n## Cart\n- [ ] Totals", 2),
+        (STORY.replace("[ ] T001", "[x] T001"), None),
+        (MERGED_STORY, None),
+        ("## Implementation\n- [ ] Totals\n## Tests\n- [ ] Totals\n## Docs\n- [ ] Totals", None),
+        ("## Tests\n- [ ] Test that a bad login should fail with 401\n## Docs\n- [ ] Login", None),
+        ("## Tests first\n- [ ] Test totals\n- [ ] Implement totals\n## Docs\n- [ ] Totals", None),
+    ],
+)
+def test_a_heading_of_tests_before_their_code_causes_a_doubt(text, line, is_by_heading):
+    doubts = read_list(text.encode(), "plan.md", in_order=True, by_heading=is_by_heading).doubts
+    assert [f"(line {line})" in doubt for doubt in doubts] == ([True] if line else [])
+
+
+@pytest.mark.parametrize("title", ["Write a failing test", "Add tests for totals (must fail)"])
+def test_a_step_of_failing_tests_causes_a_doubt_without_any_heading(title):
+    (doubt,) = read_list(f"- [ ] {title}\n- [ ] Totals".encode(), "plan.md", in_order=True).doubts
+    assert title in doubt
