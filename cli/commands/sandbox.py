@@ -25,7 +25,7 @@ from mesh.core import sessions
 from mesh.core.errors import Precondition, UsageError
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity
-from mesh.worker import confinement, own_code
+from mesh.worker import confinement, own_code, result_caches
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.payers import declined
 from mesh.worker.agents.sessions import Session
@@ -139,7 +139,8 @@ def _as_check(app: App, words: Sequence[str], wrap: str | None) -> int:
         folder, marker = merger.worktree.folder, f"as-check-{os.getpid()}"
         inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
         argv = words or ("sh", "-c", str(git.check))
-        served = resources.enter_context(git.services.around(argv, inherited, watchdog))
+        prelude = resources.enter_context(result_caches.turned_off())
+        served = resources.enter_context(git.services.around(argv, inherited, watchdog, prelude))
         cell = resources.enter_context(confinement.current().cell(folder))
         watchdog.guard(marker)
         code = _run(*cell.command(*own_code.redirect(*served, folder)), folder, marker=marker)

@@ -80,14 +80,25 @@ class Services:
 
     @contextmanager
     def around(
-        self, argv: Sequence[str], environment: Mapping[str, str], watchdog: Watchdog
+        self,
+        argv: Sequence[str],
+        environment: Mapping[str, str],
+        watchdog: Watchdog,
+        prelude: str = "",
     ) -> Iterator[tuple[Sequence[str], Mapping[str, str]]]:
-        """Yield the command that runs *argv* with these services. Raises OSError."""
+        """
+        Yield the command that runs *argv* with these services. Raises OSError.
+
+        *prelude* is shell text that runs after the variables are set, and before `start`.
+        """
         if not self:
+            if prelude:
+                argv, environment = (*PREFIX, *argv), {**environment, SCRIPT: prelude}
             yield argv, environment
             return
         with _reserved_ports() as port, ExitStack() as resources:
-            argv, environment = (*PREFIX, *argv), {**environment, SCRIPT: self._script(port)}
+            script = self._script(port, prelude)
+            argv, environment = (*PREFIX, *argv), {**environment, SCRIPT: script}
             if self.start and not is_confined():
                 # Not in TMPDIR, which may be too long for the path of a socket. The names repeat,
                 # which bounds the watchdog's list.
@@ -106,13 +117,14 @@ class Services:
         before, found, after = output.rpartition(f"\n{_FAILED}\n")
         return before + after if found and self.start and not self.may_fail else None
 
-    def _script(self, port: int) -> str:
+    def _script(self, port: int, prelude: str) -> str:
         lines = [f"export MESH_PORT={port}"]
         for name, _, value in (entry.partition("=") for entry in self.variables):
             # The worker's own entry makes Python import from the worktree.
             kept = '"${PYTHONPATH:+$PYTHONPATH:}"' if name == "PYTHONPATH" else ""
             text = shlex.quote(_PORT.sub(str(port), value))
             lines.append(f"export {shlex.quote(name)}={kept}{text}")
+        lines.append(prelude)
         if self.start:
             ending = ":" if self.may_fail else f"printf '\\n{_FAILED}\\n' >&2; exit $code"
             start = shlex.quote(self.start)

@@ -6,6 +6,7 @@ import os
 import shlex
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -13,7 +14,7 @@ from attrs import define, evolve, field, frozen
 
 from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
-from mesh.worker import confinement, own_code
+from mesh.worker import confinement, own_code, result_caches
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.plain import Tail
 from mesh.worker.process import REDIRECTING, SupervisedProcess
@@ -88,6 +89,7 @@ class Shell:
         further: Mapping[str, str] | None = None,
         echo: Callable[[str], object] | None = None,
         starts: bool = False,
+        gives_verdict: bool = True,
     ) -> ShellResult:
         """
         Run *command* in *folder*: a string with `sh -c`, a sequence without a shell.
@@ -100,6 +102,7 @@ class Shell:
             further: Variables to add to the default.
             echo: Receives the output as it arrives, unmasked. The command then keeps the terminal.
             starts: Whether `start` runs first. If that fails, the result is its own.
+            gives_verdict: Whether tools' caches of results are turned off in the default.
 
         Raises:
             OSError: The program could not be started.
@@ -112,7 +115,11 @@ class Shell:
         services = self.services if starts else evolve(self.services, start=None)
         if environment is None:
             inherited = {k: v for k, v in os.environ.items() if k not in REDIRECTING}
-            with services.around(argv, {**inherited, **(further or {})}, self._watchdog) as served:
+            variables = {**inherited, **(further or {})}
+            with (
+                result_caches.turned_off() if gives_verdict else nullcontext("") as prelude,
+                services.around(argv, variables, self._watchdog, prelude) as served,
+            ):
                 code, output = self._run(*own_code.redirect(*served, folder), folder, echo)
         else:
             code, output = self._run(argv, environment, folder, echo)

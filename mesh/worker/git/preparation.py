@@ -7,6 +7,7 @@ import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -52,16 +53,17 @@ def prepare(
     versions = [(name, (worktree.repository.top / name).stat().st_ctime_ns) for name in names]
     environment = Environment(worktree, use, setup, (versions, shell.services.variables))
     is_kept = environment.is_possible
+    run_setup = partial(shell.run, setup, worktree.folder, gives_verdict=use.gives_verdict)
     if is_kept and may_reuse and not use.gives_verdict:
         if environment.restore():
             return None
-        if environment.restored and not shell.run(setup, worktree.folder).has_failed:
+        if environment.restored and not run_setup().has_failed:
             environment.keep(names)
             return None
         # Not every set-up can run over its own results.
         environment.discard()
         copies.copy_into(worktree, names)
-    if (result := shell.run(setup, worktree.folder)).has_failed:
+    if (result := run_setup()).has_failed:
         return result
     if is_kept:
         environment.keep(names)

@@ -38,9 +38,10 @@ def run_start_test(sandbox: Sandbox, folder: Path) -> None:
         shell = resources.enter_context(closing(Shell()))
         if sandbox.is_tested:
             planted = _plant(sandbox, resources)
-            probe = shell.run((sys.executable, "-IS", "-c", _PROBE, *planted), folder)
+            argv = (sys.executable, "-IS", "-c", _PROBE, *planted)
         else:
-            planted, probe = {}, shell.run(("/bin/sh", "-c", "echo ended $((6 * 7))"), folder)
+            planted, argv = {}, ("/bin/sh", "-c", "echo ended $((6 * 7))")
+        probe = shell.run(argv, folder, gives_verdict=False)
     if probe.has_failed or "ended 42" not in probe.output:
         raise sandbox.failure(" ".join(probe.output.split())[-300:] or f"it {probe.ending}")
     if reached := [name for word, name in planted.items() if f"reached <{word}>" in probe.output]:

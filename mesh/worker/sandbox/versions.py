@@ -38,7 +38,7 @@ def differences(folder: Path) -> list[str]:
     except (OSError, subprocess.SubprocessError):
         return []
     with closing(Shell(_ASK_S_MAX)) as shell:
-        answers = (_answers(outside), _answers(shell.run(script, top).output))
+        answers = (_answers(outside), _answers(shell.run(script, top, gives_verdict=False).output))
     return [
         f"`{command}` prints {theirs!r:.120} in the sandbox, but {ours!r:.120} outside; choose the "
         "version in a file of the repository, or show what chooses it: git config --add "

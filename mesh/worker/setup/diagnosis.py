@@ -125,7 +125,7 @@ def other_versions(wanted: Mapping[str, set[str]], shell: Shell, folder: Path) -
         name = command.split()[0].rstrip("3")
         if versions := wanted.get(name):
             own = f'PATH=.venv/bin:$PATH; {command} 2>&1 | grep -v "^Picked up"'
-            found = re.search(r"\d+\.\d+", shell.run(own, folder).output)
+            found = re.search(r"\d+\.\d+", shell.run(own, folder, gives_verdict=False).output)
             if found and versions.isdisjoint({found[0], found[0].partition(".")[0]}):
                 yield f"CI uses {name} {' or '.join(sorted(versions))}, but checks get {found[0]}"
 
@@ -169,7 +169,7 @@ def unnoticed_damage(merger: Merger, tip: str, note: Callable[[str], None]) -> I
         tree = edited(repository, tip, {path: empty})
         broken = repository.git("commit-tree", tree, "-p", tip, "-m", "Break a file")
         with throwaway(repository, broken) as worktree:
-            failed = prepare(worktree, merger.shell, merger.setup, Use.READER)
+            failed = prepare(worktree, merger.shell, merger.setup, Use.EXPERIMENT)
             shell = merger.shell.for_probe()
             run = failed or shell.run(str(merger.check), worktree.folder, starts=True)
             if not run.has_failed:

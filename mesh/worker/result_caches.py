@@ -1,0 +1,67 @@
+"""
+Keeping a tool's cache from giving a verdict.
+
+Some tools skip a test whose known inputs are unchanged, but a test may read more than they know.
+Their caches are outside the worktree, so cleaning it does not help. A script in front of each
+command turns them off. It runs inside any confinement and after `[env]`, so it extends the values
+that the command would have got, and passes on none that a sandbox withholds.
+"""
+
+from __future__ import annotations
+
+import secrets
+import shlex
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from mesh.worker.confinement import is_confined
+from mesh.worker.watchdog import delete_folder
+
+#: Shell text by tool. `$mesh_run` is unique, and `$mesh_temporary` is an empty folder, if needed.
+_REMEDIES: Final = {
+    # GOFLAGS=-count=1 would hide `go env -w`, and break a Makefile's `go build $(GOFLAGS)`.
+    # GODEBUG is part of a result's key since Go 1.23. Expiry also works before that, and for a
+    # command that drops the variable, but misses what other checks store meanwhile.
+    "Go": """
+        export GODEBUG="${GODEBUG:+$GODEBUG,}meshrun=$mesh_run"
+        if command -v go && git ls-files '*go.mod' | grep -q .; then go clean -testcache; fi
+    """,
+    "Turborepo": "export TURBO_FORCE=true",
+    "Nx": "export NX_SKIP_NX_CACHE=true",
+    "Gradle": 'export GRADLE_OPTS="${GRADLE_OPTS:+$GRADLE_OPTS }-Dorg.gradle.caching=false"',
+    "Maven": 'export MAVEN_OPTS="${MAVEN_OPTS:+$MAVEN_OPTS }-Dmaven.build.cache.enabled=false"',
+    # No variable sets its options. The command goes on to use the server that this starts.
+    "Bazel": """
+        if { [ -f MODULE.bazel ] || [ -f WORKSPACE ] || [ -f WORKSPACE.bazel ]; } &&
+            mesh_outputs=$(bazel info output_path || bazelisk info output_path)
+        then find "$mesh_outputs"/*/testlogs -name test.cache_status -delete; fi
+    """,
+    # In a folder that worktrees share, Cargo takes another one's newer build for this one's.
+    "Cargo": """
+        if env | grep -qE '^CARGO_(TARGET|BUILD_TARGET|BUILD_BUILD)_DIR=(/|[.][.]|[{]cargo)' ||
+            grep -qE '^ *(build[.])?(target|build)-dir' "${CARGO_HOME:-$HOME/.cargo}/config.toml"
+        then export CARGO_TARGET_DIR="$PWD/target" CARGO_BUILD_BUILD_DIR="$PWD/target"; fi
+    """,
+    # It keeps transformed files in TMPDIR, whatever else their transformer has read.
+    "Jest": """
+        if [ "$mesh_temporary" ] && git grep -qE 'jest|react-scripts' -- '*package.json'; then
+            export TMPDIR="$mesh_temporary"
+        fi
+    """,
+}
+
+
+@contextmanager
+def turned_off() -> Iterator[str]:
+    """Yield the shell text that turns those caches off for one command. Raises OSError."""
+    # A confined command has a temporary folder of its own.
+    folder = "" if is_confined() else tempfile.mkdtemp(prefix="mesh-")
+    values = f"mesh_run={secrets.token_hex(8)} mesh_temporary={shlex.quote(folder)}"
+    try:
+        yield "\n".join(("{", values, *_REMEDIES.values(), "} </dev/null >/dev/null 2>&1"))
+    finally:
+        if folder:
+            delete_folder(Path(folder))
