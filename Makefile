@@ -11,7 +11,7 @@ READY  := $(VENV)/.ready
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
-.PHONY: help setup generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools slow fuzz breaks seeds coverage mutants bench docs clean distclean
+.PHONY: help setup generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools newest-python slow fuzz breaks seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
@@ -22,6 +22,7 @@ help:
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
 	@echo "make sandbox-tools  install sandbox-runtime for make test-full and test-agents"
+	@echo "make newest-python  install the newest Python for make slow"
 	@echo "make slow    the long tests, with new seeds and examples (MINUTES=$(MINUTES))"
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
 	@echo "make coverage  measure coverage; make mutants: run mutation testing"
@@ -142,6 +143,15 @@ forge-tools: $(READY)
 	@if command -v npm >/dev/null && [ ! -e $(FORGE_DIR)/node_modules/@octokit/openapi ]; then \
 	  npm install --prefix $(FORGE_DIR) --ignore-scripts --no-audit --no-fund @octokit/openapi@24.0.0; fi
 
+# The newest Python with what the SDK's tests need, about 500 MB. Without it their run on it skips.
+NEWEST_DIR := $(VENV)/newest
+
+newest-python: $(READY)
+	@if command -v micromamba >/dev/null; then \
+	  micromamba create -q -y -p $(abspath $(NEWEST_DIR)) -c conda-forge python pip && \
+	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile --editable . httpx hypothesis \
+	    ipykernel numpy 'pydantic-ai-slim[anthropic,openai]' pytest pytest-timeout pytest-trio; fi
+
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)
 	@$(PIP) install --editable '.[fuzz]' || echo "no fuzzer for this Python: not fuzzed" >&2
@@ -149,7 +159,7 @@ $(VENV)/.fuzz: $(READY)
 
 # Tests are handed out one by one and in order, so that the campaigns come last (tests/tiers.py).
 # A separate cache, so that `pytest --last-failed` reruns only the other tiers.
-slow: $(READY) $(VENV)/.fuzz forge-tools sandbox-tools
+slow: $(READY) $(VENV)/.fuzz forge-tools sandbox-tools newest-python
 	$(PYTEST) --dist load --maxschedchunk=1 -m 'slow or hypothesis' --hypothesis-profile=slow \
 	  --minutes=$(MINUTES) --timeout=3600 --ignore=tests/mutants \
 	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml
