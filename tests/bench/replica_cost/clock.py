@@ -9,9 +9,11 @@ their time is left out.
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -34,13 +36,16 @@ class CpuClock(trio.abc.Clock, trio.abc.Instrument):
 
     def __init__(self) -> None:
         self.slow, self.is_outside = 1.0, ContextVar("is_outside", default=False)
+        # Other threads read this clock too, so `time.thread_time` will not do.
+        loop = time.pthread_getcpuclockid(threading.get_ident())
+        self._loop_cpu_s = partial(time.clock_gettime, loop)
         self._now_s = self._skipped_s = 0.0
         self._excluded_s = time.process_time()
         self._threads = 0
-        #: The thread's CPU time when the running step of an outside task began.
+        #: The loop's CPU time when the running step of an outside task began.
         self._step_s: float | None = None
-        #: The thread's CPU time and the excluded time when this pass of the event loop began.
-        self._pass = time.thread_time(), self._excluded_s
+        #: The loop's CPU time and the excluded time when this pass of the event loop began.
+        self._pass = self._loop_cpu_s(), self._excluded_s
         self._has_node_run, self._is_idle = True, False
 
     def replace_system_clocks(self) -> None:
@@ -52,8 +57,9 @@ class CpuClock(trio.abc.Clock, trio.abc.Instrument):
 
     def cpu_s(self) -> float:
         """Return the node's CPU time so far."""
-        step_s = 0.0 if self._step_s is None else time.thread_time() - self._step_s
-        return time.process_time() - self._excluded_s - step_s
+        began_s, excluded_s = self._step_s, self._excluded_s
+        step_s = 0.0 if began_s is None else self._loop_cpu_s() - began_s
+        return time.process_time() - excluded_s - step_s
 
     def waiting_for(self, function: Callable[..., Awaitable[Any]], takes_s: float = 0.0) -> Any:
         """Wrap a *function* that waits for a thread, so that no time is skipped meanwhile."""
@@ -90,17 +96,17 @@ class CpuClock(trio.abc.Clock, trio.abc.Instrument):
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         self._is_idle = False
         if task.context.get(self.is_outside):
-            self._step_s = time.thread_time()
+            self._step_s = self._loop_cpu_s()
         else:
             self._has_node_run = True
 
     def after_task_step(self, _: trio.lowlevel.Task) -> None:
         if self._step_s is not None:
-            self._excluded_s += time.thread_time() - self._step_s
+            self._excluded_s += self._loop_cpu_s() - self._step_s
             self._step_s = None
 
     def before_io_wait(self, _: float) -> None:
-        (began_s, excluded_s), now_s = self._pass, time.thread_time()
+        (began_s, excluded_s), now_s = self._pass, self._loop_cpu_s()
         if not self._has_node_run:
             self._excluded_s = excluded_s + now_s - began_s
         self._pass, self._has_node_run = (now_s, self._excluded_s), False
