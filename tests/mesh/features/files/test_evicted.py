@@ -7,6 +7,7 @@ from mesh.core.errors import DamagedRecord
 from mesh.features.files import replication
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
+from mesh.features.tasks import reconciler
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
@@ -65,6 +66,38 @@ async def test_an_evicted_file_with_too_few_copies_is_copied(tmp_path):
         await evict(ben, file)
         async with replicating(ben):
             assert await wait_for_copies(anna, file, 2) == ["anna", "ben"]
+
+
+async def test_a_late_file_does_not_have_its_evicted_task_reconciled(tmp_path, monkeypatch):
+    settled = []
+
+    async def settle(_, item):
+        settled.append(item)
+
+    monkeypatch.setattr(reconciler, "settle", settle)
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        done, running = await anna.new("done"), await anna.new("running")
+        await anna.do("done", node=done)
+        await reconciler.reconcile(anna.node)
+        await evict(anna, {"id": done})
+        settled.clear()
+        for task in (done, running):
+            await attach(anna, task, b"log")
+        await reconciler.reconcile(anna.node)
+        assert id_bytes(running) in settled
+        assert id_bytes(done) not in settled
+
+
+async def test_the_review_pauses_longer_only_after_many_changes(tmp_path, monkeypatch):
+    monkeypatch.setattr(replication, "ENTRY_FILES_MAX", 2)
+    async with mesh_of(tmp_path) as mesh:
+        replicator = Replicator(mesh.anna.node, FileStorage.of(mesh.anna.node))
+        await replicator.review()
+        for count, pause_s in ((3, replication.GATHER_S), (1, None)):
+            for number in range(count):
+                await attach(mesh.anna, "/", b"%d of %d" % (number, count))
+            assert await replicator.review() == pause_s
 
 
 async def test_sweeps_get_rarer_as_the_items_grow(tmp_path, monkeypatch):
