@@ -82,7 +82,7 @@ KEPT = (
     "cli/commands/test_join.py::test_offline_writes_replicate_when_the_node_starts",
     "cli/test_task_commands.py",
     "mesh/api/sdk/test_contract.py",
-    "mesh/api/sdk/test_guide.py::test_the_readmes_program_runs",
+    "mesh/api/sdk/test_guide.py::test_the_readmes_swarm_runs",
     "mesh/worker/git/test_commands.py::test_a_linked_backlog_is_landed_by_an_uncommitted_script",
     "released/test_homes.py",
     # Packages and guarantees that would otherwise have few tests or none.
