@@ -267,7 +267,9 @@ def _is_waiting(record: Worknode, holder: Step | None) -> bool:
 def _after_pruning(store: Store, node: WorknodeId, row: Row, kind: str) -> Row:
     if kind == STUB:
         return evolve(row, is_stub=True, parked=None, is_goal=False, has_race=False)
-    if (checked := checked_task(store, node)) and is_stub(store, checked):
+    # The origin is on disk. It names the parent, unless the item was moved.
+    may_check_stub = store.worknodes[node].moves or (row.parent and is_stub(store, row.parent))
+    if may_check_stub and (checked := checked_task(store, node)) and is_stub(store, checked):
         # No verdict could have an effect. It waits until the reconciler has cancelled it.
         return evolve(row, needs=row.needs | {checked})
     return evolve(row, late_needs=frozenset(late_dependencies(store, node))) if row.needs else row

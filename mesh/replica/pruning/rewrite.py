@@ -178,8 +178,7 @@ class Rewrite:
         for wanted in self.catch_up():
             assert wanted is None, "entries that arrive after a loan are stored whole"
         self._copy_proofs()
-        self._records.append(snapshot.dump(self.new, rules=RULES_VERSION))
-        self._commit()
+        self._save_snapshot()
         self._late.named.update(self.replica.startup_rows.items_in(self.new))
         secrets = self.secrets()
         for_repair = set_aside_stubs(self.replica, self.new, self._late, secrets)
@@ -323,8 +322,15 @@ class Rewrite:
         self.new.claims.refresh()
 
     def _evict(self) -> Steps[None]:
+        """Move finished items to disk, so that neither memory nor `finish` has all of them."""
         for _ in prepare_snapshot(self.new):
             yield None
+        self._save_snapshot()
+        yield None
+
+    def _save_snapshot(self) -> None:
+        self._records.append(snapshot.dump(self.new, rules=RULES_VERSION))
+        self._commit()
 
     def _commit(self) -> None:
         self.target.commit(self._records)

@@ -56,6 +56,22 @@ async def test_offline_work_is_as_old_as_its_arrival(days, mesh):
     assert not kept(anna, survey)
 
 
+@pytest.mark.full
+async def test_an_arrival_by_a_wrong_clock_does_not_hold_work_for_ever(mesh):
+    anna, ben = mesh.anna, await mesh.join("ben")
+    task = await finished(ben)
+    await mesh.agree(anna, ben)
+    replica = anna.node.replica
+    entries = [replica.entry_store.read(replica.table.last)]
+    assert replica.arrivals.note(entries, anna.node.now().wall_ms + 365 * DAY_MS)
+    await prune(anna)
+    assert kept(anna, task)
+    await ben.new("the next write")
+    await mesh.agree(anna, ben)
+    await prune(anna)
+    assert not kept(anna, task)
+
+
 async def test_a_lone_keeper_prunes_nothing_for_a_jump_of_its_clock(days, mesh):
     await prune(mesh.anna, older_than="3d", daily=True)
     task = await finished(mesh.anna)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 import trio
@@ -143,3 +144,35 @@ async def test_health_names_the_command_that_lets_held_back_work_go(mesh):
     assert await held_back(anna) == []
     await prune(anna)
     assert kept(anna, *batch, maker, made) == []
+
+
+async def test_pruning_an_archived_subtree_by_name_keeps_what_a_task_has_made(mesh):
+    anna = mesh.anna
+    calls, maker = await anna.new("Calls", kind="swarm"), await anna.new("maker")
+    await anna.do("claim", node=maker)
+    made = await finished(anna, key="made", under=calls, made_by=maker)
+    other = await finished(anna, under=calls)
+    await anna.do("archive", node=calls)
+    await prune(anna, node=calls)
+    assert kept(anna, made, other) == [made]
+
+
+@pytest.mark.full
+async def test_a_failed_child_of_a_finished_task_keeps_no_sibling(tmp_path):
+    async def call(task):
+        if task.input == 0:
+            raise sdk.Fail("no text")
+
+    async def coordinate(task):
+        with suppress(sdk.TaskFailed):
+            await task.map("calls", range(3), under=calls)
+
+    async with served(tmp_path / "a") as home, sdk.connect(home=home) as m:
+        calls, reports = [await m.create(title, kind="swarm") for title in ("Calls", "Reports")]
+        await m.create("Report", under=reports)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lambda: m.serve(call, under=calls))
+            await m.serve(coordinate, under=reports, until_empty=True)
+            nursery.cancel_scope.cancel()
+        pruned = await m.ask("prune", **ALL)
+        assert (pruned["kinds"]["task"], pruned["staying"]) == (3, {"failed": 1})

@@ -70,3 +70,16 @@ async def test_reports_and_audits_have_the_pruned_runs_and_cost(mesh):
     assert "1 run, $3.00" in access.audit(await anna.do("audit", what=other))
     assert (await anna.do("report", node=shop, since="0s"))["pruned"] is None
     assert (await anna.do("report", node=await anna.new("New", kind="project")))["pruned"] is None
+
+
+async def test_no_cursor_skips_an_event_without_a_reset(mesh):
+    anna = mesh.anna
+    await finished(anna)
+    before_ms = await moment()
+    await finished(anna)
+    await prune(anna, older_than="0s", before_ms=before_ms)
+    last = cursor_of(anna)
+    first = anna.node.pruner.store.events(0, 1)[0].cursor
+    assert 1 < first <= last
+    for cursor in range(last + 1):
+        assert await resets(anna, cursor) == (cursor < first - 1)
