@@ -19,6 +19,8 @@ _T = TypeVar("_T")
 #: How long the work runs before the node gets a turn. No shorter than a batch, so that the rewrite
 #: gains on a busy node's log.
 SLICE_S: Final = 0.05
+#: The node's turns between two slices. A call takes about ten, and would wait a slice for each.
+_TURNS_MAX: Final = 16
 
 
 async def in_slices(
@@ -37,7 +39,7 @@ async def in_slices(
     entry_store = entry_store or driver.engine.replica.entry_store
     answer: object = None
     while True:
-        await trio.lowlevel.checkpoint()
+        await _give_way()
         await driver.readers.settled()
         if driver.engine.replica.entry_store is not entry_store:
             raise reloaded()
@@ -51,6 +53,15 @@ async def in_slices(
             result: _T = end.value
             return result
         answer = None if wanted is None else await driver.request(partial(FetchKept, wanted=wanted))
+
+
+async def _give_way() -> None:
+    """Let calls finish, but keep a busy node from slowing the work down further."""
+    until_s = perf_counter() + SLICE_S / 2
+    for _ in range(_TURNS_MAX):
+        await trio.lowlevel.checkpoint()
+        if perf_counter() >= until_s:
+            return
 
 
 def reloaded() -> Unavailable:

@@ -82,7 +82,7 @@ class _Watch:
             ]
             try:
                 while True:
-                    await self.timed(session.ask("peers"))
+                    await self.timed(session.ask("heartbeats"))
                     await asyncio.sleep(0.05)
             finally:
                 for task in serving:

@@ -27,7 +27,7 @@ from mesh.api import calls
 from mesh.api.socket import client
 from mesh.core.errors import Unavailable
 from mesh.node import clock as node_clock
-from mesh.node import commit_thread, inbox
+from mesh.node import commit_thread, inbox, sliced_work
 from mesh.observe import masking, processes
 from mesh.observe.process_tree import ProcessTree
 from mesh.operations import timeslice
@@ -76,7 +76,7 @@ def _seeded(night):
         (trio_run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
         (trio_run, "_r", random.Random(night.seed)),
         (node_clock, "time", SimpleNamespace(time_ns=lambda: int(clock.wall() * 1e9))),
-        *((module, "perf_counter", clock.now) for module in (calls, inbox, timeslice)),
+        *((module, "perf_counter", clock.now) for module in (calls, inbox, sliced_work, timeslice)),
         # A slice begins at the real `perf_counter`, which is the machine's uptime.
         (timeslice, "SLICE_S", math.inf),
         # The node's threads and processes, which would make the order a matter of speed.

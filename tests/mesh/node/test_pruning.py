@@ -9,6 +9,7 @@ from crdt.cells import LOG, REGISTER
 from mesh.core.errors import Denied, Pruned
 from mesh.core.records import PutSnapshot
 from mesh.core.writes import Append, SetRegister
+from mesh.node import sliced_work
 from mesh.node.driver import Driver
 from mesh.replica.pruning import safeguards
 from mesh.replica.state.open_claims import OwnClaims
@@ -130,3 +131,19 @@ async def test_the_swap_reads_no_task_that_stays(tmp_path, monkeypatch):
         monkeypatch.setattr(Driver, "alone", watched)
         await prune(node, [gone])
     assert set(read).isdisjoint(staying)
+
+
+async def test_a_call_waits_for_one_slice_and_not_for_one_at_each_checkpoint(tmp_path, monkeypatch):
+    now_s = [0.0]
+
+    def slices():
+        for _ in range(20):
+            now_s[0] += 1
+            yield
+
+    monkeypatch.setattr(sliced_work, "perf_counter", lambda: now_s[0])
+    async with running(founded(tmp_path / "a")) as node, trio.open_nursery() as nursery:
+        nursery.start_soon(node.pruner.work, slices())
+        for _ in range(24):
+            await trio.lowlevel.checkpoint()
+        assert 1 <= now_s[0] <= 2
