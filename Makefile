@@ -150,7 +150,8 @@ newest-python: $(READY)
 	@if command -v micromamba >/dev/null; then \
 	  micromamba create -q -y -p $(abspath $(NEWEST_DIR)) -c conda-forge python pip && \
 	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile --editable . httpx hypothesis \
-	    ipykernel numpy 'pydantic-ai-slim[anthropic,openai]' pytest pytest-timeout pytest-trio; fi
+	    ipykernel numpy 'pydantic-ai-slim[anthropic,openai]' pytest pytest-timeout pytest-trio \
+	    ruff uvicorn; fi
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)

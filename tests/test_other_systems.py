@@ -84,4 +84,5 @@ def test_the_sdk_works_with_256_open_files(passes):
 def test_the_sdk_works_on_the_newest_python(passes):
     if not NEWEST.exists():
         pytest.skip("needs `make newest-python`")
-    passes(SDK, python=NEWEST)
+    # Hypothesis misreads that Python's reference counts, and warns of its own generator.
+    passes((*SDK, "-W", "ignore:It looks like `register_random` was passed"), python=NEWEST)

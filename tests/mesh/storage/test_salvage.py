@@ -186,13 +186,14 @@ def test_missing_database_yields_nothing(tmp_path: Path) -> None:
 
 
 def test_lost_first_page_is_substituted(path: Path) -> None:
+    before = {child.name for child in path.parent.iterdir()}
     with path.open("r+b") as file:
         file.write(bytes(4096))
     salvaged = salvage(path)
     assert salvaged.entries == ENTRIES
     assert salvaged.pending == [(3, b"row")]
     assert salvaged.unreadable == 0
-    assert sorted(child.name for child in path.parent.iterdir()) == ["mesh.db"]
+    assert {child.name for child in path.parent.iterdir()} == before
 
 
 @pytest.mark.parametrize(

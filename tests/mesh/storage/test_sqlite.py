@@ -76,7 +76,9 @@ def test_everything_is_there_after_reopening(path: Path) -> None:
     with SqliteStore(path) as store:
         store.commit(ONE_OF_EACH)
         before = state(store)
-    assert not path.with_name("mesh.db-wal").exists()
+    # The main file alone is complete, also where SQLite keeps the log.
+    for suffix in ("-wal", "-shm"):
+        path.with_name(path.name + suffix).unlink(missing_ok=True)
     with SqliteStore(path) as store:
         assert state(store) == before
         assert store.check() == []

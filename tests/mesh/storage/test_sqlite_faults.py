@@ -15,6 +15,7 @@ from mesh.core.errors import StorageError
 from mesh.core.records import PutEvents, PutMeta
 from mesh.storage import schema, sqlite, transaction
 from mesh.storage.schema import repair_marker
+from mesh.storage.side_readers import stands_alone
 from mesh.storage.sqlite import SqliteStore
 from mesh.storage.wal import heal, lost_commits, wal_of
 from tests.mesh.storage.conformance import ONE_OF_EACH, a_node, an_event, put, state
@@ -102,7 +103,7 @@ def test_store_that_cannot_open_a_second_file_leaks_none(
     assert caught.value.message == message
     assert str(path) in caught.value.hint
     assert next_descriptor() == used, "the connection that writes is closed"
-    assert not wal_of(path).exists()
+    assert stands_alone(path)
     with SqliteStore(path) as again:
         assert state(again) == before
 
