@@ -138,7 +138,7 @@ async def test_a_reader_that_opens_just_before_the_rename_costs_no_write(tmp_pat
     [(Rewrite, "_store", False), (SqliteStore, "copy_local_data", False), (Path, "replace", True)],
 )
 async def test_a_full_disk_leaves_the_old_database(tmp_path, monkeypatch, owner, name, reloads):
-    def fail(*_):
+    def fail(*_, **__):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     async with running(founded(tmp_path / "a")) as node:

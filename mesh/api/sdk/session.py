@@ -87,7 +87,11 @@ class Session(Aliases):
         task, era, link = os.environ.get("MESH_TASK_ID"), None, self.state.link
         if (run := CURRENT.get()) is not None and not run.is_settled:
             task, era = run.id, run.scope.innermost().era
-        if task is None or not await link.has_runs():
+        try:
+            if task is None or not await link.has_runs():
+                return {}
+        except Denied:
+            # A confined command may not ask that. The node knows its task by its session.
             return {}
         is_step = era is not None and operation == "values_create"
         return {"made_by": task, "era": str(era)} if is_step else {"made_by": task}

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 import trio
 
 import mesh as sdk
 from mesh.core.sessions import Process, of_process
+from mesh.storage.home import Home
+from mesh.worker.confinement import Seat
+from mesh.worker.sandbox import node_socket
+from mesh.worker.sandbox.relay import Relay
 from tests.mesh.api.sdk.test_connection import served
 from tests.mesh.features.pruning.test_policy import finish, finished, kept, mesh, prune
 
@@ -176,3 +180,16 @@ async def test_a_failed_child_of_a_finished_task_keeps_no_sibling(tmp_path):
             nursery.cancel_scope.cancel()
         pruned = await m.ask("prune", **ALL)
         assert (pruned["kinds"]["task"], pruned["staying"]) == (3, {"failed": 1})
+
+
+async def test_a_confined_program_still_creates_under_a_key(tmp_path, monkeypatch):
+    async with served(tmp_path / "a") as home, sdk.connect(home=home) as m:
+        task = await m.create("maker")
+        await m.claim(task)
+        (tmp_path / "seat").mkdir()
+        with closing(Relay()) as relay:
+            seat = Seat(of_process("worker-1", Process(1, "1")), "1:1", task.id)
+            node_socket.serve(relay, tmp_path / "seat", Home(home), seat)
+            monkeypatch.setenv("MESH_TASK_ID", task.id)
+            async with sdk.connect(home=tmp_path / "seat") as confined:
+                assert not (await confined.create("part", under=task, key="a"))["existed"]
