@@ -67,8 +67,10 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
         count = "any number of machines" if "id" in data else "one machine"
         app.note(f"{TICKET_NOTE} {data['expires_at']}, for {count}: mesh join TICKET")
         if "id" in data:
-            others = access.member_names(data["admitters"]) or "no other member yet"
-            app.note(f"while this node is off, they are admitted by {others}")
+            if others := access.member_names(data["admitters"]):
+                app.note(f"while this node is off, they are admitted by {others}")
+            else:
+                app.note("no other member can admit them yet, so keep this node running")
             app.note(f"to stop new joins: mesh revoke {data['id'][:8]}")
         if not args.get("no_address") and not any(flags.values()):
             status = app.call("status")

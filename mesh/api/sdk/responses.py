@@ -81,7 +81,7 @@ def _call(response: Any) -> Call:
     if highest := max(_token_counts(plain), default=0):
         doubt = f"the usage of a {kind} has an unknown format"
         return Call(model, provider, {"output_tokens": highest}, doubt)
-    return Call(model, provider, dict(UNKNOWN_TOKENS), f"a {kind} has no usage")
+    return Call(model, provider, dict(UNKNOWN_TOKENS), f"this {kind} has no usage")
 
 
 def _plain(value: Any, depth: int = 0) -> Any:

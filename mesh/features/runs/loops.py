@@ -341,7 +341,7 @@ def _warn_if_unpriced(context: Context, model: str) -> None:
         context.warn(
             f"the price of the model {model!r:.60} is unknown, so its estimate is ${fresh:g} "
             f"for a million input tokens and ${output:g} for output; pass `provider` or `cost` to "
-            "task.spend, or for a free model: git config --global mesh.freeModel NAME"
+            "task.spend, or for a free model: git config --global --add mesh.freeModel NAME"
         )
 
 
