@@ -39,6 +39,7 @@ class Researcher(NamedTuple):
 
 class PrunedNight(AgentsNight):
     COMMAND = "python -m tests.nights --pruned"
+    SKILLS = ()
 
     def __init__(self, seed, folder, kinds=None):
         super().__init__(seed, folder, kinds)

@@ -26,6 +26,8 @@ class SwarmNight(World):
 
     COMMAND = "python -m tests.nights --swarm"
     HANDLER = programs.Handler
+    #: Those of the workers. With None, they take any task.
+    SKILLS = None
 
     def __init__(self, seed, folder, kinds=None):
         super().__init__(seed, folder)

@@ -157,7 +157,7 @@ async def work(night, program, session):
         return night.HANDLER(night, program, task).run_plainly()
 
     async def loop():
-        async for task in session.work():
+        async for task in session.work(skills=night.SKILLS):
             async with task:
                 task.result = await handle(task)
 
@@ -166,7 +166,8 @@ async def work(night, program, session):
             for _ in range(worker.jobs):
                 nursery.start_soon(loop)
     else:
-        await session.serve(handle if worker.kind == "async" else handle_plainly, jobs=worker.jobs)
+        handler = handle if worker.kind == "async" else handle_plainly
+        await session.serve(handler, jobs=worker.jobs, skills=night.SKILLS)
 
 
 async def submit(night, program, session):
