@@ -9,6 +9,7 @@ trio would do it.
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Callable
 from types import TracebackType
 from typing import Final, Self
@@ -42,6 +43,7 @@ class Interruption:
         self._earlier = self._task.cancelling() if self._task else 0
         self._call: asyncio.Handle | None = None
         self._has_cancelled_task = self._is_given_time = False
+        self._raised: weakref.ref[BaseException] | None = None
 
     @property
     def has_begun(self) -> bool:
@@ -64,6 +66,20 @@ class Interruption:
             self._scope.deadline = anyio.current_time() + CLEAN_UP_S
         else:
             self._cancel_task_in(CLEAN_UP_S)
+
+    def cancel_after(self, raised: BaseException) -> None:
+        """Follow `cancel_later`: cancel the block as soon as it has swallowed *raised*."""
+        if self._task is None:
+            self._scope.cancel()
+            return
+        # Only the exception's lifetime shows from outside whether clean-up is still going on.
+        loop = self._task.get_loop()
+        self._raised = weakref.ref(raised, lambda it: loop.call_soon_threadsafe(self._end_time, it))
+
+    def _end_time(self, dropped: weakref.ref[BaseException]) -> None:
+        if dropped is self._raised:
+            self._is_given_time = False
+            self.cancel()
 
     def _cancel_task_in(self, delay_s: float) -> None:
         assert self._task is not None
@@ -91,6 +107,7 @@ class Interruption:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
+        self._raised = None
         if self._call is not None:
             self._call.cancel()
         self.has_overrun |= self._scope.deadline <= anyio.current_time()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
+import sys
 import traceback
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, nullcontext, suppress
@@ -41,6 +42,9 @@ RELEASE_S_MAX: Final = 5.0
 #: How long a failed run waits for the steps that are running beside its error. A long model call.
 SIBLINGS_S_MAX: Final = 120.0
 _SIBLINGS_POLL_S: Final = 0.05
+#: Nested `except` and `finally` clauses in which a call raises `Stopped` again. More are taken for
+#: a retry by recursion, which pays for a call each time.
+_CLEAN_UPS_MAX: Final = 3
 #: The run whose handler or block the calling code belongs to.
 CURRENT: Final[ContextVar[Run | None]] = ContextVar("mesh run", default=None)
 STOPPED_HINT: Final = "let this exception end the task's block or handler"
@@ -185,16 +189,17 @@ class Run:
         self._handle(events.Interrupted())
         for scope in self.scope.innermost().lineage():
             scope.is_spoilt = True
+        stop = Stopped(message, hint=STOPPED_HINT)
         if self._interruption is not None:
             self._interruption.cancel_later()
             if self.attempt.must_terminate:
-                self._interruption.cancel()
-        return Stopped(message, hint=STOPPED_HINT)
+                self._interruption.cancel_after(stop)
+        return stop
 
     @contextmanager
     def halting(self, *, at_once: bool = False) -> Iterator[None]:
         """Around a call on the task: end code that has ignored `Stopped` before, for certain."""
-        is_for_certain = at_once or self.has_met_stop
+        is_for_certain = at_once or (self.has_met_stop and not _is_cleaning_up())
         try:
             yield
         except Stopped as stop:
@@ -435,6 +440,9 @@ class Run:
         # A block that is left from outside is released as if it had not begun.
         has_run = self.origin is Origin.SERVE and self._began_s is not None
         call = final_call(self.id, report, folder=None, has_run=has_run)
+        if call is not None and report.outcome is Outcome.TASK_FAILED:
+            # Unlike a command's output, a handler's reason is stored as it is.
+            call = Call(call.operation, {**call.arguments, "reason": report.text})
         if self.is_from_loop and not self._has_archived_itself:
             # A withdrawn claim may still stand.
             call = call or Call("release", {"node": self.id})
@@ -442,6 +450,15 @@ class Run:
                 self._handle(events.ClaimChanged(lost))
         elif call is not None:
             await self.claims.polled.end_directly(call)
+
+
+def _is_cleaning_up() -> bool:
+    """Whether the calling code is handling a `Stopped`, which it so has not ignored."""
+    error, chain = sys.exception(), {}
+    while error is not None and id(error) not in chain:
+        chain[id(error)] = any(isinstance(it, Stopped) for it in failures.members(error))
+        error = error.__context__
+    return 0 < sum(chain.values()) <= _CLEAN_UPS_MAX
 
 
 async def even_if_cancelled(send: Callable[[], Awaitable[object]]) -> None:

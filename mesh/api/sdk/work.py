@@ -328,14 +328,14 @@ class Task(ClaimedTask):
                 cache_write_1h_tokens=cache_write_1h_tokens,
             )
 
-    def ask(
+    async def ask(
         self,
         text: str,
         *,
         again: bool = False,
-        timeout: Duration | None = None,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - of the question, not of this call
         default: Any = None,
-    ) -> Coroutine[Any, Any, Any]:
+    ) -> Any:
         """
         Return a person's answer to the question *text*.
 
@@ -348,7 +348,8 @@ class Task(ClaimedTask):
             timeout: Like *again*, and close the question after this long.
             default: What is returned after the timeout.
         """
-        return self._halting(self._question(text, again=again, timeout=timeout, default=default))
+        question = self._question(text, again=again, timeout=timeout, default=default)
+        return await self._halting(question)
 
     def confirm(self, text: str, timeout: Duration | None = None) -> Coroutine[Any, Any, bool]:
         """
