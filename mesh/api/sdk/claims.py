@@ -14,6 +14,7 @@ from mesh.api.sdk.link import Link
 from mesh.api.sdk.queues import NodeQueue, PolledQueue, Watched
 from mesh.core.errors import MeshError
 from mesh.core.workers import ClaimState
+from mesh.operations.arguments import ITEMS_MAX
 
 #: A block is watched once it has run this long, so a short one needs no call for that.
 WATCH_AFTER_S: Final = 0.5
@@ -26,6 +27,9 @@ _ENDED_BY: Final = {
     "fail": ClaimState.FAILED,
     "release": ClaimState.RELEASED,
 }
+#: The attempts, by task, that the closed sessions of this process have kept. The key is that of
+#: `Claims._agent`. The node takes them for a living program's, so it has to be told otherwise.
+_left: Final[dict[tuple[object, ...], dict[str, int]]] = {}
 
 
 class Holder(Protocol):
@@ -109,6 +113,23 @@ class Claims:
     def _drop_idle(self, task: str) -> None:
         if idle := self._idle.pop(task, None):
             idle.is_held = False
+        _left.get(self._agent, {}).pop(task, None)
+
+    @property
+    def _agent(self) -> tuple[object, ...]:
+        return self.link.home, self.link.caller.named, self.link.caller.owner
+
+    def close(self) -> None:
+        """Leave a named session's claims to this process's next loop of that name."""
+        if kept := {it.id: it.attempt for it in self._idle.values() if it.is_held}:
+            left = _left.pop(self._agent, {}) | kept
+            _left[self._agent] = dict([*left.items()][-ITEMS_MAX:])
+
+    async def disown_left(self) -> None:
+        """Tell the node that no program works on what `close` has left, so that it is offered."""
+        if (left := _left.pop(self._agent, None)) and await self.link.has_loops():
+            with suppress(MeshError):
+                await self.link.repeated("loop_watch", claims=[[*it] for it in left.items()])
 
     def begin(self, run: Running) -> None:
         """Have *run* told if its claim is lost or it must stop, until `end`."""

@@ -62,6 +62,7 @@ class Loop:
 
         Return none if the loop is drained, or if none remain with `until_empty`.
         """
+        await self.claims.disown_left()
         queue, breaker = await self.claims.queue(), self._breaker
         job, identity = str(next(self._requests)), await self._identity()
         while not self.is_draining:

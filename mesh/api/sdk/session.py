@@ -302,6 +302,7 @@ class Session(Aliases):
                 for server in self.state.servers:
                     group.start_soon(server.stop)
         self.state.close_loops()
+        self.state.claims.close()
         for other in list(self.state.others):
             await other.leave()
         self.state.abandoned += self.state.streams

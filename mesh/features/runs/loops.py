@@ -248,9 +248,10 @@ async def watch(context: Context, args: LoopWatchArgs) -> list[RunState]:
     """Wait until one of the runs must stop, or one of the plain claims has ended."""
     owner = _Owner(read_process(args["owner"] or ""))
     runs, claims = _attempts(context, args["runs"]), _attempts(context, args["claims"])
-    tasks = [task for task, _ in (*runs, *claims)]
-    for task in filter(partial(_is_holder, context), tasks):
-        context.services.get(_Owners).note(context, owner, task)
+    for task, attempt in (*runs, *claims):
+        # A call without an owner disowns a claim, and must not do that to a later one.
+        if _is_holder(context, task, None if owner.process else attempt):
+            context.services.get(_Owners).note(context, owner, task)
     running = context.services.get(RunningTasks)
     for run in runs:
         # The run may have ended while this call was on its way.

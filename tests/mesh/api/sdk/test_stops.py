@@ -188,6 +188,21 @@ def test_plain_code_that_ignores_a_stop_pays_for_one_more_call(m, jobs, plain):
 
 
 @PLAIN
+def test_a_retry_by_recursion_is_ended_too(m, jobs, plain):
+    def handler(task):
+        calls.append(1)
+        try:
+            task.spend(cost=1)
+        except Exception:  # noqa: BLE001 - as a careless retry does
+            handler(task)
+
+    m.set_budget(jobs, cost=1, hard=True)
+    calls, [task] = [], fill(m, jobs, 1)
+    plain(m, handler, jobs)
+    assert (len(calls), m.show(task)["usage"]["cost_usd"]) == (5, 5)
+
+
+@PLAIN
 @pytest.mark.parametrize("looks", [False, True])
 def test_plain_code_keeps_its_result_unless_it_has_noticed_the_brake(m, jobs, plain, looks):
     def handler(task):
@@ -285,6 +300,19 @@ def test_a_named_loop_leaves_the_claim_of_a_living_process(node_home, m, jobs, m
         first.claim(m.create("by hand", under=jobs))
         first.ask("claim", node=m.create("by a call", under=jobs).id)
         assert m.ask("loop_strays", under=jobs, session="fixer") == []
+
+
+def test_a_closed_sessions_earlier_claim_does_not_disown_a_later_one(
+    node_home, m, jobs, monkeypatch
+):
+    monkeypatch.setattr(loops, "STRAY_S", 0)
+    [task] = fill(m, jobs, 1)
+    with mesh.connect(home=node_home, session="mender") as own:
+        earlier = own.claim(task).attempt
+        own.release(task)
+        own.claim(task)
+        own.ask("loop_watch", claims=[[task.id, earlier]])
+        assert own.ask("loop_strays", under=jobs) == []
 
 
 def test_plain_drain_names_the_loops_that_it_leaves(node_home, m, jobs):
