@@ -26,6 +26,7 @@ from mesh.api.sdk.link import Link
 from mesh.api.sdk.results import WAIT_S, Awaited, ResultWaits, value_of
 from mesh.api.sdk.values import json_text, task_fields
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
+from mesh.operations.specs.tree import BATCH_SIZE_MAX
 
 #: The open tasks of one map, and the size of their inputs, which every node keeps in memory. It may
 #: have more tasks, up to `OPEN_PER_RUNNING` for each one that is running beside them.
@@ -107,7 +108,8 @@ class Batch:
         self._link, self._under = link, under
         self._name, self._options, self._number_of = name or str(key or ""), options, number_of
         self._key = str(key or "") or os.urandom(12).hex()
-        self._total = len(inputs) if isinstance(inputs, Sized) else None
+        size = len(inputs) if isinstance(inputs, Sized) else None
+        self._total = None if size is None or size > BATCH_SIZE_MAX else size
         self._unsent: list[_Input] = []
         self._open: dict[str, _Input] = {}
         self._read = self._ended = self._failed = self._open_characters = 0

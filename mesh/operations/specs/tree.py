@@ -11,6 +11,8 @@ from mesh.operations.spec import DENIED, MISSING, STOPPED, Argument, Family, Ope
 WORKNODES_MAX: Final = 20_000
 #: Entries in one `history` response. A busy item has thousands.
 ENTRIES_MAX: Final = 10_000
+#: The largest size that a batch records; JSON has no exact larger number.
+BATCH_SIZE_MAX: Final = 2**53
 
 
 _NODE: Final = Argument(
@@ -128,7 +130,7 @@ _CREATE: Final = Operation(
             "batch_size",
             "int",
             least=0,
-            most=2**53,
+            most=BATCH_SIZE_MAX,
             is_cli_argument=False,
             help="The number of that map's inputs.",
         ),
