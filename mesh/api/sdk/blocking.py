@@ -152,6 +152,14 @@ class Blocking(BlockingAliases):
         """Wait until all connected peers are in sync; see `Session.wait_synced`."""
         self.call(self.session.wait_synced, timeout_s)
 
+    def agent(self, session: str = "") -> Blocking:
+        """Return a client that acts as another agent over this connection; see `Session.agent`."""
+
+        async def other() -> Session:
+            return self.session.agent(session)
+
+        return Blocking(self.call(other), self._portal)
+
 
 class BlockingWork:
     """An iterator that claims each task before yielding it."""

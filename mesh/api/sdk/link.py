@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 import anyio
 
 from crdt.classes import frozen
+from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.events import Events
 from mesh.api.sdk.helpers import RETRY_S, BackgroundTasks
@@ -44,9 +45,13 @@ class Caller:
         return cls("", name, info.process.text(), info.process.text())
 
     def arguments(self, operation: str, args: dict[str, Any]) -> dict[str, Any]:
-        """Return *args* without None values, and with the agent's identity where it is needed."""
+        """Return *args* without None, with ids for items, and with the identity if it is needed."""
         spec = OPERATIONS.get(operation)
-        present = {name: value for name, value in args.items() if value is not None}
+        present = {
+            name: value.id if isinstance(value, Worknode) else value
+            for name, value in args.items()
+            if value is not None
+        }
         if self.named:
             return {"session": self.named, **present}
         if spec is None or not spec.acts:
