@@ -63,6 +63,7 @@ COSTLY = (
     "mesh/worker/sandbox/test_registries.py",
     "mesh/worker/test_gate_check.py",
     "mesh/worknode/test_origins.py",
+    "released/python/",
     "released/test_stored_data.py",
     "simulations/literature/test_experiment.py",
     "simulations/test_automation.py",
