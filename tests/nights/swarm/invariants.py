@@ -114,23 +114,38 @@ class Judge:
             return "it has lost to a rival from the time when machines were apart"
         if self._has_ended_with_its_program(earlier):
             return "its program has ended"
+        return self._cause_by_end(earlier)
+
+    def _cause_by_end(self, earlier):
+        name = earlier.input.name
         match earlier.end:
             case End.RAISED | End.UNSERVED if earlier.input.has_retries:
                 return "it has failed"
             case End.REFUSED if cause := self._brake_or_budget(earlier):
                 # Only a result outlasts such a stop; see docs/python/failures.md.
                 return cause
+            case End.RETURNED if self._has_missed_a_question(earlier):
+                return "a question from the time when machines were apart has blocked its task"
             case End.SNOOZED:
                 return "it was snoozed"
-            case End.ASKED if earlier.input.name in self.ledger.answered:
+            case End.ASKED if name in self.ledger.answered:
                 return "its question is answered"
             case End.STOPPED | End.ASKED:
                 return self._cause_of_stop(earlier)
-        if self.ledger.reopened[call.input.name]:
-            self.ledger.reopened[call.input.name] -= 1
+        if self.ledger.reopened[name]:
+            self.ledger.reopened[name] -= 1
             return "a person has reopened it"
         # A task has no result from a run that ended while its swarm was cancelled.
         return next((it.kind for it in self._stops_during(earlier) if it.kind != "brake"), None)
+
+    def _has_missed_a_question(self, call):
+        """Whether another machine had asked, and has been apart from then until *call* began."""
+        return any(
+            span.began_s <= other.ended_s and call.began_s <= span.ended_s
+            for other in self.ledger.calls[call.input.name]
+            if other.end is End.ASKED and other.machine is not call.machine
+            for span in self.ledger.apart(call.machine, other.machine, other.ended_s, math.inf)
+        )
 
     def _is_unaware(self, call, *, of):
         """Whether a call's machine never heard of the claim *of*, or saw its lease expire."""
