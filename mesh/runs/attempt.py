@@ -222,7 +222,9 @@ class Attempt:
             return False
         if self.stop_reason is None:
             return True
-        return self._exit.outcome is Outcome.DONE and not self._has_noticed
+        # Another run would be paid for, and reach the same verdict.
+        has_verdict = self._exit.outcome is Outcome.DONE or self._exit.is_final
+        return has_verdict and not self._has_noticed
 
     def _claim_changed(self, state: ClaimState, now_s: float) -> None:
         if self.claim is not ClaimState.HELD:

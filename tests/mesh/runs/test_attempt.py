@@ -14,6 +14,7 @@ from mesh.runs.attempt import (
     ClaimChanged,
     Event,
     Exited,
+    Noticed,
     Output,
     Stop,
     Tick,
@@ -111,3 +112,19 @@ def test_terminated_command_never_completes_its_task(
 @pytest.mark.parametrize("outcome", [outcome for outcome in Outcome if outcome is not Outcome.LOST])
 def test_every_outcome_of_a_held_claim_ends_it(outcome: Outcome) -> None:
     assert final_call("t", Report(outcome), folder="/", has_run=False) is not None
+
+
+@pytest.mark.parametrize(
+    ("is_final", "events", "outcome"),
+    [
+        (True, (), Outcome.TASK_FAILED),
+        (True, (Noticed(),), Outcome.STOPPED),
+        (False, (), Outcome.STOPPED),
+    ],
+)
+def test_a_final_failure_outlasts_a_budget_that_the_code_has_not_met(is_final, events, outcome):
+    attempt = Attempt(0, is_cooperative=True)
+    refusal = Exited(Report(Outcome.TASK_FAILED, "unknown order", is_final=is_final))
+    for event in (Aborted(Report(Outcome.STOPPED, "the budget")), *events, refusal):
+        attempt.handle(event, 0)
+    assert attempt.report().outcome is outcome

@@ -121,9 +121,6 @@ class Judge:
         match earlier.end:
             case End.RAISED | End.UNSERVED if earlier.input.has_retries:
                 return "it has failed"
-            case End.REFUSED if cause := self._brake_or_budget(earlier):
-                # Only a result outlasts such a stop; see docs/python/failures.md.
-                return cause
             case End.RETURNED if self._has_missed_a_question(earlier):
                 return "a question from the time when machines were apart has blocked its task"
             case End.SNOOZED:
@@ -185,19 +182,13 @@ class Judge:
         return max((lifted_s + SYNC_S, *(it.ended_s for it in spans))) < call.began_s
 
     def _cause_of_stop(self, call):
+        ledger, batch = self.ledger, self._batch_of(call.input)
         if stops := self._stops_during(call):
             return stops[0].kind
-        spans = self.ledger.apart_from_any(call.machine, call.began_s - CONFIRM_S, call.ended_s)
+        spans = ledger.apart_from_any(call.machine, call.began_s - CONFIRM_S, call.ended_s)
         for span in spans:
             if span.began_s <= call.began_s or call.ended_s >= span.began_s + 2 * BEAT_S:
                 return "its claim was lost while machines were apart"
-        return self._brake_or_budget(call)
-
-    def _brake_or_budget(self, call):
-        ledger, batch = self.ledger, self._batch_of(call.input)
-        if any(it.kind == "brake" for it in self._stops_during(call)):
-            return "brake"
-        spans = ledger.apart_from_any(call.machine, call.began_s - CONFIRM_S, call.ended_s)
         raised_s = ledger.raised_s.get(batch.name, math.inf)
         if batch.limit and not self._was_lifted_before(self.night.machines[0], raised_s, call):
             if ledger.charged(batch.name, call.ended_s) >= batch.limit:
