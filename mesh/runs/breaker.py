@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections import deque
 from enum import StrEnum, auto
 from typing import Final, TypeVar
 
@@ -41,6 +42,9 @@ BATCH_PAUSE_S_MAX: Final = 10.0
 LOOP_PAUSE_S_MAX: Final = 30.0
 FEW_TASKS: Final = 20
 OUTAGE_S_MAX: Final = 600.0
+#: How soon after a failure a successful run must begin, to show that the worker was not the cause.
+#: It is longer than the first four pauses, and shorter than those of a lasting outage.
+PROOF_S_MAX: Final = 10.0
 #: How long a paused loop leaves a task to others after each failure that it excuses. Together they
 #: last about as long as the longest outage. A further failure of that task uses an attempt.
 RESTS_S: Final = (1.0, 8.0, 60.0, 240.0, 300.0)
@@ -49,7 +53,7 @@ EXCUSED_MAX: Final = len(RESTS_S)
 RESET_S_MAX: Final = 604_800.0
 #: Tasks that probes remember having tried.
 _SUSPECTS_MAX: Final = 256
-#: Failed tasks and signatures that are remembered; more than a map has open.
+#: Failed tasks, signatures and successes that are remembered; more than a map has open.
 _REMEMBERED_MAX: Final = 4_096
 #: Numbers, times and ids: they differ between two occurrences of the same error.
 _VARIABLE: Final = re.compile(r"[\w-]*\d[\w-]*")
@@ -84,12 +88,10 @@ class Outlook:
 
     Attributes:
         open: How many of the loop's tasks have not ended.
-        failures: The reasons and times of the task's earlier failures, on any machine.
     """
 
     others: Others
     open: int
-    failures: tuple[tuple[str, float], ...] = ()
 
 
 @define
@@ -97,14 +99,15 @@ class InputFaults:
     """
     Tells the failures that come from a task's input, by their signature.
 
-    A task that fails again in the same way, although a run that began in between has succeeded, is
-    at fault itself. That no longer holds for a signature once a task has succeeded after failing
-    with it, as happens with a provider's errors.
+    A task is at fault itself if it fails twice in the same way, although this loop was working the
+    first time: a run that began right afterwards has succeeded. A later success would only show
+    that an outage had ended, and a failure elsewhere may be that worker's fault. The verdict no
+    longer holds for a signature once a task has succeeded after failing with it.
     """
 
-    #: When the latest successful run began.
-    _proven_s: float = -math.inf
-    #: The signature of each task's last failure here, and when the task first failed with it.
+    #: When the latest successful runs began.
+    _proofs_s: deque[float] = field(factory=lambda: deque(maxlen=_REMEMBERED_MAX))
+    #: The signature of each task's last failure, and when the task first failed with it.
     _failed: dict[str, tuple[str, float]] = field(factory=dict)
     _is_inputs: dict[str, bool] = field(factory=dict)
 
@@ -112,19 +115,21 @@ class InputFaults:
         return self._is_inputs.get(signature(reason), False)
 
     def note_success(self, task: str, began_s: float) -> None:
-        self._proven_s = max(self._proven_s, began_s)
+        self._proofs_s.append(began_s)
         if task in self._failed:
             kind, _ = self._failed.pop(task)
             _remember(self._is_inputs, kind, False)
 
-    def note_failure(self, task: str, reason: str, outlook: Outlook, now_s: float) -> None:
+    def note_failure(self, task: str, reason: str, now_s: float) -> None:
         kind = signature(reason)
-        earlier = [(signature(text), at_s) for text, at_s in outlook.failures]
-        earlier.append(self._failed.get(task, (kind, now_s)))
-        first_s = min((at_s for other, at_s in earlier if other == kind), default=now_s)
-        _remember(self._failed, task, (kind, first_s))
-        if first_s < self._proven_s and kind not in self._is_inputs:
+        last_kind, first_s = self._failed.get(task, (None, now_s))
+        if kind != last_kind:
+            _remember(self._failed, task, (kind, now_s))
+        elif kind not in self._is_inputs and self._was_working(first_s):
             _remember(self._is_inputs, kind, True)
+
+    def _was_working(self, at_s: float) -> bool:
+        return any(at_s <= began_s <= at_s + PROOF_S_MAX for began_s in self._proofs_s)
 
 
 def _remember(table: dict[str, _T], key: str, value: _T) -> None:
@@ -251,7 +256,7 @@ class Breaker:
         is_probe: bool,
     ) -> Report:
         if outlook is not None:
-            self.input_faults.note_failure(task, report.text, outlook, now_s)
+            self.input_faults.note_failure(task, report.text, now_s)
         if report.outcome is Outcome.TASK_FAILED and signature(report.text) != self._signature:
             if not is_probe and self._has_known_fault():
                 return report
@@ -278,7 +283,7 @@ class Breaker:
 
     def _is_pause_useful(self, report: Report, outlook: Outlook, now_s: float) -> bool:
         if self.input_faults.has(report.text):
-            # That was mistaken if two workers have broken alike, one after the other.
+            # The verdict is wrong if the worker has broken twice within seconds.
             return outlook.others is Others.HEALTHY and len(self.suspects) >= STREAK_TASKS
         if outlook.others is Others.HEALTHY:
             return True

@@ -140,9 +140,7 @@ class Loop:
                 found = await link.ask(
                     "loop_outlook", node=task, owner=link.caller.owner, **identity, **self._filters
                 )
-                now_s = anyio.current_time()
-                failures = tuple((reason, now_s - age_s) for reason, age_s in found["failures"])
-                return Outlook(Others(found["others"]), found["open"], failures)
+                return Outlook(Others(found["others"]), found["open"])
         return Outlook(Others.NONE, 0)
 
     async def _announce_pause(self, cause: Report) -> None:

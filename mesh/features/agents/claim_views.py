@@ -276,21 +276,16 @@ def result_summary(replica: Replica, result: Step) -> str | None:
     return None if document is None else title_of(replica, document)
 
 
-def failures_of(replica: Replica, task: WorknodeId) -> list[tuple[int, str]]:
-    """Return the timestamp and reason of each failed attempt that gave one, the oldest first."""
-    record = replica.store.worknodes.get(task)
-    failed = [
-        (step.hlc, step.value[1])
-        for step in sorted(record.steps if record else (), key=lambda step: step.hlc)
-        if step.code == OP_RESULT and isinstance(step.value, tuple) and not is_ok(step)
-    ]
-    return [(hlc, reason) for hlc, reason in failed if isinstance(reason, str)]
-
-
 def last_failure(replica: Replica, task: WorknodeId) -> str | None:
     """Return the reason of the task's latest failed attempt."""
-    failures = failures_of(replica, task)
-    return failures[-1][1] if failures else None
+    record = replica.store.worknodes.get(task)
+    steps = sorted(record.steps if record else (), key=lambda step: step.hlc)
+    reasons = [
+        step.value[1]
+        for step in steps
+        if step.code == OP_RESULT and isinstance(step.value, tuple) and not is_ok(step)
+    ]
+    return next((reason for reason in reversed(reasons) if isinstance(reason, str)), None)
 
 
 def standing_failure(replica: Replica, task: WorknodeId) -> str | None:

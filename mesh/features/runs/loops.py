@@ -21,13 +21,12 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import WRITE
 from crdt.classes import define, field
-from crdt.hlc import milliseconds
 from mesh.core.errors import Denied, MeshError, UsageError
 from mesh.core.sessions import Process, read_process
 from mesh.core.tariffs import Tariff
 from mesh.core.workers import ClaimState
 from mesh.features.agents.authority import permission_filter
-from mesh.features.agents.claim_views import Caller, WorkView, failures_of
+from mesh.features.agents.claim_views import Caller, WorkView
 from mesh.features.agents.prices import UNKNOWN_RATES, estimate_micros, rates_of
 from mesh.features.agents.registry import loop_writes
 from mesh.features.agents.usage import MICROS_PER_USD, Reported, report_write
@@ -75,7 +74,6 @@ _INPUT_CHARACTERS_MAX: Final = 64 * 1024
 #: A probe chooses among this many ready tasks, which is more than a map has open.
 _PROBED_MAX: Final = 2_048
 _COUNTED_MAX: Final = 100
-_FAILURES_MAX: Final = 8
 _OWNERS_MIN: Final = 1_024
 _WARNED_MAX: Final = 256
 _TOKENS: Final = ("input_tokens", "cached_tokens", "output_tokens")
@@ -104,7 +102,6 @@ class Outlook(TypedDict):
 
     others: Others
     open: int
-    failures: list[tuple[str, float]]
 
 
 class Stray(TypedDict):
@@ -197,12 +194,7 @@ async def outlook(context: Context, args: LoopOutlookArgs) -> Outlook:
     # The tasks that wait for others count too, but not those that only a person can move.
     obstacles = (node.tasks.obstacle(it, now_ms) for it in filter(selects, node.tasks.open()))
     waiting = (it for it in obstacles if column_of(it) != "stuck")
-    failures = [
-        (reason, (now_ms - milliseconds(hlc)) / 1_000)
-        for hlc, reason in failures_of(node.replica, task)[:_FAILURES_MAX]
-    ]
-    count = len(list(islice(waiting, _COUNTED_MAX)))
-    return {"others": others, "open": count, "failures": failures}
+    return {"others": others, "open": len(list(islice(waiting, _COUNTED_MAX)))}
 
 
 async def recall(context: Context, args: LoopRecallArgs) -> Recalled:

@@ -136,8 +136,7 @@ FAMILY: Final = Family(
             is_command=False,
             help="Say what a failing loop's pause would be good for.",
             answer="`others`, which says whether another worker could do the task: `healthy`, "
-            "`unknown` or `none`; the number of `open` tasks, up to 100; and the task's earlier "
-            "`failures`, each a reason and its age in seconds",
+            "`unknown` or `none`; and the number of `open` tasks, up to 100",
             errors=(MISSING,),
         ),
         Operation(

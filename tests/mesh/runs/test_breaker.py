@@ -128,11 +128,11 @@ def test_bad_inputs_in_a_row_cause_one_pause():
     assert all(fail(breaker, task, 3) for task in ["c", *map(str, range(500))])
 
 
-def test_a_failure_on_another_machine_counts_as_the_first_of_a_bad_input():
+def test_a_task_that_meets_two_outages_has_no_bad_input():
     breaker = Breaker()
-    succeed(breaker, "good", 5)
-    fail(breaker, "bad", 9, Outlook(Others.HEALTHY, 4, failures=((DOWN.text, 4.0),)))
-    assert breaker.input_faults.has(DOWN.text)
+    fail(breaker, "a", 0)
+    succeed(breaker, "good", 60)
+    assert [fail(breaker, task, 70) for task in "abc"] == [True, True, False]
 
 
 def test_a_success_that_began_before_an_outage_proves_nothing():
@@ -172,8 +172,10 @@ def test_a_run_from_before_the_pause_does_not_end_it():
 
 def test_an_error_that_was_taken_for_the_inputs_still_pauses_beside_a_healthy_worker():
     breaker, healthy = Breaker(), Outlook(Others.HEALTHY, 50)
+    fail(breaker, "a", 4, healthy)
     succeed(breaker, "good", 5)
-    fail(breaker, "a", 9, Outlook(Others.HEALTHY, 50, failures=((DOWN.text, 4.0),)))
+    fail(breaker, "a", 9, healthy)
+    assert breaker.input_faults.has(DOWN.text)
     assert [fail(breaker, task, 10, healthy) for task in "bc"] == [True, False]
 
 
