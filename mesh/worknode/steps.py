@@ -124,7 +124,8 @@ def era_of(replica: Readable, task: WorknodeId) -> str:
     delivered or cancelled. So an older node's reopening or rejection counts too.
     """
     store = replica.store
-    changes = filter(is_status_change, store.worknodes[task].steps)
+    record = store.worknodes.get(task)
+    changes = filter(is_status_change, record.steps if record else ())
     starts = [
         read_fields(replica, task).stamp(NS_PLAIN, _FRESH),
         reopened_hlc(store.task_state(task)),

@@ -50,6 +50,8 @@ _ODD_TEXTS = [
     "9" * 30 + "d",
     "x" * 300,
     "no/such",
+    # The root is an item without a record.
+    "/",
 ]
 _ODD_VALUES = [None, 2**70, 1.5, float("nan"), "\ud800", "9" * 30, [[]], {"": {"\ud800": None}}]
 _FIELDS = ["title", "status", "due", "estimate", "labels", "blocks", "comments", "retry_count", "x"]
