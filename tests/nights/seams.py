@@ -89,6 +89,7 @@ def _seeded(night):
 @contextmanager
 def replacing(night, replacements):
     with ExitStack() as stack:
+        night.folder.mkdir(exist_ok=True)
         stack.enter_context(chdir(night.folder))
         for owner, name, value in (*_seeded(night), *replacements):
             stack.enter_context(patch.object(owner, name, value))
