@@ -68,7 +68,8 @@ class Agent(Handler):
         name = self.input.name
         for _ in range(_CONFIRMATIONS):
             timeout = _TIMEOUT_S if _has_timeout(self.input) else None
-            self.ledger.answered.update([name] if timeout else [])
+            if timeout:
+                self.ledger.timing_out.add(name)
             self._is_asking = True
             is_confirmed = await self._ask_sdk(self.task.confirm, f"Refund {name}?", timeout)
             self._is_asking = False

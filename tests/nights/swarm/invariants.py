@@ -125,7 +125,7 @@ class Judge:
                 return "a question from the time when machines were apart has blocked its task"
             case End.SNOOZED:
                 return "it was snoozed"
-            case End.ASKED if name in self.ledger.answered:
+            case End.ASKED if name in self.ledger.answered_s or name in self.ledger.timing_out:
                 return "its question is answered"
             case End.STOPPED | End.ASKED:
                 return self._cause_of_stop(earlier)
@@ -341,10 +341,13 @@ class Judge:
         has_asked = (
             calls and calls[-1].end is End.ASKED and self._stage(input_.name, machine) != "ready"
         )
-        if has_asked and input_.name not in self.ledger.answered:
-            causes.add("question")
         if self.lacks_prerequisite(input_, machine):
             causes.add("prerequisite")
+        # An agent may ask again after an answer.
+        if has_asked and self.ledger.answered_s.get(input_.name, -math.inf) < calls[-1].began_s:
+            # A question that times out needs nobody, but until then it is a true cause to name.
+            is_waiting = causes or input_.name not in self.ledger.timing_out
+            causes.update(["question"] if is_waiting else [])
         return causes
 
     def lacks_prerequisite(self, input_, machine):

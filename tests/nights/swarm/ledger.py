@@ -135,8 +135,8 @@ class Ledger:
         #: By the name of an input: its calls, and its task's id once a program has seen that.
         self.calls, self.ids = defaultdict(list), {}
         self.programs, self.stops, self.waits = [], [], []
-        #: The names of the inputs whose question has been answered.
-        self.answered = set()
+        #: When a person last answered each input's question, and the inputs that need no answer.
+        self.answered_s, self.timing_out = {}, set()
         #: How often a person has reopened each input's task, less the runs which that has caused.
         self.reopened = Counter()
         #: For each batch whose budget has been raised, when a person began to do that.

@@ -30,7 +30,7 @@ class People:
             for question in await machine.host.do("questions"):
                 with suppress(*_REFUSALS):
                     task = question["task"]["id"]
-                    self.ledger.answered.add(night.name_of(task))
+                    self.ledger.answered_s[night.name_of(task)] = night.clock.now()
                     await self.answer(machine, question)
                     night.log("person", f"answers {night.name_of(task)} on {machine.name}")
             for it in night.inputs.values():
