@@ -532,7 +532,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "refused while behind": Drill(
         "a member that lacks results judges an order (`mesh.replica.pruning.safeguards`)",
-        plant("mesh.replica.pruning.safeguards", "_reaches_floors", always_return(value=True)),
+        plant("mesh.replica.pruning.safeguards", "reaches_floors", always_return(value=True)),
         _PRUNING,
         ("order followed",),
         seed=2,

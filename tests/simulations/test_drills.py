@@ -31,6 +31,11 @@ def test_a_seeded_bug_is_found(name: str) -> None:
     assert finding_of(name).checker in DRILLS[name].found_by
 
 
+def test_every_seeded_bug_still_applies_to_the_source() -> None:
+    """Most drills are slow, so CI would not notice that their target has a new name."""
+    assert [hunt(drill, seeds=[]) for drill in DRILLS.values()] == [None] * len(DRILLS)
+
+
 @pytest.mark.full
 def test_every_checker_is_the_first_to_find_some_bug() -> None:
     of_pruning = [checker.NAME for checker in pruning.CLASSES]
