@@ -69,6 +69,9 @@ def campaign(name: str, corpus: Path, *, seconds: int, seed: int = 0) -> RunStat
     crashers = CRASHERS / name
     crashers.mkdir(parents=True, exist_ok=True)
     command = [
+        # libFuzzer limits peak memory, which a child inherits from this process. A shell's child
+        # inherits only the shell's.
+        *("sh", "-c", '"$@"; exit $?', "sh"),
         *(sys.executable, "-m", "tests.fuzz.run", name),
         *(f"-max_total_time={seconds}", f"-seed={seed}", f"-rss_limit_mb={RSS_MIB_MAX}"),
         *(f"-timeout={2 * INPUT_S_MAX}", f"-artifact_prefix={crashers}/"),
