@@ -40,6 +40,8 @@ _END_STAGES: Final = {
     "failed": "failed",
     "expired": "failed",
 }
+#: What tells one cause from another: its next step, and when it began.
+_CauseKey = tuple[str, str | None]
 
 
 def value_of(end: Mapping[str, Any]) -> Any:
@@ -69,7 +71,7 @@ class Awaited:
         self.waits, self.warn = waits, warn
         self.open: set[str] = set()
         #: Each lasting cause is logged once.
-        self.hints: set[str] = set()
+        self.causes: set[_CauseKey] = set()
         self.deadline_s, self.quiet_since_s = math.inf, math.inf
         self.woken = anyio.Event()
         self.error: MeshError | None = None
@@ -131,8 +133,8 @@ class ResultWaits:
         self._is_polling = False
         self._call: anyio.CancelScope | None = None
         self._call_began_s = self._explained_s = -math.inf
-        #: The hints of the last explanation, so that a thousand waits log a cause once.
-        self._hints: set[str] = set()
+        #: The causes of the last explanation, so that a thousand waits log each once.
+        self._causes: set[_CauseKey] = set()
 
     def add(self, awaited: Awaited, task: str) -> None:
         self._by_task.setdefault(task, []).append(awaited)
@@ -143,7 +145,7 @@ class ResultWaits:
             if others := [it for it in self._by_task.pop(task, ()) if it is not awaited]:
                 self._by_task[task] = others
         if not self._by_task:
-            self._hints.clear()
+            self._causes.clear()
 
     async def block(self, awaited: Awaited) -> None:
         """Return when *awaited* has an end or an error, or was looked at after its deadline."""
@@ -267,7 +269,7 @@ class ResultWaits:
         self._tell(causes)
 
     def _tell(self, causes: list[dict[str, Any]]) -> None:
-        logged, self._hints, room = self._hints, set(), _LOGGED_AT_ONCE_MAX
+        logged, self._causes, room = self._causes, set(), _LOGGED_AT_ONCE_MAX
         # The cause with a next step comes last, so that it is what `why` keeps.
         for cause in sorted(causes, key=lambda it: bool(it["hint"])):
             text, hint = cause["text"], cause["hint"]
@@ -278,13 +280,12 @@ class ResultWaits:
                 if cause["stuck"] and awaited.raises_if_stuck:
                     self._wake(awaited, TaskFailed.behind(cause["stuck"], text, hint))
                 elif hint and self._is_quiet(awaited):
-                    if room and not (
-                        hint in logged or hint in self._hints or hint in awaited.hints
-                    ):
+                    key = hint, cause.get("since")
+                    if room and not (key in logged or key in self._causes or key in awaited.causes):
                         awaited.warn(f"no result yet: {text}; {hint}")
                         room -= 1
-                    awaited.hints.add(hint)
-                    self._hints.add(hint)
+                    awaited.causes.add(key)
+                    self._causes.add(key)
 
 
 async def result_of(waits: ResultWaits, name: str, timeout_s: Any, *, raise_if_stuck: bool) -> Any:

@@ -42,16 +42,20 @@ class Cause(TypedDict):
     Attributes:
         hint: The next step, if the wait may need a person.
         stuck: The stage of a failed prerequisite or a cancelled ancestor that is the cause.
+        since: When the cause began, if that is known. It tells one question from the next.
     """
 
     tasks: list[str]
     text: str
     hint: str | None
     stuck: Stage | None
+    since: str | None
 
 
-def _cause(text: str, hint: str | None = None, stuck: Stage | None = None) -> Cause:
-    return {"tasks": [], "text": text, "hint": hint, "stuck": stuck}
+def _cause(
+    text: str, hint: str | None = None, stuck: Stage | None = None, since: str | None = None
+) -> Cause:
+    return {"tasks": [], "text": text, "hint": hint, "stuck": stuck, "since": since}
 
 
 async def results(context: Context, args: ValuesResultsArgs) -> values.Results:
@@ -105,7 +109,8 @@ class _Explainer:
         if not behind:
             return own
         first = next((it for it in behind if it["stuck"]), behind[0])
-        return _cause(f"{short} waits, because {first['text']}", first["hint"], first["stuck"])
+        text = f"{short} waits, because {first['text']}"
+        return _cause(text, first["hint"], first["stuck"], first["since"])
 
     def _blockers(self, task: WorknodeId) -> list[WorknodeId]:
         """Return the tasks that *task* waits for, directly or not, the nearest first."""
@@ -144,7 +149,8 @@ class _Explainer:
             return _cause(text, _START_A_WORKER)
         is_shelved = obstacle is not None and any(map(self._is_shelved, obstacle.on))
         if wait["needs_person"] or wait["code"] in _ENDED_BY_A_PERSON or is_shelved:
-            return _cause(text, _HINTS.get(wait["code"]) or wait["hint"] or f"mesh why {short}")
+            hint = _HINTS.get(wait["code"]) or wait["hint"] or f"mesh why {short}"
+            return _cause(text, hint, since=wait["since"])
         return _cause(text)
 
     def _running(self, task: WorknodeId) -> Cause:

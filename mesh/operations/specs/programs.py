@@ -154,7 +154,7 @@ FAMILY: Final = Family(
             effect="read",
             is_command=False,
             help="Say why tasks have not ended.",
-            answer="a list of causes, each with its `tasks`, `text`, `hint` and `stuck`",
+            answer="a list of causes, each with its `tasks`, `text`, `hint`, `stuck` and `since`",
             errors=(MISSING,),
         ),
         Operation(

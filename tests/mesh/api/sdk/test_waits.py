@@ -79,6 +79,32 @@ def test_a_review_is_named(m, jobs, said):
     assert "mesh review" in said(m, task)
 
 
+def test_each_question_of_one_wait_is_named_once(node_home, jobs, monkeypatch, caplog):
+    def lines():
+        return [it for it in caplog.messages if "mesh questions" in it]
+
+    def tell(self, causes):
+        real_tell(self, causes)
+        explanations.append(causes)
+
+    def explained_twice_more():
+        count = len(explanations)
+        eventually(lambda: len(explanations) >= count + 2)
+
+    real_tell, explanations = results.ResultWaits._tell, []
+    monkeypatch.setattr(results.ResultWaits, "_tell", tell)
+    monkeypatch.setattr(results, "WAIT_S", 0.3)
+    with ThreadPoolExecutor() as pool, mesh.connect(home=node_home) as m:
+        task = m.create("x", under=jobs)
+        pool.submit(m.result, task)
+        for count, question in enumerate(["Which order?", "Refund it?"], 1):
+            m.ask("ask", node=task.id, text=question)
+            eventually(lambda count=count: len(lines()) >= count)
+            explained_twice_more()
+            assert len(lines()) == count
+            m.answer(task, "yes")
+
+
 def test_a_crashed_serve_is_named(m, jobs, said):
     with pytest.raises(mesh.UsageError):
         m.serve(lambda first, second: None, under=jobs)
