@@ -298,16 +298,19 @@ def _percent(spending: Spending) -> int:
     return int(round(100 * spending.share, 9))
 
 
+def _name(replica: Replica, spending: Spending) -> str:
+    return f"{short_id(replica, spending.subtree)} ({title_of(replica, spending.subtree)})"
+
+
 def warning_of(replica: Replica, spending: Spending) -> str | None:
     """Return a warning if a spending budget is nearly or fully used, otherwise None."""
     if spending.share < WARNING_SHARE and not spending.is_exhausted:
         return None
-    name = f"{short_id(replica, spending.subtree)} ({title_of(replica, spending.subtree)})"
     effect = ", so no new task starts there" if spending.is_exhausted else ""
     if spending.is_exhausted and spending.budget.is_hard:
         rest = ", and machines that are out of reach may spend the rest" * (spending.share < 1)
         effect = f"{rest}, so its tasks wait"
-    return f"{_percent(spending)} % of the budget of {name} is used{effect}"
+    return f"{_percent(spending)} % of the budget of {_name(replica, spending)} is used{effect}"
 
 
 def unknown_cost_warning(replica: Replica, spending: Spending) -> str | None:
@@ -319,7 +322,7 @@ def unknown_cost_warning(replica: Replica, spending: Spending) -> str | None:
         "limit --tokens or --runs too" if runs is None else f"its limit of {runs} runs stops those"
     )
     return (
-        f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "
+        f"the budget of {_name(replica, spending)} limits money, but some runs "
         f"report no cost; {rest}"
     )
 
@@ -425,7 +428,7 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
             context.warn(warning)
         if args["partial"]:
             context.warn(
-                f"the budget of {short_id(replica, spending.subtree)} misses part of this run's "
+                f"the budget of {_name(replica, spending)} misses part of this run's "
                 "usage, which its agent does not report; limit --runs too"
             )
     _warn_of_unknown_cost(context, task_id)
