@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import threading
+from collections.abc import KeysView
 from contextlib import closing
 from pathlib import Path
 
@@ -73,6 +74,10 @@ def _entries(host: Host) -> int:
     return int(host.status()["entries"])
 
 
+def _stores(host: Host, entries: KeysView[bytes]) -> bool:
+    return _entries(host) >= len(entries) and not entries - _entry_sizes(host).keys()
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("cuts", [0, CUTS])
@@ -100,10 +105,15 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
         assert _entries(a) >= stored, "no progress is lost"
         stored = _entries(a)
         a.plug_in()
-    took_s = wait_equal(hosts, within_s=CONVERGE_S_MAX)
+    # The states can be equal before the logs are: an overwritten value changes no state hash.
+    took_s = wait_until(
+        "both nodes store every entry",
+        lambda: all(_stores(host, sizes.keys()) for host in hosts),
+        within_s=CONVERGE_S_MAX,
+        on_failure=lambda: describe(hosts),
+    )
+    took_s += wait_equal(hosts, within_s=CONVERGE_S_MAX - took_s)
     used = _link_bytes(a) - link_bytes
-    for host in hosts:
-        assert not sizes.keys() - _entry_sizes(host), describe(hosts)
     print(
         f"{WRITES} writes each, {cuts} cuts: {used:,} bytes on the link for {missing:,} that "
         f"were missing (×{used / missing:.3f}); equal {took_s:.2f} s after the last cut; memory "
