@@ -22,10 +22,11 @@ _NAME: Final = re.compile(r"(.+)-([0-9]{1,18})")
 
 
 class Trouble(NamedTuple):
-    """Why a loop has paused, and what holds its jobs; both are empty while all is well."""
+    """Why a loop has paused, what holds its jobs, and why it is slowed; empty while all is well."""
 
     pause: str = ""
     held_jobs: str = ""
+    slowdown: str = ""
 
 
 class LoopRegistration(NamedTuple):
@@ -45,8 +46,11 @@ class LoopRegistration(NamedTuple):
 
     def write(self, trouble: Trouble) -> None:
         """Record *trouble*, unless the loop is draining or the disk is full."""
+        # A node of 0.7.0 reads only a list of two, and the graver trouble is the one to show.
+        is_grave = trouble.pause or trouble.held_jobs
+        reasons = [trouble.pause, trouble.held_jobs] if is_grave else trouble
         with suppress(OSError), self._path(_ACTIVE).open("r+") as file:
-            file.write(json.dumps(trouble) if any(trouble) else "")
+            file.write(json.dumps(reasons) if any(trouble) else "")
             file.truncate()
 
     def trouble(self) -> Trouble:
@@ -54,6 +58,8 @@ class LoopRegistration(NamedTuple):
             match json.loads(self._path(_ACTIVE).read_bytes()):
                 case [str(pause), str(held_jobs)]:
                     return Trouble(pause, held_jobs)
+                case ["", "", str(slowdown)]:
+                    return Trouble(slowdown=slowdown)
         return Trouble()
 
     def is_active(self) -> bool:

@@ -631,8 +631,16 @@ def task_filters(under: Named | None, skills: Iterable[str] | None) -> dict[str,
 class Work:
     """An asynchronous iterator that claims each task before yielding it."""
 
-    def __init__(self, session: Session, filters: dict[str, Any], *, until_empty: bool) -> None:
+    def __init__(
+        self,
+        session: Session,
+        filters: dict[str, Any],
+        *,
+        until_empty: bool,
+        patience_s: float | None = None,
+    ) -> None:
         self._session, self._filters = session, filters
+        self._patience_s = patience_s
         self._wanted = Wanted(filters, until_empty=until_empty, is_served=False)
         self._loop: Loop | None = None
 
@@ -647,8 +655,11 @@ class Work:
     async def take(self, new_task: Callable[[dict[str, Any]], _Task]) -> _Task | None:
         """Wait for a task and claim it; None if the loop is drained, or with `until_empty`."""
         state = self._session.state
-        loop = self._loop = self._loop or state.shared_loop(self._filters)
-        for claim in await loop.take(self._wanted, 1):
+        loop = self._loop = self._loop or state.shared_loop(self._filters, self._patience_s)
+        claims = None
+        while claims is None:
+            claims = await loop.take(self._wanted, 1)
+        for claim in claims:
             state.claims.keep(claim.view)
             task = new_task(claim.view)
             return await task._prepare(Origin.WORK, loop, claim.input)  # noqa: SLF001 - hidden only from programs

@@ -42,7 +42,7 @@ def _own(node: Node, field: str) -> dict[str, str]:
     if field == _PAUSED:
         found = [(it.process, "", it.pause_reason()) for it in registrations(home)]
     for loop in loop_registrations(home):
-        pause, held_jobs = loop.trouble()
+        pause, held_jobs, _ = loop.trouble()
         found.append((loop.process, f"-{loop.number}", pause if field == _PAUSED else held_jobs))
     reasons = [
         (f"{process.pid}{suffix}", reason[:_REASON_CHARACTERS_MAX])
