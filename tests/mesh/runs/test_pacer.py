@@ -50,6 +50,13 @@ def test_each_tasks_first_429_withholds_a_job_down_to_one():
     assert withheld == [1, 1, 2, 3, 4, 4, 4]
 
 
+def test_a_spared_tasks_next_429_counts_as_its_first():
+    pacer = paused(LIMITED)
+    for task in "abc":
+        is_spared(pacer, task, 0, LIMITED)
+    assert pacer.slowdown.withheld == 4
+
+
 def test_other_failures_withhold_no_job():
     assert paused(DOWN).slowdown.withheld == paused(BUG).slowdown.withheld == 0
 
