@@ -93,6 +93,16 @@ def _queries_since_0_6(ids):
         yield "why", {"node": ids[name]}
     for name in ("metered", "rated"):
         yield "budget_show", {"node": ids[name]}
+    if "halfway" in ids:
+        yield from _queries_since_0_7(ids)
+
+
+def _queries_since_0_7(ids):
+    yield "questions", {}
+    yield "show", {"node": ids["Squares"]}
+    for name in ("interrupted", "awaiting", "confirmed", "declined", "halfway"):
+        yield "history", {"node": ids[name]}
+        yield "why", {"node": ids[name]}
 
 
 def _queries_of_a_pruned_home(ids):

@@ -28,7 +28,7 @@ from pathlib import Path
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
-from tests.released import release
+from tests.released import refund_agent, release
 from tests.released.home import HERE, IMPORTED, archived_file
 from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
@@ -675,6 +675,14 @@ def _serve_values(laptop, ids):
     _require_stages(laptop, ids, typed="done", large="done", hopeless="failed", unsure="done")
 
 
+def _leave_steps(laptop, ids):
+    run_python(HERE / "refund_agent.py", HOME)
+    titles = (*refund_agent.TITLES, "Refunds", "Squares")
+    ids |= {task["title"]: task["id"] for task in laptop.ok("list") if task["title"] in titles}
+    waiting = {"awaiting": "needs_answer", "halfway": "needs_answer"}
+    _require_stages(laptop, ids, interrupted="failed", confirmed="ready", **waiting)
+
+
 def _race_on_stops(laptop, ids):
     """Leave a pause that a resume had not seen, and a machine that is revoked with its ticket."""
     _create(laptop, ids, "metered", "contested")
@@ -816,6 +824,7 @@ def _write_home():
         facts = {"encrypted.backup": laptop.ok("status")["state_hash"]}
         _run_script(laptop, TASKS, ids)
         _serve_values(laptop, ids)
+        _leave_steps(laptop, ids)
         _run_script(laptop, LIMITS, ids)
         _race_on_stops(laptop, ids)
         _change_the_check(laptop, ids)

@@ -26,6 +26,7 @@ COMMITS = {
     "0.4.0": "d43379e7879b8dcc0e7c33d824d92a74a203e681",
     "0.5.0": "145c18988d5637bc326bac027127472e66a6a45f",
     "0.6.0": "d6d55f02082215ccd327c0f87e387eb74b30adcc",
+    "0.7.0": "05b0e22e96ac6d16335e328ecf702cd7b77e3e93",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS
@@ -37,6 +38,8 @@ SINCE_0_3 = tuple(COMMITS)[2:]
 SINCE_0_4 = tuple(COMMITS)[3:]
 #: The releases that can prune.
 SINCE_0_6 = tuple(COMMITS)[5:]
+#: The releases that have steps and confirmations.
+SINCE_0_7 = tuple(COMMITS)[6:]
 
 
 def release_source(release: str) -> Path:

@@ -8,19 +8,20 @@ import pytest
 from tests.acceptance.machine import REPOSITORY
 from tests.cli.machine import LOOPBACK_ONLY
 from tests.released.mixed import converge, mixed_mesh
-from tests.released.release import LATEST, ReleasedMachine
+from tests.released.release import ReleasedMachine
 
 pytestmark = pytest.mark.integration
 TOKEN = "t0ken" * 4
+RELEASE_WITHOUT_RELAYS = "0.6.0"
 
 
 def test_released_node_joins_directly_and_is_never_sent_the_token(tmp_path):
     words = [sys.executable, "-m", "cli", "relay", "--listen", "127.0.0.1:0"]
     options = {"env": {"MESH_RELAY_TOKEN": TOKEN}, "cwd": REPOSITORY, "text": True}
-    joiner = ReleasedMachine(tmp_path / "joiner", LATEST)
+    joiner = ReleasedMachine(tmp_path / "joiner", RELEASE_WITHOUT_RELAYS)
     with subprocess.Popen(words, stdout=subprocess.PIPE, **options) as relay:
         try:
-            with mixed_mesh(tmp_path) as (new, old):
+            with mixed_mesh(tmp_path, RELEASE_WITHOUT_RELAYS) as (new, old):
                 ticket = new.ok("invite", "--relay", relay.stdout.readline().strip())["ticket"]
                 joiner.ok("join", ticket, *LOOPBACK_ONLY)
                 for machine in (joiner, old):

@@ -1,4 +1,4 @@
-"""`when_apart=share` with `mesh work`: beside the last release, and in a pruned mesh."""
+"""`when_apart=share` with `mesh work`: beside 0.6.0, and in a pruned mesh."""
 
 import os
 import signal
@@ -34,7 +34,7 @@ def ledger(folder):
 
 
 def test_a_released_node_is_named_stays_in_sync_and_ignores_the_setting(tmp_path):
-    with mixed_mesh(tmp_path) as (new, old):
+    with mixed_mesh(tmp_path, "0.6.0") as (new, old):
         converge(new, old)
         assert "ignore when_apart: old;" in new.run(*SWARM).stderr
         tasks = [new.ok("create", f"Job {n}", "--under", "/Batch")["id"] for n in range(3)]

@@ -45,7 +45,7 @@ def test_old_and_new_node_share_a_backlog(machines, release):
         expected = ["hard budget" if is_old else "upgrade this one"]
         if release == "0.1.0" and is_old:
             expected = ["files", "confirm claims", "progress", "hard budget"]
-        if release in {"0.5.0", "0.6.0"}:
+        if release in {"0.5.0", "0.6.0", "0.7.0"}:
             expected = []
         for words, problem in zip(expected, row["problems"], strict=True):
             assert words in problem

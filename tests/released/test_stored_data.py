@@ -4,6 +4,7 @@ import hashlib
 import json
 import re
 import sqlite3
+from collections import Counter
 from contextlib import closing
 
 import pytest
@@ -17,7 +18,8 @@ from mesh.worknode.text import id_bytes
 from tests.released.compare import differences
 from tests.released.home import HERE
 from tests.released.queries import read_home, read_lifecycles, read_task_file
-from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6
+from tests.released.refund_agent import TITLES, refund_agent
+from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7
 from tests.released.sample import RECORDED_IN, stop_clock, unpack
 
 #: Keys that hold sentences for people. They must stay, but may be reworded.
@@ -210,3 +212,32 @@ def test_task_file_gives_the_released_results_and_accepts_work(tmp_path, release
     with mesh.connect(f"sqlite:{tmp_path / 'tasks.db'}", session="builder") as session:
         session.done(tasks["Draft"])
         assert [task.title for task in session.ready()] == ["Print"]
+
+
+@pytest.mark.parametrize("release", SINCE_0_7)
+async def test_unfinished_agents_resume_with_their_steps_and_answers(tmp_path, facts):
+    ids, effects = facts["ids"], []
+    handler = refund_agent(effects)
+    async with mesh.open_node(tmp_path / "home", listen=(), mdns=False, is_offline=True) as node:
+        await node.redrive(ids["interrupted"])
+        asked = []
+        while True:
+            await node.serve(handler, under=ids["Refunds"], until_empty=True)
+            if not (questions := await node.questions(under=ids["Refunds"])):
+                break
+            for question in questions:
+                asked.append(question["task"]["title"])
+                await node.answer(question["task"], "yes")
+        results = {title: await node.result(ids[title]) for title in TITLES}
+    both = ["refund A", "refund B"]
+    assert results == dict.fromkeys(TITLES, both) | {"declined": ["refund B"]}
+    assert Counter(asked) == dict.fromkeys(TITLES, 1) | {"interrupted": 2, "awaiting": 2}
+    remaining = {
+        "interrupted": ["refund A", "look up B", "refund B"],
+        "awaiting": ["refund A", "look up B", "refund B"],
+        "confirmed": ["refund A", "look up B", "refund B"],
+        "declined": ["look up B", "refund B"],
+        "halfway": ["refund B"],
+    }
+    expected = [f"{title}: {action}" for title in TITLES for action in remaining[title]]
+    assert sorted(effects) == sorted(expected)
