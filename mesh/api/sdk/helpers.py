@@ -52,6 +52,10 @@ class BackgroundTasks:
         self.group = anyio.create_task_group()
         self._holder: asyncio.Task[None] | None = None
 
+    def is_program_ending(self) -> bool:
+        """Whether `asyncio.run` has cancelled each task directly, as it does at its end."""
+        return self._holder is not None and self._holder.cancelling() > 0
+
     def start(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> bool:
         """Start a task; return False if the block is ending."""
         if self.group.cancel_scope.cancel_called:

@@ -3,23 +3,27 @@ How asynchronous code is made to end, by the custom of its event loop.
 
 Trio cancels every `await` from then on. asyncio cancels a task once, and programs rely on that to
 clean up in a `finally`. So under asyncio the code is cancelled once, and only after `CLEAN_UP_S` as
-trio would do it.
+trio would do it. Either cancellation waits while the code is in a shielded scope of anyio.
 """
 
 from __future__ import annotations
 
 import asyncio
+import sys
 import weakref
 from collections.abc import Callable
 from types import TracebackType
-from typing import Final, Self
+from typing import Any, Final, Self
 
 import anyio
 
+from mesh.api.sdk.failures import contexts
 from mesh.api.sdk.helpers import asyncio_task
 
 #: How long stopped code may go on to clean up.
 CLEAN_UP_S: Final = 10.0
+#: Tells this module's cancellation of a task from any other.
+_MESSAGE: Final = "the mesh has stopped this run"
 
 
 class Interruption:
@@ -28,6 +32,8 @@ class Interruption:
 
     Args:
         is_due: Asked again just before the block is cancelled under asyncio.
+        is_program_ending: Whether `asyncio.run` has cancelled each task already.
+        on_long_shield: Is called if a shielded scope holds the cancellation off for `CLEAN_UP_S`.
         shield: Keep the cancel scopes around the block from reaching it.
 
     Attributes:
@@ -35,15 +41,29 @@ class Interruption:
         has_overrun: It was still running when its time to clean up had passed.
     """
 
-    def __init__(self, is_due: Callable[[], bool], *, shield: bool) -> None:
+    def __init__(
+        self,
+        is_due: Callable[[], bool],
+        *,
+        is_program_ending: Callable[[], bool],
+        on_long_shield: Callable[[], None],
+        shield: bool,
+    ) -> None:
         self.was_felt = self.has_overrun = False
-        self._is_due, self._scope = is_due, anyio.CancelScope(shield=shield)
+        self._is_due = is_due
+        self._is_program_ending = is_program_ending
+        self._on_long_shield = on_long_shield
+        self._scope = anyio.CancelScope(shield=shield)
         self._task = asyncio_task()
         #: The cancellations of the task that were pending before the block began.
         self._earlier = self._task.cancelling() if self._task else 0
+        #: Those that were pending when this block cancelled the task; None until it has.
+        self._before_ours: int | None = None
         self._call: asyncio.Handle | None = None
-        self._has_cancelled_task = self._is_given_time = False
-        self._raised: weakref.ref[BaseException] | None = None
+        self._shield_warning: asyncio.Handle | None = None
+        self._is_given_time = self._is_waiting_for_shield = self._has_ended = False
+        #: The exceptions that were raised to end the block, and that still exist.
+        self._raised: set[weakref.ref[BaseException]] = set()
 
     @property
     def has_begun(self) -> bool:
@@ -68,16 +88,19 @@ class Interruption:
             self._cancel_task_in(CLEAN_UP_S)
 
     def cancel_after(self, raised: BaseException) -> None:
-        """Follow `cancel_later`: cancel the block as soon as it has swallowed *raised*."""
+        """Follow `cancel_later`: cancel the block once it has swallowed every such exception."""
         if self._task is None:
             self._scope.cancel()
             return
         # Only the exception's lifetime shows from outside whether clean-up is still going on.
         loop = self._task.get_loop()
-        self._raised = weakref.ref(raised, lambda it: loop.call_soon_threadsafe(self._end_time, it))
+        self._raised.add(
+            weakref.ref(raised, lambda it: loop.call_soon_threadsafe(self._note_dropped, it))
+        )
 
-    def _end_time(self, dropped: weakref.ref[BaseException]) -> None:
-        if dropped is self._raised:
+    def _note_dropped(self, raised: weakref.ref[BaseException]) -> None:
+        self._raised.discard(raised)
+        if not self._raised and not self._has_ended:
             self._is_given_time = False
             self.cancel()
 
@@ -85,17 +108,47 @@ class Interruption:
         assert self._task is not None
         if self._call is not None:
             self._call.cancel()
+        self._is_waiting_for_shield = False
         self._call = self._task.get_loop().call_later(delay_s, self._cancel_task)
+
+    def _is_pending(self) -> bool:
+        """Whether the task is still to be cancelled."""
+        return not self.was_felt and (self._is_given_time or self._is_due())
 
     def _cancel_task(self) -> None:
         assert self._task is not None
-        if self.was_felt or not (self._is_given_time or self._is_due()):
+        if not self._is_pending():
             return
-        self.was_felt, self.has_overrun = True, self._is_given_time
+        if _is_shielded(self._task, inside=self._scope):
+            self._wait_for_shield(self._task)
+            return
+        self.was_felt = True
+        self.has_overrun = self._is_given_time
         self._scope.deadline = self._task.get_loop().time() + CLEAN_UP_S
-        # At its end, `asyncio.run` has cancelled each task already.
-        if self._is_given_time or self._task.cancelling() == self._earlier:
-            self._has_cancelled_task = self._task.cancel()
+        # The count alone proves nothing. A timeout raises it while it unwinds, and before Python
+        # 3.13 a TaskGroup whose child has failed leaves it raised.
+        pending = self._task.cancelling()
+        is_cancelled_already = pending > self._earlier and self._is_program_ending()
+        if self._is_given_time or not is_cancelled_already:
+            self._before_ours = pending
+            self._task.cancel(_MESSAGE)
+
+    def _wait_for_shield(self, task: asyncio.Task[Any]) -> None:
+        if self._shield_warning is None:
+            remaining_s = 0 if self._is_given_time else CLEAN_UP_S
+            self._shield_warning = task.get_loop().call_later(remaining_s, self._warn_of_shield)
+        self._is_waiting_for_shield = True
+        # Polling could miss each gap between two shielded scopes.
+        _after_next_step(task, self._retry_after_shield)
+
+    def _retry_after_shield(self) -> None:
+        if self._is_waiting_for_shield and not self._has_ended:
+            self._cancel_task()
+
+    def _warn_of_shield(self) -> None:
+        assert self._task is not None
+        if self._is_pending() and _is_shielded(self._task, inside=self._scope):
+            self._on_long_shield()
 
     def __enter__(self) -> Self:
         self._scope.__enter__()
@@ -107,19 +160,47 @@ class Interruption:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
-        self._raised = None
-        if self._call is not None:
-            self._call.cancel()
+        self._has_ended = True
+        self._raised.clear()
+        for call in (self._call, self._shield_warning):
+            if call is not None:
+                call.cancel()
         self.has_overrun |= self._scope.deadline <= anyio.current_time()
         try:
             is_caught = self._scope.__exit__(kind, error, trace)
         finally:
             self.was_felt |= self._scope.cancelled_caught
-            is_only_ours = self._withdraw()
+            is_only_ours = self._withdraw(error)
         return is_caught or (is_only_ours and isinstance(error, asyncio.CancelledError))
 
-    def _withdraw(self) -> bool:
+    def _withdraw(self, error: BaseException | None) -> bool:
         """Take back this block's cancellation of its task; return whether no other is pending."""
-        if self._task is None or not self._has_cancelled_task:
+        if self._task is None or self._before_ours is None:
             return False
-        return self._task.uncancel() <= self._earlier
+        pending = self._task.uncancel()
+        if pending <= self._earlier:
+            return True
+        # A count that a TaskGroup has left behind comes with no exception of its own.
+        cancellations = (it for it in contexts(error) if isinstance(it, asyncio.CancelledError))
+        return pending <= self._before_ours and all(it.args == (_MESSAGE,) for it in cancellations)
+
+
+def _is_shielded(task: asyncio.Task[Any], *, inside: anyio.CancelScope) -> bool:
+    """Whether *task* is in a shielded scope of anyio, which `Task.cancel` would ignore."""
+    # anyio has no public way to ask that about another task. A test notices if these names change.
+    states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
+    scope = getattr(states.get(task), "cancel_scope", None)
+    while scope is not None and scope is not inside:
+        if scope.shield:
+            return True
+        scope = getattr(scope, "_parent_scope", None)
+    return False
+
+
+def _after_next_step(task: asyncio.Task[Any], callback: Callable[[], None]) -> None:
+    """Call *callback* when *task* has run again, up to its next `await` that suspends it."""
+    awaited = getattr(task, "_fut_waiter", None)
+    if awaited is None:
+        task.get_loop().call_soon(callback)
+    else:
+        awaited.add_done_callback(lambda _: callback())

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import gc
 import signal
 import subprocess
 import sys
@@ -64,6 +65,134 @@ def test_a_stopped_asyncio_run_cleans_up(m, jobs, run, stop, caplog):
     assert "still running" not in caplog.text
 
 
+async def survive_a_task_group():
+    async def fail():
+        await asyncio.sleep(0.01)
+        raise ConnectionError
+
+    with suppress(ExceptionGroup):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail())
+
+
+def test_a_run_that_has_survived_a_task_group_is_cancelled_and_its_loop_goes_on(
+    m, jobs, run, caplog
+):
+    async def handler(task):
+        await survive_a_task_group()
+        try:
+            m.cancel(task)
+            await asyncio.sleep(60)
+        finally:
+            await asyncio.sleep(0.01)
+            cleaned.append(task.id)
+
+    cleaned, _ = [], fill(m, jobs, 2)
+    run(handler)
+    assert len(cleaned) == 2
+    assert not caplog.records
+
+
+def test_a_stop_does_not_swallow_the_cancellation_of_a_blocks_own_task(node_home, m, jobs):
+    async def handler(task):
+        try:
+            asyncio.current_task().cancel()
+            await asyncio.sleep(60)
+        finally:
+            m.cancel(task)
+            await asyncio.sleep(60)
+
+    async def main():
+        async with mesh.connect(home=node_home) as own:
+            worker = asyncio.create_task(in_block(own, handler, jobs))
+            await asyncio.wait([worker])
+            assert worker.cancelled()
+
+    fill(m, jobs, 1)
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("second", ["in a branch", "in the clean-up"])
+def test_a_second_stopped_does_not_cut_off_a_clean_up(m, jobs, run, second):
+    async def call(task, turn):
+        await turn.wait()
+        await task.spend(cost=2)
+
+    async def handler(task):
+        first_turn, second_turn = asyncio.Event(), asyncio.Event()
+        branches = [asyncio.create_task(call(task, it)) for it in (first_turn, second_turn)]
+        first_turn.set()
+        try:
+            await asyncio.gather(*branches)
+        finally:
+            if second == "in a branch":
+                second_turn.set()
+                await asyncio.wait([branches.pop()])
+            else:
+                branches.pop().cancel()
+                with suppress(mesh.Stopped):
+                    await task.progress(0, "giving up")
+            gc.collect()
+            await asyncio.sleep(0.1)
+            cleaned.append(task.id)
+
+    m.set_budget(jobs, cost=1, hard=True)
+    cleaned, [task] = [], fill(m, jobs, 1)
+    run(handler)
+    assert cleaned == [task.id]
+
+
+def test_a_shielded_scope_finishes_with_a_warning_if_it_is_long(m, jobs, run, monkeypatch, caplog):
+    async def handler(task):
+        try:
+            with anyio.CancelScope(shield=True):
+                m.cancel(task)
+                await until(lambda: "still in a shielded scope" in caplog.text)
+                seen.append("credited")
+            await asyncio.sleep(0)
+            seen.append("went on")
+        finally:
+            await asyncio.sleep(0)
+            seen.append("cleaned")
+
+    monkeypatch.setattr(interruption, "CLEAN_UP_S", 0.5)
+    seen, _ = [], fill(m, jobs, 1)
+    run(handler)
+    assert seen == ["credited", "cleaned"]
+
+
+def test_a_run_is_cancelled_between_two_shielded_scopes(m, jobs, run):
+    async def handler(task):
+        for _ in range(9):
+            with anyio.CancelScope(shield=True):
+                transfers.append(m.cancel(task))
+                await until(lambda: task.is_lost)
+                await asyncio.sleep(0.01)
+            await asyncio.sleep(0)
+
+    transfers, _ = [], fill(m, jobs, 1)
+    run(handler)
+    assert len(transfers) == 1
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_a_long_clean_up_after_a_question_is_not_blamed_for_catching(
+    m, jobs, run, backend, *, monkeypatch, caplog
+):
+    async def handler(task):
+        try:
+            await task.ask("Refund it?")
+        finally:
+            await anyio.sleep(60)
+
+    monkeypatch.setattr(interruption, "CLEAN_UP_S", 0.1)
+    tasks = fill(m, jobs, 1)
+    run(handler, backend)
+    assert stages(m, tasks) == ["needs_answer"]
+    assert "its clean-up was cancelled" in caplog.text
+    assert "caught" not in caplog.text
+
+
 def test_a_clean_up_that_hangs_is_cancelled_again(m, jobs, run, monkeypatch, caplog):
     async def handler(task):
         m.cancel(task)
@@ -81,8 +210,10 @@ def test_a_clean_up_that_hangs_is_cancelled_again(m, jobs, run, monkeypatch, cap
     assert "still running" in caplog.text
 
 
-def test_the_end_of_serve_lets_a_handler_clean_up(node_home, m, jobs):
+@pytest.mark.parametrize("end", ["of serve", "of the program"])
+def test_the_end_of_serve_lets_a_handler_clean_up(node_home, m, jobs, end, caplog):
     async def handler(_):
+        await survive_a_task_group()
         try:
             seen.append("began")
             await asyncio.sleep(60)
@@ -98,9 +229,18 @@ def test_the_end_of_serve_lets_a_handler_clean_up(node_home, m, jobs):
             await asyncio.wait([background])
             assert background.cancelled()
 
-    seen, tasks = [], fill(m, jobs, 1)
-    asyncio.run(main())
+    async def serve():
+        async with mesh.connect(home=node_home) as own:
+            await own.serve(handler, under=jobs)
+
+    async def leave_it_running():
+        left.append(asyncio.create_task(serve()))
+        await until(lambda: seen)
+
+    seen, left, tasks = [], [], fill(m, jobs, 1)
+    asyncio.run(main() if end == "of serve" else leave_it_running())
     assert (seen, stages(m, tasks)) == (["began", "cleaned"], ["ready"])
+    assert "still running" not in caplog.text
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])
@@ -354,6 +494,60 @@ def test_sigterm_lets_running_tasks_finish_within_the_grace(node_home, m, jobs, 
             it.stdin.flush()
         assert it.wait(60) == 143
     assert stages(m, tasks) == [first, "ready"]
+
+
+OWN_SIGNAL_HANDLER = """
+import anyio, asyncio, functools, signal, sys, time, mesh
+home, under, backend, place, style = sys.argv[1:]
+def leave(code, number, frame):
+    signal.signal(number, signal.SIG_DFL)
+    sys.exit(code)
+async def compute():
+    print("started", flush=True)
+    time.sleep(600)
+async def handler(task):
+    if task.title == "0":
+        sys.exit(3)
+    if place == "handler":
+        await compute()
+    elif place == "gather":
+        await asyncio.gather(compute())
+    else:
+        async with anyio.create_task_group() as group:
+            group.start_soon(compute)
+async def main():
+    async with mesh.connect(home=home, session="named") as m:
+        await m.serve(handler, under=under)
+manuals = lambda *_: sys.exit(143)
+signal.signal(signal.SIGTERM, manuals if style == "manual" else functools.partial(leave, 143))
+anyio.run(main, backend=backend)
+"""
+
+
+@pytest.mark.parametrize(
+    "how",
+    [
+        "asyncio handler manual",
+        "asyncio handler partial",
+        "asyncio gather manual",
+        "asyncio group manual",
+        "trio handler manual",
+        "trio group manual",
+    ],
+)
+def test_a_signal_handlers_exit_ends_the_program_and_a_handlers_only_its_task(
+    node_home, m, jobs, how
+):
+    tasks = [m.create(it, under=jobs, priority=int(it), set={"max_retries": 0}) for it in "012"]
+    words = [sys.executable, "-c", OWN_SIGNAL_HANDLER, node_home, jobs, *how.split()]
+    with subprocess.Popen(words, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline()
+            process.terminate()
+            assert process.wait(60) == 143
+        finally:
+            process.kill()
+    assert stages(m, tasks) == ["failed", "ready", "ready"]
 
 
 def test_a_thread_that_ignores_the_end_of_its_serve_pays_for_one_more_call(node_home, m, jobs):
