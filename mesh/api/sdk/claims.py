@@ -18,7 +18,7 @@ from mesh.operations.arguments import ITEMS_MAX
 
 #: A block is watched once it has run this long, so a short one needs no call for that.
 WATCH_AFTER_S: Final = 0.5
-#: Tasks in one watch, all of which the node reads again when one of them has ended.
+#: Tasks in one watch. The node reads all of them when it is renewed.
 _WATCHED_MAX: Final = 64
 #: The operations by which a program ends its own claim.
 _ENDED_BY: Final = {

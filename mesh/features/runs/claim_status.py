@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import NotRequired, TypedDict
+import math
+from typing import Final, NotRequired, TypedDict
 
 import trio
 
@@ -13,10 +14,14 @@ from mesh.features.runs.run_stops import stop_reason
 from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.claim_outcomes import claim_state
 from mesh.features.tasks.early_result import has_result
+from mesh.features.tasks.hard_budgets import is_costly
 from mesh.features.tasks.instructions import corrections_of
 from mesh.operations.args import WorkerStatusArgs, WorkerWatchArgs
 from mesh.operations.context import Context
 from mesh.worknode.resolve import resolve_run
+
+#: A costly run makes way for other work, which its watch does not follow. It is read this often.
+_COSTLY_S: Final = 1.0
 
 
 class WorkerStatus(TypedDict):
@@ -85,5 +90,6 @@ async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
             if found != told:
                 told = found
                 await context.emit(found)
-            await changes.wait()
+            pause_s = _COSTLY_S if is_costly(node, task) else math.inf
+            await changes.wait(trio.current_time() + pause_s)
     return {"state": state}

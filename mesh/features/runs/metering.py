@@ -29,7 +29,8 @@ from mesh.features.policy.running_totals import LOG_MS, Reading, RunningTotals
 from mesh.features.policy.spending import hard_budgets, is_hard, spending_on
 from mesh.features.policy.when_apart import absences
 from mesh.features.runs import takers
-from mesh.features.runs.run_stops import stop_reason
+from mesh.features.runs.run_stops import is_unmetered, stop_reason
+from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.claim_outcomes import claim_state
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -128,6 +129,7 @@ async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:
     reading = totals.readings.setdefault((task, attempt), reading)
     reading.usage.merge(report)
     reading.is_hard = is_hard(node.replica.store, task)
+    context.services.get(RunningTasks).wake(task)
     await node.metered(totals.own)
     await node.settled()
     may_stop = reading.is_hard and not node.replica.store.worknodes[task].is_exclusive
@@ -155,6 +157,10 @@ async def keep_metering(node: Node) -> None:
 
 async def settle(node: Node) -> None:
     """Make one pass. Cost: O(this machine's runs, and members for each hard budget)."""
+    running = node.services.get(RunningTasks)
+    # First, since the rest gives way to calls.
+    await node.settled()
+    running.look_at_budgets(node)
     await refresh_backlog(node, TimeSlices(node, is_background=True))
     await node.settled()
     if _workers(node):
@@ -166,6 +172,8 @@ async def settle(node: Node) -> None:
             claim is None or claim.attempt != attempt,
             now_ms >= reading.logged_ms + LOG_MS,
         )
+        if reading.is_hard and not reading.usage.tokens and is_unmetered(node, task):
+            running.wake(task)
         is_last = has_ended and not reading.has_ended
         if is_last or (is_due and (reading.is_hard or has_ended)):
             await _log(node, task, attempt, reading.usage)

@@ -23,6 +23,7 @@ from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.hard_budgets import hard_spending, is_costly, is_free, whole_limits
 from mesh.features.tasks.precedence import work_ahead
 from mesh.features.tasks.ready import offers
+from mesh.node.node import Node
 from mesh.operations import provisional
 from mesh.operations.context import Context
 from mesh.worknode import stops
@@ -103,7 +104,7 @@ def _limit_per_task(context: Context, task: WorknodeId) -> str | None:
 
 
 def _unmetered(context: Context, task: WorknodeId) -> str | None:
-    is_silent = _is_unmetered(context, task)
+    is_silent = is_unmetered(context.node, task)
     return "its agent has reported no usage for an hour" if is_silent else None
 
 
@@ -129,8 +130,9 @@ _STOPS: Final = (
 )  # fmt: skip
 
 
-def _is_unmetered(context: Context, task: WorknodeId) -> bool:
-    node, totals = context.node, context.services.get(RunningTotals)
+def is_unmetered(node: Node, task: WorknodeId) -> bool:
+    """Whether the agent that runs *task* here has reported no usage for `UNMETERED_MS_MAX`."""
+    totals = node.services.get(RunningTotals)
     claim = node.replica.store.task_state(task).holder
     reading = totals.readings.get((task, claim.attempt)) if claim else None
     if claim is None or reading is None or reading.usage.tokens:

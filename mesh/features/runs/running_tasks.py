@@ -4,14 +4,16 @@ The tasks that this node's workers are running, and the one watcher of their cla
 A run goes on for a moment after its claim has ended. Until its worker reports that it is over, the
 node offers its task to none of its own jobs, so that no task runs beside itself on one machine.
 
-A watch sleeps until a task or an ancestor has changed, or has a new message. So a running job
-causes no work of its own.
+A watch sleeps until a task or an ancestor has changed, or has a new message, and then reads only
+the runs that this concerns. Spending grows without a write to the runs that it stops, so the node
+looks at each hard budget once for all of them (`look_at_budgets`). A waiting run causes no work.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import closing, contextmanager
 from typing import Final, TypeAlias
 
@@ -19,7 +21,8 @@ import trio
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.features.policy.spending import is_hard
+from mesh.features.policy.budget_shares import Share
+from mesh.features.policy.spending import budget_of, spending_on
 from mesh.features.tasks.claim_outcomes import claim_state
 from mesh.features.tasks.item_watch import ItemWatch
 from mesh.node.node import Node
@@ -29,8 +32,6 @@ from mesh.worknode.gates import lineage
 #: A run counts as going on for this long after its worker last asked about the claim. That is
 #: longer than a stopped command or handler gets to clean up.
 RUNNING_S: Final = 12.0
-#: Spending changes without any change of the task, so it is read this often below a hard budget.
-_SPENDING_S: Final = 1.0
 _KEPT_MIN: Final = 1_024
 
 #: A task, and the number of an attempt at it.
@@ -52,25 +53,43 @@ class _Run:
 
 
 class RunWatch(ItemWatch):
-    """Waits until the state of some runs may have changed."""
+    """
+    Waits until the state of some runs may have changed.
+
+    Attributes:
+        budgets: The items whose hard budgets cover, or have covered, any of the tasks.
+        finished: The tasks whose worker has reported the end of its run meanwhile.
+    """
 
     def __init__(self, node: Node, tasks: Sequence[WorknodeId]) -> None:
         super().__init__(node)
-        self._tasks = tasks
-        self._follow_ancestors()
+        self.budgets: set[WorknodeId] = set()
+        self.finished: set[WorknodeId] = set()
+        self._tasks = frozenset(tasks)
+        self._ancestors: set[WorknodeId] = set()
+        self._follow(self._tasks)
 
-    def _follow_ancestors(self) -> None:
+    def _follow(self, tasks: AbstractSet[WorknodeId]) -> None:
         store = self._node.replica.store
-        self.add(item for task in self._tasks for item in lineage(store, task))
+        ancestors = {item for task in tasks for item in lineage(store, task)[1:]}
+        self._ancestors |= ancestors
+        self.add(ancestors | tasks)
+        for item in ancestors | tasks:
+            if (budget := budget_of(store, item)) and budget.is_hard:
+                self.budgets.add(item)
 
-    async def wait(self, deadline_s: float = math.inf) -> None:
-        if any(is_hard(self._node.replica.store, task) for task in self._tasks):
-            deadline_s = min(deadline_s, trio.current_time() + _SPENDING_S)
-        await self.changes(deadline_s)
-        # Many runs that report progress would otherwise each have all the others read.
-        await trio.sleep(len(self._tasks) / 1_000)
-        await self._node.settled()
-        self._follow_ancestors()
+    async def wait(self, deadline_s: float = math.inf) -> AbstractSet[WorknodeId]:
+        """Return the tasks whose runs may have news; all of them at the deadline."""
+        changed = await self.changes(deadline_s)
+        if changed and changed.isdisjoint(self._ancestors):
+            due = changed - self.finished
+        else:
+            # An ancestor that changes all the time would otherwise keep the node busy.
+            await trio.sleep(len(self._tasks) / 1_000)
+            await self._node.settled()
+            due = set(self._tasks - self.finished)
+        self._follow(due)
+        return due
 
 
 @define(eq=False)
@@ -79,6 +98,9 @@ class RunningTasks:
 
     _by_task: dict[WorknodeId, _Run] = field(factory=dict)
     _prune_at: int = _KEPT_MIN
+    _watches: set[RunWatch] = field(factory=set)
+    #: What each hard budget set aside for other machines at the last look.
+    _shares: dict[WorknodeId, tuple[Share, ...]] = field(factory=dict)
 
     def note(self, context: Context, run: RunId, *, is_supervised: bool = True) -> None:
         """Record that the caller's run is going on."""
@@ -104,7 +126,29 @@ class RunningTasks:
         task, _ = run
         if self.has(run):
             for watch in self._by_task.pop(task).watches:
+                watch.finished.add(task)
                 watch.note(task)
+
+    def wake(self, task: WorknodeId) -> None:
+        """Have the run of *task* read again, because of news that is no write."""
+        for watch in self._by_task[task].watches if task in self._by_task else ():
+            watch.note(task)
+
+    def look_at_budgets(self, node: Node) -> None:
+        """Have the runs read again whose hard budget is used up, or is divided differently."""
+        earlier_shares = self._shares
+        self._shares = {}
+        for subtree in {subtree for watch in self._watches for subtree in watch.budgets}:
+            for spending in spending_on(node, subtree)[:1]:
+                self._shares[subtree] = spending.shares
+                is_used_up = spending.taken(counts_runs=False) >= 1
+                if is_used_up or spending.shares != earlier_shares.get(subtree, ()):
+                    self._wake_below(subtree)
+
+    def _wake_below(self, subtree: WorknodeId) -> None:
+        for watch in self._watches:
+            if subtree in watch.budgets:
+                watch.note(subtree)
 
     def withholds(self, node: Node, task: WorknodeId) -> bool:
         """Whether a run of *task* may still be going on here."""
@@ -126,9 +170,11 @@ class RunningTasks:
         with closing(RunWatch(context.node, [task for task, _ in (*runs, *claims)])) as watch:
             for it in known:
                 it.watches.add(watch)
+            self._watches.add(watch)
             try:
                 yield watch
             finally:
+                self._watches.discard(watch)
                 for it in known:
                     it.watches.discard(watch)
         # The worker has not hung up, so these go on until it watches them again.

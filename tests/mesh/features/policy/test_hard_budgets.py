@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from contextlib import asynccontextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -14,12 +15,13 @@ from mesh.api.socket.client import NodeError
 from mesh.core.workers import job_session
 from mesh.features.agents.prices import UNKNOWN_RATES
 from mesh.features.policy.budget_shares import BudgetShares
-from mesh.features.runs import run_stops
+from mesh.features.runs import claim_status, loops, run_stops
 from mesh.features.tasks.reruns import INTERRUPTED, RERUNS_MAX
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.observe.processes import identity
 from mesh.operations.context import Context
+from mesh.operations.specs import OPERATIONS
 from tests.mesh.features.members import Member
 from tests.nights import seams
 from tests.nights.nodes import Host, Network
@@ -149,6 +151,88 @@ async def test_a_look_at_many_runs_reads_their_budget_once_and_afresh(mesh, monk
         await it.a.do("budget_set", node="/Shop", tokens=0)
         stopped = await it.a.do("loop_watch", session="bot", runs=runs, seconds=0)
         assert [run["id"] for run in stopped] == [task["id"] for task in tasks[:5]]
+
+
+async def watch(host, operation, news, **arguments):
+    """Make a long poll, and add what it tells and returns to *news*."""
+
+    async def note(item):
+        news.append(item)
+
+    response, _ = await host.calls.stream(
+        OPERATIONS[operation], {**arguments, "seconds": 300}, note
+    )
+    news.append(response["data"])
+
+
+def count_readings(monkeypatch):
+    """Return a list that gains a task whenever a watch works out whether its run must stop."""
+    read = []
+
+    def stop_reason(context, task, **options):
+        read.append(task)
+        return run_stops.stop_reason(context, task, **options)
+
+    for module in (loops, claim_status):
+        monkeypatch.setattr(module, "stop_reason", stop_reason)
+    return read
+
+
+async def test_waiting_runs_are_read_only_when_they_change_or_their_budget_is_used_up(
+    mesh, autojump_clock, monkeypatch
+):
+    async with mesh("ab", tasks=7, tokens=1_000) as it:
+        job, spender = await running(it.a, it.a)
+        tasks = [await it.a.do("ready", claim=True, session="bot") for _ in range(5)]
+        runs = [[task["id"], 1] for task in tasks]
+        read, of_loop, of_job = count_readings(monkeypatch), [], []
+        it.nursery.start_soon(partial(watch, it.a, "loop_watch", of_loop, session="bot", runs=runs))
+        it.nursery.start_soon(
+            partial(watch, it.a, "worker_watch", of_job, session=job.session, **job.run)
+        )
+        await trio.sleep(30)
+        assert len(read) == 6
+        await it.b.do("comment", node=tasks[0]["id"], text="Only this one is read again.")
+        await trio.sleep(30)
+        assert len(read) == 7
+        assert (of_loop, of_job) == ([], [{"state": "held"}])
+        # A reading is no write, so nothing changes in the tree.
+        await spender.spend(1_000)
+        await trio.sleep(1.1)
+        assert [run["id"] for run in of_loop[0] if run["stop"]] == [task["id"] for task in tasks]
+        assert "used up" in of_job[1]["stop"]
+
+
+async def test_a_watch_is_renewed_only_when_most_of_its_runs_have_reported_their_end(
+    mesh, autojump_clock
+):
+    async with mesh(tasks=4, tokens=1_000) as it:
+        tasks = [await it.a.do("ready", claim=True, session="bot") for _ in range(4)]
+        runs, news = [[task["id"], 1] for task in tasks], []
+        it.nursery.start_soon(partial(watch, it.a, "loop_watch", news, session="bot", runs=runs))
+        for task in tasks[:3]:
+            await trio.sleep(1)
+            assert not news
+            end = {"attempt": 1, "end": "done"}
+            await it.a.do("loop_report", session="bot", runs=[[task["id"], end]])
+        await trio.sleep(1)
+        assert [run["state"] for run in news[0]] == ["completed"] * 3
+
+
+async def test_a_watch_learns_that_its_agent_has_reported_no_usage_for_an_hour(
+    mesh, autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(run_stops, "UNMETERED_MS_MAX", 60_000)
+    async with mesh(tokens=1_000) as it:
+        (job,), news = await running(it.a), []
+        await job.do("worker_meter", **job.run, model="m")
+        it.nursery.start_soon(
+            partial(watch, it.a, "worker_watch", news, session=job.session, **job.run)
+        )
+        await trio.sleep(58)
+        assert news == [{"state": "held"}]
+        await trio.sleep(4)
+        assert "no usage" in news[1]["stop"]
 
 
 async def test_usage_outlives_a_worker_that_never_records_it(mesh, autojump_clock):
