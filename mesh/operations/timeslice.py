@@ -8,6 +8,7 @@ from typing import Final
 
 import trio
 
+from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
 
@@ -72,5 +73,13 @@ async def refresh_backlog(node: Node, slices: TimeSlices) -> None:
     query did it all at once.
     """
     while not node.tasks.refresh(READ_BATCH):
+        await slices.next()
+        await node.settled()
+
+
+async def read_children(node: Node, parent: WorknodeId) -> None:
+    """Do in time slices what `Store.non_tasks` would do at once for a large *parent*."""
+    slices = TimeSlices(node)
+    while not node.replica.store.read_children(parent, READ_BATCH):
         await slices.next()
         await node.settled()

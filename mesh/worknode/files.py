@@ -108,7 +108,7 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
 
 def files_of(store: Store, owner: WorknodeId) -> list[FileRecord]:
     """Return the files attached to the item *owner*, oldest first, including deleted ones."""
-    records = (file_record(store, child) for child in store.siblings(owner))
+    records = (file_record(store, child) for child in store.non_tasks(owner))
     return [record for record in records if record is not None]
 
 

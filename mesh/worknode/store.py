@@ -12,9 +12,10 @@ Source: Almeida, Shoker, Baquero, "Delta state replicated data types", JPDC 2018
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import repeat
+from itertools import filterfalse, repeat
 from typing import Final, Protocol, TypeAlias
 
 from capability.columns import Registers
@@ -37,10 +38,12 @@ from crdt.cells import (
 from crdt.classes import define, field
 from crdt.codec import Value
 from crdt.tree import MovableTree, Move
+from mesh.worknode.families import Families
 from mesh.worknode.origin_index import OriginIndex
 from mesh.worknode.origins import Origin, Origins
 from mesh.worknode.page_store import PageStore
 from mesh.worknode.record import (
+    CLAIMABLE,
     STUB,
     Creation,
     Worknode,
@@ -125,6 +128,7 @@ class Store:
     _queued_origins: list[tuple[WorknodeId, WorknodeId]] = field(factory=list, repr=False)
     _queued_moves: list[Move[WorknodeId]] = field(factory=list, repr=False)
     _siblings: Siblings = field(factory=Siblings, repr=False, eq=False)
+    _families: Families = field(factory=Families, repr=False, eq=False)
     #: The moves applied since the last call of `displaced`.
     _joined: list[Move[WorknodeId]] = field(factory=list, repr=False, eq=False)
 
@@ -155,7 +159,13 @@ class Store:
         """Mark items as changed after their parent in the tree has changed."""
         for node in nodes:
             self.touch(node)
-            self._siblings.touch(self._tree.parent(node), node)
+            self._touch_child(node)
+
+    def _touch_child(self, node: WorknodeId) -> None:
+        """Note that the place or the kind of an item among its siblings may have changed."""
+        parent = self._tree.parent(node)
+        self._siblings.touch(parent, node)
+        self._families.touch(parent, node)
 
     def _limit_tree_queue(self) -> None:
         if len(self._queued_origins) + len(self._queued_moves) >= _TREE_WAITING_MAX:
@@ -265,7 +275,7 @@ class Store:
         """Apply a valid create operation."""
         self._stamp(node, creation.hlc, at).creates[at] = creation
         # The order of siblings also depends on their creation.
-        self._siblings.touch(self._tree.parent(node), node)
+        self._touch_child(node)
 
     def cell(self, node: WorknodeId, key: CellKey) -> Cell | None:
         """Return the CRDT state of one field of an item, for reading; None if never written."""
@@ -398,7 +408,7 @@ class Store:
                 moves += record.moves
                 self.worknodes[node] = Worknode()
                 self.touch(node)
-                self._siblings.touch(self._tree.parent(node), node)
+                self._touch_child(node)
         if moves:
             self._moved(self.tree.retract(moves))
 
@@ -490,6 +500,31 @@ class Store:
         It includes items without a valid create operation, so that their descendants can be found.
         """
         return self._siblings.of(parent, self.tree.family(parent), self._place, self.in_page_order)
+
+    def non_tasks(self, parent: WorknodeId) -> list[WorknodeId]:
+        """
+        Return the children of *parent* that are not tasks, in the order of `siblings`.
+
+        Cost: O(those), and O(children) for what `read_children` has not read yet.
+        """
+        self.read_children(parent, sys.maxsize)
+        doubtful = self._families.doubtful(parent, self.tree.family(parent))
+        return sorted(filterfalse(self._is_task, doubtful), key=self._place)
+
+    def read_children(self, parent: WorknodeId, most: int) -> bool:
+        """Read up to *most* children for `non_tasks`; return whether that needs no more."""
+        family = self.tree.family(parent)
+        return self._families.read(parent, family, self._is_task, self.in_page_order, most)
+
+    def child_count(self, parent: WorknodeId) -> int:
+        """Count the children of *parent* that have a valid create operation."""
+        family = self.tree.family(parent)
+        doubtful = self._families.doubtful(parent, family)
+        return len(family) - len(doubtful) + sum(map(self.exists, doubtful))
+
+    def _is_task(self, node: WorknodeId) -> bool:
+        creation = self.creation(node)
+        return creation is not None and creation[1].kind in CLAIMABLE
 
     def in_page_order(self, nodes: Iterable[WorknodeId]) -> list[WorknodeId]:
         """Sort item ids so that reading the items in this order loads each disk page only once."""

@@ -298,8 +298,7 @@ def _parent(view: LazyView) -> Json:
 
 
 def _children(view: LazyView) -> Json:
-    store = view.views.replica.store
-    return sum(map(store.exists, store.tree.family(view.node)))
+    return view.views.replica.store.child_count(view.node)
 
 
 _PARTS: Final[dict[str, Callable[[LazyView], Json]]] = {

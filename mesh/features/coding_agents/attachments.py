@@ -3,34 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import filterfalse
 from typing import Final, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER, RegisterCell
-from crdt.classes import define, field
 from mesh.features.files.retention import is_live
 from mesh.operations.context import Context
 from mesh.worknode.files import (
     CONTENT,
     FROM_AGENT,
     INTERNAL_ROLES,
-    KIND,
-    FileRecord,
-    file_record,
     files_of,
 )
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
-from mesh.worknode.store import Store
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
 
 #: A guess, far above what a prompt lists.
 ATTACHMENTS_MAX: Final = 1_000
-_CHILDREN_READ_MAX: Final = 64
 
 
 class Attachment(TypedDict):
@@ -55,28 +48,11 @@ def attachments_of(
     return sorted(found, key=lambda file: file["is_from_agent"])[:ATTACHMENTS_MAX]
 
 
-@define
-class _LargeFamilies:
-    """The files among the children of large items, so that no run reads all its siblings."""
-
-    #: By parent, the children that are known to be no files.
-    _others: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
-
-    def files_of(self, store: Store, item: WorknodeId) -> list[FileRecord]:
-        if len(family := store.tree.family(item)) <= _CHILDREN_READ_MAX:
-            return files_of(store, item)
-        others = self._others.setdefault(item, set())
-        rest = store.in_page_order(filterfalse(others.__contains__, family))
-        others.update(child for child in rest if kind_of(store, child) not in {KIND, ""})
-        records = (file_record(store, child) for child in rest if child not in others)
-        return sorted(filter(None, records), key=lambda record: (record.created_ms, record.id))
-
-
 def _attached(
     context: Context, item: WorknodeId, trusts: Callable[[NodeKey], bool], *, is_own: bool
 ) -> Iterator[Attachment]:
     replica = context.node.replica
-    for record in reversed(context.services.get(_LargeFamilies).files_of(replica.store, item)):
+    for record in reversed(files_of(replica.store, item)):
         if record.role in INTERNAL_ROLES or not is_live(context.node, record):
             continue
         fields = read_fields(replica, record.id)

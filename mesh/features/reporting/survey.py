@@ -11,8 +11,9 @@ from mesh.features.index.subtrees import inside
 from mesh.features.reporting.waits import Found, Waits
 from mesh.features.tasks.breakdown import proposing_goal
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.operations.timeslice import TimeSlices, read_children, refresh_backlog
 from mesh.worknode.gates import checked_task
+from mesh.worknode.view import kind_of
 
 
 @define
@@ -42,6 +43,10 @@ class Survey:
         await refresh_backlog(node, slices)
         store = node.replica.store
         survey = cls(Waits(context), list(filter(inside(store, root), node.tasks.open())))
+        # Whether a ready task waits for a file depends on the files of the tasks above it.
+        for parent in {store.parent(task) for task in survey.tasks}:
+            if parent is not None and kind_of(store, parent) == "task":
+                await read_children(node, parent)
         survey._counted = {task for task in survey.tasks if not checked_task(store, task)}
         todo, seen = list(survey.tasks), set(survey.tasks)
         for task in todo:

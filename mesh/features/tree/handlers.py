@@ -54,6 +54,7 @@ from mesh.operations.arguments import defaults
 from mesh.operations.context import Context
 from mesh.operations.shorthands import changes_of
 from mesh.operations.specs import OPERATIONS
+from mesh.operations.timeslice import read_children
 from mesh.replica.replica import Replica
 from mesh.worknode import follow_ups, stops
 from mesh.worknode.batches import membership_writes
@@ -269,8 +270,9 @@ def reject_dependency_cycles(
 
 
 async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetails:
+    worknode_id = resolve(context.node.replica, args["node"])
+    await read_children(context.node, worknode_id)
     replica = context.node.replica
-    worknode_id = resolve(replica, args["node"])
     _warn_of_conflicts(context, worknode_id)
     levels, costs = levels_of(context, worknode_id), costs_of(context, worknode_id)
     records = files_of(replica.store, worknode_id)
@@ -310,8 +312,8 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
 
 
 def _count_subitems(store: Store, task: WorknodeId) -> int:
-    kinds = (kind_of(store, child) for child in store.tree.family(task) if store.exists(child))
-    return sum(kind not in {"artefact", "result"} for kind in kinds)
+    kinds = (kind_of(store, child) for child in store.non_tasks(task))
+    return len(store.tree.family(task)) - sum(kind in {"", "artefact", "result"} for kind in kinds)
 
 
 class _AppendLocks(WeakValueDictionary[WorknodeId, trio.Lock]):
