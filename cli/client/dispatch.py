@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from mesh.core.errors import Unavailable
@@ -55,6 +57,7 @@ def call(
                     on_item=on_item,
                     warn=app.note,
                     on_warning=app.warning,
+                    on_progress=partial(_show_progress, app) if timeout_s is None else None,
                 )
             except client.NotRunning:
                 pass
@@ -71,6 +74,13 @@ def call(
         if is_write:
             app.note(OFFLINE_NOTE)
         return result
+
+
+def _show_progress(app: App, text: str) -> None:
+    if sys.stderr.isatty():
+        app.progress(text)
+    elif not app.is_json:
+        app.note("waiting for the node to build its search index")
 
 
 def _direct(

@@ -26,6 +26,10 @@ def report_progress_to(report: Report) -> Iterator[None]:
         _REPORTER.reset(token)
 
 
+def is_progress_wanted() -> bool:
+    return _REPORTER.get() is not None
+
+
 def report_progress(message: str) -> None:
     """Pass a progress message to the current reporter, if there is one."""
     if (report := _REPORTER.get()) is not None:

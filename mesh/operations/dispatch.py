@@ -84,7 +84,7 @@ async def _handle(context: Context, operation: Operation, arguments: dict[str, A
     read = partial(_read, context, operation, arguments)
     if operation.is_long_poll or context.outer_operation:
         return await read()
-    return await provisional.exactly(context, read)
+    return await provisional.exactly(context, read, only_reads=True)
 
 
 async def _read(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:

@@ -23,7 +23,7 @@ Result = TypeVar("Result")
 #: By what the node is still doing: the function that finishes it.
 Missing = dict[str, Callable[[], Awaitable[None]]]
 
-#: How long a call to a running node waits; less than its client waits for it.
+#: How long a call waits for a new member's log, or a write for a reading; less than its client.
 WAIT_S_MAX: Final = 20.0
 _MISSING: Final[ContextVar[Missing | None]] = ContextVar("missing", default=None)
 
@@ -50,9 +50,13 @@ async def finish(missing: Missing) -> None:
         await work()
 
 
-async def exactly(context: Context, compute: Callable[[], Result | Awaitable[Result]]) -> Result:
+async def exactly(
+    context: Context, compute: Callable[[], Result | Awaitable[Result]], *, only_reads: bool = False
+) -> Result:
     """
     Repeat *compute* until none of its readings is provisional, for up to `WAIT_S_MAX` in all.
+
+    If the caller *only_reads*, the missing work takes as long as it needs.
 
     Raises:
         CatchingUp: The missing work takes too long. It continues in the background.
@@ -73,7 +77,7 @@ async def exactly(context: Context, compute: Callable[[], Result | Awaitable[Res
                     raise
         del context.warnings[warnings:]
         with trio.CancelScope() as scope:
-            if context.is_running:
+            if context.is_running and not only_reads:
                 scope.deadline = deadline_s
             await trio.lowlevel.checkpoint()
             await finish(missing)

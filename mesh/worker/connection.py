@@ -191,6 +191,8 @@ class Connection:
                     warn=self.note,
                     kept=self.kept,
                     until=until,
+                    # A node that is building its index is not hung.
+                    on_progress=(lambda _: None) if timeout_s is None else None,
                 )
         except client.NotRunning:
             pass

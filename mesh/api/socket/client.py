@@ -185,13 +185,15 @@ def call(
     on_warning: Callable[[str], None] | None = None,
     kept: KeptConnections | None = None,
     until: Callable[[], bool] | None = None,
+    on_progress: Callable[[str], None] | None = None,
 ) -> Any:
     """
     Run one operation on the node that listens at *path*.
 
     *warn* receives notes about the connection, and the operation's warnings unless *on_warning*
     takes them. A connection is taken from *kept*, and returned there. The call is abandoned, as if
-    it had timed out, soon after *until* returns true.
+    it had timed out, soon after *until* returns true. With *on_progress*, the node says how far it
+    is with its index, and each such line restarts the timeout.
 
     Raises:
         NotRunning: Nothing listens there; nothing was sent.
@@ -201,7 +203,9 @@ def call(
     wait_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
     try:
         request = {"op": name, "arguments": arguments, "tell": on_item is not None}
-        response = _call_jsonl(path, request, wait_s, on_item, kept=kept, until=until)
+        request["progress"] = on_progress is not None
+        listeners = {"told": on_item, "progress": on_progress}
+        response = _call_jsonl(path, request, wait_s, listeners, kept=kept, until=until)
         if response is None:
             from mesh.api.socket import legacy_http  # noqa: PLC0415 - see above
 
@@ -234,7 +238,7 @@ def _call_jsonl(
     path: Path | str,
     request: Mapping[str, Any],
     wait_s: float,
-    on_item: Callable[[Any], None] | None,
+    listeners: Mapping[str, Callable[[Any], None] | None],
     *,
     kept: KeptConnections | None,
     until: Callable[[], bool] | None,
@@ -242,7 +246,8 @@ def _call_jsonl(
     """
     Send one request to the node as a JSON line, and return its response.
 
-    Returns None if the node is of an older version that speaks only HTTP, and so did nothing.
+    An earlier line goes to the one of *listeners* whose key it has. Returns None if the node is of
+    an older version that speaks only HTTP, and so did nothing.
     """
     connection = (kept and kept.take(path)) or connect(path, wait_s)
     connection.settimeout(wait_s if wait_s <= _POLL_S_MAX else None)
@@ -256,12 +261,13 @@ def _call_jsonl(
             if line.startswith(b"HTTP/"):
                 return None
             document: dict[str, Any] = json.loads(line)
-            if "told" not in document:
+            if document.keys().isdisjoint(listeners):
                 # After some errors the node hangs up, which may not be visible yet.
                 is_reusable = "error" not in document and request["op"] != CONFINE
                 return document
-            if on_item is not None:
-                on_item(document["told"])
+            for key, listener in listeners.items():
+                if key in document and listener is not None:
+                    listener(document[key])
     finally:
         if kept is not None and is_reusable:
             kept.keep(path, connection)

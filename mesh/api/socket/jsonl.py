@@ -4,9 +4,10 @@ The JSON Lines protocol, in which each request and each response is one line.
     {"op": "show", "arguments": {"node": "/"}}
     {"schema_version": 1, "data": …, "version": …}
 
-With `"tell": true`, streamed items precede the response as {"told": …} lines. An error carries its
-HTTP `status`. Requests on one connection are answered in order. This protocol exists because HTTP
-costs several times as much as most operations.
+With `"tell": true`, streamed items precede the response as {"told": …} lines. With
+`"progress": true` instead, a call that waits for the index sends {"progress": TEXT} every second.
+An error carries its HTTP `status`. Requests on one connection are answered in order. This protocol
+exists because HTTP costs several times as much as most operations.
 
 The request `confine` limits all later ones on its connection; see `mesh.operations.attempt_scope`.
 """
@@ -14,7 +15,7 @@ The request `confine` limits all later ones on its connection; see `mesh.operati
 from __future__ import annotations
 
 import re
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import Any, Final
 
 import trio
@@ -31,6 +32,7 @@ from mesh.api.calls import (
     with_status,
 )
 from mesh.core.errors import MeshError, UsageError
+from mesh.core.progress import report_progress_to
 from mesh.operations.attempt_scope import AttemptToken, attempt_token
 from mesh.operations.envelope import dump, failure, status_of, success
 from mesh.operations.spec import Operation
@@ -101,8 +103,30 @@ class JsonLinesConnection:
         args = request.get("arguments") or {}
         if request.get("tell") is True:
             await self._stream(operation, args)
+        elif request.get("progress") is True:
+            await self._send(*await self._call_with_progress(operation, args))
         else:
             await self._send(*await self.calls.call(operation, args, self._token))
+
+    async def _call_with_progress(
+        self, operation: Operation, args: object
+    ) -> tuple[dict[str, Any], int]:
+        sender, receiver = trio.open_memory_channel[str](1)
+
+        def note(text: str) -> None:
+            with suppress(trio.WouldBlock, trio.ClosedResourceError):
+                sender.send_nowait(text)
+
+        async def forward() -> None:
+            # A call is completed even if its caller has gone.
+            with suppress(trio.BrokenResourceError):
+                async for text in receiver:
+                    await self.stream.send_all(dump({"progress": text}))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(forward)
+            with sender, report_progress_to(note):
+                return await self.calls.call(operation, args, self._token)
 
     async def _send(self, document: dict[str, Any], status: int) -> None:
         await self.stream.send_all(dump({**with_status(document, status), "version": VERSION}))

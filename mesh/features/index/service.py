@@ -31,8 +31,8 @@ from capability.ids import WORKNODE_BYTES, WorknodeId
 from crdt.errors import CodecError
 from crdt.hlc import milliseconds, pack
 from mesh.core.effects import Log
-from mesh.core.errors import MeshError, NotHereYet, Unavailable
-from mesh.core.progress import REPORT_EVERY, report_progress
+from mesh.core.errors import MeshError, NotHereYet
+from mesh.core.progress import REPORT_EVERY, is_progress_wanted, report_progress
 from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
 from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
 from mesh.features.index.tables import Facts, Previous, Tables, schema
@@ -56,8 +56,8 @@ SHORT_QUEUE: Final = 2_000
 #: Worknodes that `covers` indexes without yielding, in a quarter of a second, and that it queues.
 BLOCKING_ITEMS_MAX: Final = 512
 BLOCKING_QUEUED_MAX: Final = 4_096
-#: How long a query to a running node waits for a rebuild; less than its client waits for it.
-REBUILD_WAIT_S_MAX: Final = 20.0
+#: How often a query that waits for a rebuild tells its caller how much is left.
+PROGRESS_S: Final = 1.0
 #: Worknodes that are indexed between two checks of the clock, and between two commits.
 _STEP: Final = 8
 _COMMIT_EVERY: Final = 512
@@ -242,12 +242,15 @@ class Index:
     async def complete_cover(self) -> None:
         """Do in time slices what `covers` has left. It can be cancelled and resumed."""
         # Each waiting agent would otherwise take a slice of its own before any other call.
-        async with self._cover_lock:
+        await _acquire_with_progress(self._cover_lock)
+        try:
             while self.is_cover_pending:
                 wanted = self.generation, self._covered_ms
                 await _refresh(self.node, history=False)
                 # Meanwhile, another budget may have asked for a longer period.
                 self.is_cover_pending = wanted != (self.generation, self._covered_ms)
+        finally:
+            self._cover_lock.release()
 
     def _promote_history(self, since_ms: int) -> Iterator[int]:
         """Move the history that may have changed after *since_ms* among the changes."""
@@ -275,19 +278,20 @@ class Index:
             if_short: Whether to give up, and return False, if the queue is long.
             rounds: The most passes to make, since items can change during a pass.
         """
+        progress = _Progress(self)
         for _ in range(rounds):
-            last_seq = await self._enqueue_changes(slices)
+            last_seq = await self._enqueue_changes(slices, progress)
             is_short = self._queue_is_short()
             if if_short and not is_short:
                 with self._guarded():
                     self._commit()
                 return False
-            await self._drain(slices, _FIRST_SEQ if history or is_short else 0, last_seq)
+            await self._drain(slices, progress, _FIRST_SEQ if history or is_short else 0, last_seq)
             if not self._changed and self._open_tables().last_seq == last_seq:
                 break
         return True
 
-    async def _enqueue_changes(self, slices: TimeSlices) -> int:
+    async def _enqueue_changes(self, slices: TimeSlices, progress: _Progress) -> int:
         while True:
             # Opening reads the log, which lacks the entry of a write window.
             await (self.node.settled() if self.is_open else self.node.durable())
@@ -297,6 +301,7 @@ class Index:
                     return self._enqueue_volatile()
                 if next(self._opening, self) is self:
                     self._opening = None
+            progress.report_if_due()
             await slices.next()
 
     def _enqueue_volatile(self) -> int:
@@ -326,12 +331,15 @@ class Index:
         query = f"SELECT id FROM item WHERE {condition}"
         self._changed.update(node for (node,) in self.rows(query, *values))
 
-    async def _drain(self, slices: TimeSlices, after_seq: int, last_seq: int) -> None:
+    async def _drain(
+        self, slices: TimeSlices, progress: _Progress, after_seq: int, last_seq: int
+    ) -> None:
         tables = self._open_tables()
         query = "SELECT seq, id FROM due WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
         # Changes come before history.
         for bounds in ((0, last_seq), (after_seq, 0)):
             while self.rows(query, *bounds, 1):
+                progress.report_if_due()
                 await slices.next()
                 if self.read_lock.locked():
                     async with self.read_lock:
@@ -370,7 +378,6 @@ class Index:
             if self.written % REPORT_EVERY == 0 and not self._queue_is_short():
                 left = self.queue_length()
                 self.node.log(Log("info", "index.building", (("left", left),)))
-                report_progress(f"building the search index: {left:,} items left")
         # Without the service, no later pass would add them. What an earlier run of the node has
         # left is worked off in step with the writes, so that no command waits for all of it.
         excess = tables.deferred - (DEFERRED_MAX if self.is_followed else 0)
@@ -571,6 +578,28 @@ class Index:
         self._disconnect()
 
 
+class _Progress:
+    """Tells the caller of one query how much of the index is left to build."""
+
+    def __init__(self, index: Index) -> None:
+        self._index = index
+        self._due_s = trio.current_time() + PROGRESS_S
+
+    def report_if_due(self) -> None:
+        if is_progress_wanted() and trio.current_time() >= self._due_s:
+            left = self._index.queue_length()
+            report_progress(f"building the search index: {left:,} items left")
+            self._due_s = trio.current_time() + PROGRESS_S
+
+
+async def _acquire_with_progress(lock: trio.Lock) -> None:
+    while True:
+        with trio.move_on_after(PROGRESS_S):
+            await lock.acquire()
+            return
+        report_progress("building the search index")
+
+
 def _moved_twice(store: Store, node: WorknodeId) -> bool:
     """
     Whether the item *node* was moved more than once.
@@ -591,19 +620,11 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
     Bring *node*'s search index up to date, and return it. Cost: O(changes since last use).
 
     If *history* is false, the index may still lack finished tasks during a long rebuild.
-
-    Raises:
-        Unavailable: A rebuild takes too long to wait for. It continues in the background.
     """
     index = index_of(node)
     index.wants_history |= history
-    with trio.move_on_after(REBUILD_WAIT_S_MAX if history and index.is_maintained else inf):
-        await _refresh(node, history=history)
-        return index
-    raise Unavailable(
-        f"the node is rebuilding its search index, with {index.queue_length():,} items left",
-        hint="try again in a minute; working on tasks is not affected",
-    )
+    await _refresh(node, history=history)
+    return index
 
 
 async def ready_index(node: Node) -> Index | None:

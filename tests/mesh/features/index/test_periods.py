@@ -8,7 +8,6 @@ import pytest
 import trio
 from attrs import evolve
 
-from mesh.core.errors import Unavailable
 from mesh.features.index import service
 from mesh.features.policy.spending import spending_on
 from mesh.features.runs.metering import keep_metering
@@ -95,13 +94,14 @@ async def test_a_longer_period_adds_the_older_runs(redacted):
         assert weekly["used"]["runs"] == RECENT + 1
 
 
-async def test_a_long_wait_fails_reads_of_the_budget_and_no_result(redacted, monkeypatch):
+async def test_a_long_wait_delays_reads_of_the_budget_and_no_result(redacted, monkeypatch):
     monkeypatch.setattr(provisional, "WAIT_S_MAX", 0.01)
     async with redacted(runs=9, hard=True) as (anna, _, _):
         monkeypatch.setattr(service.Index, "complete_cover", staticmethod(trio.sleep_forever))
         for operation in ("budget_show", "ready", "backlog"):
-            with pytest.raises(Unavailable):
+            with trio.move_on_after(0.1) as patience:
                 await anna.do(operation)
+            assert patience.cancelled_caught
         assert await anna.do("ready", claim=True, waits=True) is None
         done = await anna.do("done", node="/Jobs/next", claim_next=True)
         assert done["status"] == "completed" and done["next_waits"]

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from capability.ids import WorknodeId
-from mesh.core.errors import Unavailable
+from mesh.core.progress import report_progress_to
 from mesh.features.index import service, tables, text
 from mesh.features.index.items import Item, ItemReader
 from mesh.storage.index_file import NAME, has_tokenizer
@@ -42,22 +42,17 @@ def contents(home: Path) -> bytes:
     return b"".join(path.read_bytes() for path in home.glob(f"{NAME}*"))
 
 
-async def test_query_gives_up_on_a_long_rebuild_and_says_what_is_left(tmp_path, monkeypatch):
-    monkeypatch.setattr(service, "REBUILD_WAIT_S_MAX", 0.05)
+async def test_a_query_waits_for_a_long_rebuild_and_says_what_is_left(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "PROGRESS_S", 0)
     async with mesh_of(tmp_path) as mesh:
-        await mesh.anna.new("first")
-        index = await service.current_index(mesh.anna.node)
-        await mesh.anna.new("second")
-        index.is_maintained = True
-        async with index.read_lock, trio.open_nursery() as nursery:
-
-            async def search():
-                with pytest.raises(Unavailable, match=r"index, with [0-9]+ items left"):
-                    await titles(mesh.anna, "second")
-
-            nursery.start_soon(search)
-        index.is_maintained = False
-        assert await titles(mesh.anna, "second") == {"second"}
+        wanted = {f"task {number}" for number in range(30)}
+        for title in wanted:
+            await mesh.anna.new(title)
+        told = []
+        with report_progress_to(told.append):
+            assert await titles(mesh.anna, "task") == wanted
+        left = [int(text.split(": ")[1].removesuffix(" items left")) for text in told]
+        assert max(left) >= 30 and left[-1] < left[-2]
 
 
 async def test_start_indexes_only_what_has_changed(tmp_path: Path, reads: list[WorknodeId]) -> None:
