@@ -27,6 +27,9 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     for group in batch["failures"]:
         reason = truncate(group["reason"], _REASON_CHARACTERS_MAX)
         lines.append(f"  {group['count']:,} failed like {short(group['task'])}: {reason}")
+    explained = sum(group["count"] for group in batch["failures"])
+    if (others := batch["failed"] + batch["retrying"] - explained) > 0:
+        lines.append(f"  and {others:,} more failed: mesh list --stage failed")
     if overdue := batch["overdue"]:
         task, age = short(overdue["task"]), span(overdue["seconds"])
         lines.append(f"  {task} has run for {age}; to run it again: mesh release --force {task}")

@@ -10,6 +10,7 @@ from cli.output.batches import batch_lines
 from cli.output.policy import budget_line, costliest_lines, pruned_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
+    batches_last,
     cause_lines,
     fitted,
     flag_texts,
@@ -49,29 +50,24 @@ def report(data: dict[str, Any]) -> str:
     lines = [*warning, f"{plain(data['of']['title'])}: {counted(work['tasks'], 'task')}{percent}"]
     lines += [progress(work)] if "work" in data and work["tasks"] else []
     lines += (line for batch in data.get("batches", ()) for line in batch_lines(batch))
+    if unlisted := data.get("batch_count", 0) - len(data.get("batches", ())):
+        lines += ["", f"and {unlisted:,} more batch{'es' * (unlisted > 1)}: mesh report PARENT"]
     lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:
         lines += _causes(data["causes"], _behind(work), is_stale=bool(warning))
     else:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
-    lines += ["", f"done{when}: {work['finished']}{landing_counts(data)}"]
-    done = data.get("finished_work", [task for task in data["last"] if not task.get("is_check")])
-    # A batch has its own lines, and any twenty of its tasks would say nothing.
-    done = [task for task in done if not task.get("batch")]
-    lines += _done(done, work["finished"])
-    if data.get("goals") and len(done) < min(work["finished"], _TASKS_SHOWN):
-        lines.append(f"  and {counted(work['finished'] - len(done), 'goal')}, listed above")
-    sources = [*data.get("goals", ()), *data.get("open_goals", ()), *done]
-    for title, key in (("agents assumed", "assumed"), ("reviewers noted", "review_notes")):
-        lines += _remarks(title, [(task, text) for task in sources for text in task.get(key, ())])
+    lines += _finished(data, when)
     lines += _flagged(data.get("flagged", []), when)
     lines += _listed(f"reverted{when}", data.get("reverted", []), _revert)
     lines += _listed(f"returned by a lander{when}", data.get("returned", []), _returns)
     if data.get("duplicates"):
         lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
-        for row in data["duplicated"][:_TASKS_SHOWN]:
+        for row in batches_last(data["duplicated"])[:_TASKS_SHOWN]:
             lines += task_lines("  ", row, column=f"{row['why']:<20}  ")
+        if data["duplicates"] > _TASKS_SHOWN:
+            lines.append(f"  and {data['duplicates'] - _TASKS_SHOWN:,} more: mesh report --json")
     lines.append("")
     lines += _usage(data, when)
     lines += costliest_lines(data.get("costliest", []))
@@ -84,6 +80,34 @@ def report(data: dict[str, Any]) -> str:
         lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
     lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]
     return fitted(lines).rstrip()
+
+
+def _finished(data: dict[str, Any], when: str) -> list[str]:
+    """List the tasks that were done, and what agents and reviewers have said of them."""
+    work = data.get("work", data)
+    lines = ["", f"done{when}: {work['finished']:,}{landing_counts(data)}"]
+    done = data.get("finished_work", [task for task in data["last"] if not task.get("is_check")])
+    # A batch has its own lines, and any twenty of its tasks would say nothing.
+    done = [task for task in done if not task.get("batch")]
+    in_batches = work.get("finished_in_batches", 0)
+    others = work["finished"] - in_batches
+    lines += _done(done, others)
+    if data.get("goals") and len(done) < min(others, _TASKS_SHOWN):
+        lines.append(f"  and {counted(others - len(done), 'goal')}, listed above")
+    if in_batches and others:
+        lines.append(f"  and {in_batches:,} in batches")
+    sources = [*data.get("goals", ()), *data.get("open_goals", ()), *done]
+    for title, key in (("agents assumed", "assumed"), ("reviewers noted", "review_notes")):
+        lines += _remarks(title, [(task, text) for task in sources for text in task.get(key, ())])
+    if unread := _unread(data):
+        lines += ["", f"{unread} of earlier tasks are left out; narrow it with --since and --until"]
+    return lines
+
+
+def _unread(data: dict[str, Any]) -> str | None:
+    if data.get("are_landings_partial"):
+        return "the landings, flags, assumptions and notes"
+    return "the assumptions and notes" if data.get("are_remarks_partial") else None
 
 
 def _usage(data: dict[str, Any], when: str) -> list[str]:
@@ -165,7 +189,8 @@ def landing_counts(data: dict[str, Any]) -> str:
     counts = {"checked": 0, **changed, **data.get("landings", {})}
     counts["checked"] -= sum(changed.values())
     text = ", ".join(f"{n} {_LANDINGS.get(status, status)}" for status, n in counts.items() if n)
-    return text and f" ({'of the latest: ' if data['is_partial'] else ''}{text})"
+    is_partial = data.get("are_landings_partial", data.get("is_partial"))
+    return text and f" ({'of the latest: ' if is_partial else ''}{text})"
 
 
 def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
@@ -196,7 +221,7 @@ def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
 def _listed(
     title: str, tasks: list[dict[str, Any]], describe: Callable[[dict[str, Any]], str]
 ) -> list[str]:
-    shown = tasks[:_TASKS_SHOWN]
+    shown = batches_last(tasks)[:_TASKS_SHOWN]
     lines = [line for task in shown for line in task_lines("  ", task, message=describe(task))]
     if len(tasks) > _TASKS_SHOWN:
         lines.append(f"  and {len(tasks) - _TASKS_SHOWN} more: mesh report --json")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from cli.output.render import (
     cell_width,
@@ -17,6 +17,8 @@ from cli.output.render import (
     wrap,
 )
 from mesh.core.report_texts import by_machine, holds_up
+
+Task = TypeVar("Task", bound=Mapping[str, Any])
 
 _MESSAGE_CHARACTERS: Final = 300
 #: Where a cause has one message for all its tasks, a few of them are enough.
@@ -62,10 +64,15 @@ def wait_lines(wait: Mapping[str, Any] | None, said: str | None) -> list[str]:
     ]
 
 
+def batches_last(tasks: Iterable[Task]) -> list[Task]:
+    """Order a list that will be cut, so that the many tasks of a batch displace no other."""
+    return sorted(tasks, key=lambda task: task.get("batch") is not None)
+
+
 def cause_lines(causes: Iterable[Mapping[str, Any]], indent: str = "") -> Iterator[str]:
     """Yield each cause, its tasks, how many others those hold up, and the next step."""
     for cause in causes:
-        tasks = sorted(cause["tasks"], key=lambda task: -(task.get("holds_up") or 0))
+        tasks = batches_last(sorted(cause["tasks"], key=lambda task: -(task.get("holds_up") or 0)))
         count = cause["count"]
         is_list = any(task["message"] for task in tasks)
         head = f"{cause['message']}: {count}" if is_list else brief_message(cause["message"])

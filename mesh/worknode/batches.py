@@ -7,7 +7,8 @@ needs no right beyond CREATE. Its cancellation is a member of a hidden set of th
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple, TypeVar
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -20,6 +21,8 @@ _KEY: Final = "_batch"
 _SIZE: Final = "_batch_size"
 _CANCELLED: Final = "_cancelled_batches"
 _KEY_CHARACTERS_MAX: Final = 200
+
+Entry = TypeVar("Entry")
 
 
 class Membership(NamedTuple):
@@ -53,3 +56,19 @@ def cancelled_batches(store: Store, parent: WorknodeId) -> set[object]:
     """Return the keys of the cancelled batches of *parent*."""
     cell = store.cell(parent, (NS_PLAIN, _CANCELLED, SET))
     return {key for _, key in cell.dots.values()} if isinstance(cell, DotCell) else set()
+
+
+def first_with_displaced(
+    entries: Iterable[Entry], limit: int, is_in_batch: Callable[[Entry], object]
+) -> list[Entry]:
+    """Return the first *limit* entries, and those that would be among them without the batches."""
+    kept: list[Entry] = []
+    outside_batches = 0
+    for entry in entries:
+        is_outside = not is_in_batch(entry)
+        outside_batches += is_outside
+        if is_outside or len(kept) < limit:
+            kept.append(entry)
+        if outside_batches == limit:
+            break
+    return kept

@@ -83,6 +83,16 @@ class UsageSum:
     unpriced_runs: int = 0
     used: Used = Used(0, None, None, None, None)
 
+    @classmethod
+    def of(cls, used: Used) -> UsageSum:
+        """Return the sum of one attempt."""
+        return cls(1, int(used.is_unpriced), used)
+
+    def merge(self, other: UsageSum) -> None:
+        self.runs += other.runs
+        self.unpriced_runs += other.unpriced_runs
+        self.used = Used._make(map(_add, self.used, other.used))
+
     def add(self, used: Used) -> None:
         self.runs += 1
         self.unpriced_runs += used.is_unpriced

@@ -45,6 +45,7 @@ NOT_INTERNAL: Final = Where("NOT is_internal")
 TASKS: Final = Where(f"state > {State.OTHER}")
 FINISHED: Final = Where(f"state >= {State.DONE}")
 UNFINISHED: Final = Where(f"state < {State.DONE}")
+OUTSIDE_BATCHES: Final = Where("batch IS NULL")
 
 
 def inside(store: Store, root: WorknodeId) -> Callable[[WorknodeId | None], bool]:
@@ -61,6 +62,11 @@ def key_ranges(index: Index) -> Iterator[tuple[int, int]]:
     """Divide the index's row keys into page-sized ranges, for `key BETWEEN ? AND ?`."""
     last = index.rows("SELECT max(key) FROM item")[0][0] or 0
     return ((first, first + PAGE_ROWS - 1) for first in range(1, last + 1, PAGE_ROWS))
+
+
+def first_key_of_page(key: int) -> int:
+    """Return where the range of `key_ranges` that has *key* begins."""
+    return key - (key - 1) % PAGE_ROWS
 
 
 async def scan(
@@ -109,6 +115,31 @@ async def latest_ended(
         await slices.next()
     await index.node.settled()
     return count, latest
+
+
+class Ended(NamedTuple):
+    """
+    The result of `latest_with_displaced`. Both lists have (end time in ms, id), the latest first.
+
+    Attributes:
+        total: How many tasks match.
+        latest: The latest of them.
+        outside_batches: How many of the matching tasks belong to no batch.
+        displaced: Those which would be among the latest, were it not for the batches.
+    """
+
+    total: int
+    latest: list[tuple[int, WorknodeId]]
+    outside_batches: int
+    displaced: list[tuple[int, WorknodeId]]
+
+
+async def latest_with_displaced(index: Index, root: WorknodeId, where: Where, limit: int) -> Ended:
+    """Like `latest_ended`, and also find the tasks that those of batches have displaced."""
+    total, latest = await latest_ended(index, root, where, limit)
+    count, others = await latest_ended(index, root, where & OUTSIDE_BATCHES, limit)
+    listed = {task for _, task in latest}
+    return Ended(total, latest, count, [row for row in others if row[1] not in listed])
 
 
 async def visit(

@@ -15,6 +15,8 @@ from mesh.features.agents.usage import Used
 from mesh.features.index.items import Actor, Completion, Item, RunFacts, State
 from mesh.storage.index_file import has_tokenizer
 
+#: True of every row with an `amount`, which `facts` has as a JSON list, and of few others.
+MAY_HAVE_AMOUNT: Final = "instr(facts, CAST('[' AS BLOB))"
 #: Sessions whose keys are cached: the active ones of a large mesh.
 _ACTORS_CACHED: Final = 16_384
 

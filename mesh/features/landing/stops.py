@@ -19,7 +19,7 @@ from mesh.core.writes import Write
 from mesh.features.agents.claim_views import Caller, current_delivery, writer_for
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
-from mesh.features.index.subtrees import Where, latest_ended
+from mesh.features.index.subtrees import Where, latest_with_displaced
 from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.receipts import receipts_of
 from mesh.features.landing.records import Landing
@@ -117,7 +117,8 @@ async def with_receipts(context: Context) -> list[WorknodeId]:
     """Return the stopped tasks that a lander may have pushed without recording it."""
     node, is_cancelled = context.node, Where(f"state = {State.CANCELLED}")
     index, root = await current_index(node), node.replica.store.root
-    _, cancelled = await latest_ended(index, root, is_cancelled, CANCELLED_MAX)
+    ended = await latest_with_displaced(index, root, is_cancelled, CANCELLED_MAX)
+    cancelled = ended.latest + ended.displaced
     suspended = QueueIndex.of(node).suspended()
     stopped = dict.fromkeys([*suspended, *(task for _, task in cancelled)])
     return [task for task in stopped if receipts_of(node.replica, task)]

@@ -14,11 +14,13 @@ from capability.ids import WorknodeId
 from crdt.codec import INT_MAX
 from mesh.features.agents.usage import MICROS_PER_USD
 from mesh.features.index.service import index_of
+from mesh.features.index.subtrees import PAGE_ROWS
 from mesh.features.index.tables import Facts
 from mesh.features.policy.pruned_spending import Amounts, Charge, PrunedSpending
 from mesh.features.policy.running_totals import unlogged
 from mesh.features.policy.spending import Spending
 from mesh.node.node import Node
+from mesh.operations.timeslice import TimeSlices
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
 from mesh.worknode.names import WorknodeRef, reference
@@ -27,8 +29,9 @@ COSTLIEST_MAX: Final = 3
 _RUNS: Final = """
     SELECT coalesce(scope, parent), id, at_ms, tokens, cost + coalesce(estimated, 0)
     FROM spent CROSS JOIN item ON item.key = spent.item
-    WHERE at_ms > ? AND at_ms <= ? AND cost + coalesce(estimated, 0) >= ? ORDER BY at_ms
+    WHERE at_ms > ? AND at_ms <= ? ORDER BY at_ms
 """
+_PAGE_END: Final = "SELECT at_ms FROM spent WHERE at_ms > ? ORDER BY at_ms LIMIT 1 OFFSET ?"
 _UNREPORTED: Final = """
     SELECT DISTINCT coalesce(scope, parent), id, facts
     FROM spent CROSS JOIN item ON item.key = spent.item
@@ -57,12 +60,10 @@ class _Charge(NamedTuple):
     cost_micros: int
 
 
-def _charges(
-    node: Node, root: WorknodeId, after_ms: int, until_ms: int, *, micros_min: int = 0
-) -> Iterator[_Charge]:
+def _charges(node: Node, root: WorknodeId, after_ms: int, until_ms: int) -> Iterator[_Charge]:
     """Yield the indexed runs at and below *root*, the oldest first."""
     is_inside = cache(partial(_is_inside, node, root))
-    for scope, *columns in index_of(node).rows(_RUNS, after_ms, until_ms, micros_min):
+    for scope, *columns in index_of(node).rows(_RUNS, after_ms, until_ms):
         charge = _Charge(*columns)
         if charge.task == root or is_inside(scope):
             yield charge
@@ -72,12 +73,22 @@ def _is_inside(node: Node, root: WorknodeId, scope: WorknodeId | None) -> bool:
     return scope is not None and is_within(node.replica.store, scope, root)
 
 
-def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) -> list[TaskCost]:
-    """Cost: O(paid runs of the period)."""
+async def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) -> list[TaskCost]:
+    """Cost: O(runs of the period), in pages."""
+    index, slices = index_of(node), TimeSlices(node)
+    is_inside = cache(partial(_is_inside, node, root))
     micros, runs = Counter[WorknodeId](), Counter[WorknodeId]()
-    for charge in _charges(node, root, since_ms - 1, until_ms, micros_min=1):
-        micros[charge.task] += charge.cost_micros
-        runs[charge.task] += 1
+    after_ms = since_ms - 1
+    while after_ms < until_ms:
+        beyond = index.rows(_PAGE_END, after_ms, PAGE_ROWS)
+        page_end_ms = min(until_ms, beyond[0][0]) if beyond else until_ms
+        for scope, task, _, _, cost in index.rows(_RUNS, after_ms, page_end_ms):
+            if cost and (task == root or is_inside(scope)):
+                micros[task] = micros.get(task, 0) + cost
+                runs[task] = runs.get(task, 0) + 1
+        after_ms = page_end_ms
+        await slices.next()
+    await node.settled()
     return [
         {
             **reference(node.replica, task),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping
-from heapq import heappush, heappushpop
 from itertools import accumulate
 from typing import Final, NotRequired, TypedDict
 
@@ -13,9 +12,11 @@ from crdt.classes import define, field, frozen
 from mesh.core import sessions
 from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.agents.usage import MICROS_PER_USD, Usage, UsageSum
-from mesh.features.index.items import FINISHED_STAGES, RunFacts
+from mesh.features.index.items import FINISHED_STAGES, RunFacts, State
 from mesh.features.index.service import Index, current_index
-from mesh.features.index.subtrees import TASKS, UNFINISHED, Where, scan
+from mesh.features.index.subtrees import TASKS, UNFINISHED, Where
+from mesh.features.index.tallies import Tally, latest_tallies, scan_tallied
+from mesh.features.query.latest import Latest
 from mesh.features.query.reports import parse_period_start
 from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
@@ -25,22 +26,26 @@ from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.text import iso
 
-#: Tasks that are listed for each outcome; all are counted.
+#: Tasks that are listed for each outcome, and as many outside batches; all are counted.
 LISTED_MAX: Final = 20
-#: A time in milliseconds, and the task to which something happened then.
-_Event = tuple[int, WorknodeId]
+#: A time in milliseconds, the task to which something happened then, and its batch.
+_Event = tuple[int, WorknodeId, str | None]
 
 
 class TaskEvent(WorknodeRef):
     """A task, and the time at which it was completed, failed or was worked on twice."""
 
     at: str
+    #: The key of its batch.
+    batch: str | None
 
 
 class TaskEvents(TypedDict):
     """The number of tasks with one outcome, such as done or failed, and the latest of them."""
 
     count: int
+    #: How many of them belong to batches.
+    in_batches: int
     tasks: list[TaskEvent]
 
 
@@ -104,14 +109,16 @@ class _Period:
 
 @define
 class _Events:
-    """A count of the tasks with one outcome, such as done or failed, and a heap of the latest."""
+    """A count of the tasks with one outcome, such as done or failed, and the latest of them."""
 
     count: int = 0
-    latest: list[_Event] = field(factory=list)
+    in_batches: int = 0
+    latest: Latest[_Event] = field(factory=lambda: Latest(LISTED_MAX))
 
-    def add(self, at_ms: int, task: WorknodeId) -> None:
+    def add(self, at_ms: int, task: WorknodeId, batch: str | None) -> None:
         self.count += 1
-        (heappush if len(self.latest) < LISTED_MAX else heappushpop)(self.latest, (at_ms, task))
+        self.in_batches += batch is not None
+        self.latest.add((at_ms, task, batch), is_in_batch=batch is not None)
 
 
 @define
@@ -122,10 +129,10 @@ class _Attempts:
     failed: int = 0
     usage: UsageSum = field(factory=UsageSum)
 
-    def add(self, run: RunFacts) -> None:
-        self.done += run.is_done
-        self.failed += run.has_failed
-        self.usage.add(run.used)
+    def add(self, run: RunFacts, usage: UsageSum) -> None:
+        self.done += run.is_done * usage.runs
+        self.failed += run.has_failed * usage.runs
+        self.usage.merge(usage)
 
 
 @define
@@ -145,9 +152,13 @@ class _Summary:
     groups: defaultdict[tuple[NodeKey, str | None], _Attempts] = field(
         factory=lambda: defaultdict(_Attempts)
     )
+    #: The tallies within the period, whose tasks are counted but not listed yet.
+    tallies: list[Tally] = field(factory=list)
     _programs: dict[int, tuple[NodeKey, str]] = field(factory=dict)
 
-    def add(self, task: WorknodeId, state: int, ended_ms: int, data: bytes) -> None:
+    def add(
+        self, task: WorknodeId, state: int, ended_ms: int, batch: str | None, data: bytes
+    ) -> None:
         period, stage = self.period, FINISHED_STAGES.get(state)
         if stage is None and (row := self.context.node.tasks.row(task)) and not row.parked:
             stage = END_STAGES.get(row.status)
@@ -156,29 +167,54 @@ class _Summary:
         facts = self.index.facts(data)
         self.amounts["open", period.step_of(facts.since_ms)] += 1
         if stage is not None:
-            self.ended[stage].add(ended_ms, task)
+            self.ended[stage].add(ended_ms, task, batch)
             self.checks_done += facts.is_check and stage is Stage.DONE
             self.amounts["open", period.step_of(ended_ms)] -= 1
             self.amounts["done", period.step_of(ended_ms)] += stage is Stage.DONE
         recent = [run for run in facts.runs if run.last_ms >= period.since_ms]
         if recent and facts.duplication:
-            self.duplicated.add(recent[-1].last_ms, task)
+            self.duplicated.add(recent[-1].last_ms, task, batch)
         for run in recent:
-            self._add_run(run)
+            self._add_runs(run, UsageSum.of(run.used))
 
-    def _add_run(self, run: RunFacts) -> None:
+    def add_tally(self, tally: Tally) -> bool:
+        """Add a tally, unless the period or one of its intervals begins within it."""
+        period = self.period
+        if tally.last_ms < period.since_ms:
+            return True
+        step = period.step_of(tally.last_ms)
+        if tally.first_ms < period.since_ms or period.step_of(tally.first_ms) != step:
+            return False
+        self.tallies.append(tally)
+        self.ended[Stage.DONE].count += tally.done
+        self.ended[Stage.DONE].in_batches += tally.done
+        self.amounts["done", step] += tally.done
+        for run, usage in tally.runs.items():
+            self._add_runs(run._replace(at_ms=tally.last_ms, last_ms=tally.last_ms), usage)
+        return True
+
+    def add_latest_of_tallies(self) -> None:
+        for tally in latest_tallies(self.tallies, LISTED_MAX):
+            for state, ended_ms, task in tally.rows(self.index, "state, ended_ms, id"):
+                if state == State.DONE:
+                    self.ended[Stage.DONE].latest.add(
+                        (ended_ms, task, tally.batch), is_in_batch=True
+                    )
+
+    def _add_runs(self, run: RunFacts, usage: UsageSum) -> None:
+        """Add the runs that *usage* sums up, which are like *run*."""
         if run.actor not in self._programs:
             replica, actor = self.context.node.replica, self.index.actor(run.actor)
             name = session_name(replica, agent_of(replica, *actor))
             self._programs[run.actor] = actor.author, _program(name)
         author, program = self._programs[run.actor]
-        self.groups[author, run.program or program].add(run)
-        self.groups[author, None].add(run)
-        self.usage.add(run.used)
-        step, cost = self.period.step_of(run.at_ms), run.used.cost_micros or 0
+        self.groups[author, run.program or program].add(run, usage)
+        self.groups[author, None].add(run, usage)
+        self.usage.merge(usage)
+        step, cost = self.period.step_of(run.at_ms), usage.used.cost_micros or 0
         self.amounts["cost", step] += cost
-        self.amounts["estimate", step] += cost + (run.used.estimated_micros or 0)
-        self.amounts["failures", self.period.step_of(run.last_ms)] += run.has_failed
+        self.amounts["estimate", step] += cost + (usage.used.estimated_micros or 0)
+        self.amounts["failures", self.period.step_of(run.last_ms)] += run.has_failed * usage.runs
 
     def series(self, name: str) -> list[int]:
         return [self.amounts[name, step] for step in range(self.period.steps)]
@@ -188,7 +224,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     """
     Summarize a period: tasks done and failed, usage by worker and machine, and time series.
 
-    Cost: O(tasks), but only the tasks that were open during the period are decoded.
+    Cost: O(tasks), but only those that were open during the period and are in no tally are decoded.
     """
     root, now_ms = context.subtree(args["under"]), context.node.now().wall_ms
     period = _Period(
@@ -198,7 +234,9 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     await refresh_backlog(context.node, TimeSlices(context.node))
     summary = _Summary(context, index, period)
     recent = TASKS & (UNFINISHED | Where("ended_ms >= ?", (period.since_ms,)))
-    await scan(index, root, "id, state, ended_ms, facts", recent, summary.add)
+    columns = "id, state, ended_ms, batch, facts"
+    await scan_tallied(index, root, columns, recent, take=summary.add, take_tally=summary.add_tally)
+    summary.add_latest_of_tallies()
     totals = _totals(context, summary.groups)
     result: PeriodSummary = {
         "since": iso(period.since_ms),
@@ -226,10 +264,10 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
 
 def _outcome(context: Context, events: _Events) -> TaskEvents:
     tasks: list[TaskEvent] = [
-        {**reference(context.node.replica, task), "at": iso(at_ms)}
-        for at_ms, task in sorted(events.latest, reverse=True)
+        {**reference(context.node.replica, task), "at": iso(at_ms), "batch": batch}
+        for at_ms, task, batch in events.latest.entries()
     ]
-    return {"count": events.count, "tasks": tasks}
+    return {"count": events.count, "in_batches": events.in_batches, "tasks": tasks}
 
 
 def _totals(

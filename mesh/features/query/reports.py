@@ -4,32 +4,38 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta, tzinfo
-from heapq import heappush, heappushpop
-from typing import Final, Generic, TypedDict, TypeVar
+from functools import cache
+from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.features.agents.claim_views import actor_name, standing_failure
 from mesh.features.agents.usage import Usage, UsageSum
-from mesh.features.index.items import FINISHED_STAGES, Completion, State
+from mesh.features.index.items import FINISHED_STAGES, Completion, RunFacts, State
 from mesh.features.index.service import Index, current_index
-from mesh.features.index.subtrees import visit
+from mesh.features.index.subtrees import TASKS, Where
+from mesh.features.index.tables import MAY_HAVE_AMOUNT
+from mesh.features.index.tallies import Tally, latest_tallies, scan_tallied
+from mesh.features.query.latest import Latest
 from mesh.features.query.work_totals import Contribution, ModelTotals, WorkTotals
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.batches import first_with_displaced
 from mesh.worknode.dates import WEEKDAYS, parse_instant
 from mesh.worknode.duplicates import Duplication
 from mesh.worknode.gates import checked_task
-from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.stage import Stage
+from mesh.worknode.store import Store
 from mesh.worknode.text import iso, parse_duration
+from mesh.worknode.unfinished import sibling_key
 
-#: A report counts all finished tasks but lists only the latest, to stay readable.
+#: A report counts all finished tasks but lists only this many, and as many outside batches.
 NAMED_MAX: Final = 1_000
 _WEEKDAY_CHARACTERS_MIN: Final = 3
 _SPAN: Final = re.compile(r"(?:last\s+)?(\d.*)")
@@ -67,6 +73,8 @@ class DuplicatedTask(WorknodeRef):
     """A task that two agents worked on at the same time; `why` is how that was detected."""
 
     why: Duplication
+    #: The key of its batch.
+    batch: str | None
 
 
 class Report(TypedDict, Generic[_Finished]):
@@ -96,9 +104,22 @@ class Report(TypedDict, Generic[_Finished]):
     models: list[ModelTotals]
 
 
+class _Task(NamedTuple):
+    """The columns of the index by which a report names and orders a task."""
+
+    id: WorknodeId
+    parent: WorknodeId | None
+    place: bytes
+    batch: str | None
+
+
+_COLUMNS: Final = "state, facts, id, parent, place, batch"
+_ROOT: Final = f"SELECT {_COLUMNS} FROM item WHERE id = ?"  # noqa: S608 - constants only
+
+
 @define
 class _Totals:
-    """An accumulator of a progress report's counts and sums, fed one indexed item at a time."""
+    """An accumulator of a progress report's counts and sums, fed with rows and tallies."""
 
     context: Context
     index: Index
@@ -109,58 +130,89 @@ class _Totals:
     stages: Counter[str | None] = field(factory=Counter)
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
     usage: UsageSum = field(factory=UsageSum)
-    duplicates: int = 0
-    duplicated: list[DuplicatedTask] = field(factory=list)
+    duplicated: dict[_Task, Duplication] = field(factory=dict)
     finished: int = 0
-    failed: list[FailedTask] = field(factory=list)
-    #: A heap of the latest completions: the time, the negated count, the task and its completion.
-    latest: list[tuple[int, int, WorknodeId, Completion]] = field(factory=list)
+    failed: list[_Task] = field(factory=list)
+    latest: Latest[tuple[int, _Task, Completion]] = field(factory=lambda: Latest(NAMED_MAX))
+    #: The tallies within the period, whose tasks are not in `latest` yet.
+    tallies: list[Tally] = field(factory=list)
     by: dict[tuple[str, bool], Contribution] = field(factory=dict)
     estimate_s: int = 0
     took_s: int = 0
     _names: dict[tuple[int, bool], str] = field(factory=dict)
 
-    def add(self, item: WorknodeId, state: int, data: bytes) -> None:
+    def _is_in_period(self, at_ms: int) -> bool:
+        return self.since_ms <= at_ms <= self.until_ms
+
+    def add(self, state: int, data: bytes, *columns: Any) -> None:
         facts = self.index.facts(data)
         if facts.amount is not None:
             self.sums["amount"] += facts.amount
         if state == State.OTHER:
             return
-        node = self.context.node
+        node, task = self.context.node, _Task(*columns)
         self.statuses[facts.status] += 1
-        stage = FINISHED_STAGES.get(state) or node.tasks.stage(item, node.now().wall_ms)
+        stage = FINISHED_STAGES.get(state) or node.tasks.stage(task.id, node.now().wall_ms)
         self.stages[stage] += 1
         self.work.stages[stage] += not facts.is_check
-        if stage == Stage.FAILED and len(self.failed) < NAMED_MAX:
-            reason = standing_failure(node.replica, item)
-            self.failed.append({**reference(node.replica, item), "reason": reason})
+        if stage == Stage.FAILED:
+            self.failed.append(task)
         for run in facts.runs:
-            if run.is_counted and self.since_ms <= run.at_ms <= self.until_ms:
-                self.usage.add(run.used)
-                self.work.add_run(run)
-        if facts.duplication and self.since_ms <= facts.duplication[1] <= self.until_ms:
-            self.duplicates += 1
-            if self.duplicates <= NAMED_MAX:
-                why = Duplication(facts.duplication[0])
-                self.duplicated.append({**reference(node.replica, item), "why": why})
-        done = facts.completion
-        if state == State.DONE and done and self.since_ms <= done.at_ms <= self.until_ms:
-            self._add_finished(item, done, facts.estimate)
+            if self._is_in_period(run.at_ms):
+                self._add_runs(run, UsageSum.of(run.used))
+        if facts.duplication and self._is_in_period(facts.duplication[1]):
+            self.duplicated[task] = Duplication(facts.duplication[0])
+        done, is_in_batch = facts.completion, task.batch is not None
+        if state == State.DONE and done and self._is_in_period(done.at_ms):
+            self.latest.add((done.at_ms, task, done), is_in_batch=is_in_batch)
+            self._add_finished(done, 1, done.took_s or 0)
+            if done.took_s is not None and facts.estimate:
+                self.estimate_s += facts.estimate
+                self.took_s += done.took_s
             if not facts.is_check:
-                self.work.add_finished(done)
+                self.work.add_finished(done, 1, done.took_s or 0, is_in_batch=is_in_batch)
 
-    def _add_finished(self, task: WorknodeId, done: Completion, estimate: int | None) -> None:
-        self.finished += 1
-        push = heappush if len(self.latest) < NAMED_MAX else heappushpop
-        push(self.latest, (done.at_ms, -self.finished, task, done))
-        if done.took_s is not None and estimate:
-            self.estimate_s += estimate
-            self.took_s += done.took_s
-        who = self.name(done)
-        empty = Contribution(who=who, is_agent=done.is_agent, finished=0, took_s=0)
-        contribution = self.by.setdefault((who, done.is_agent), empty)
-        contribution["finished"] += 1
-        contribution["took_s"] += done.took_s or 0
+    def add_tally(self, tally: Tally) -> bool:
+        """Add a tally, unless the period begins or ends within it."""
+        is_within = self._is_in_period(tally.first_ms) and self._is_in_period(tally.last_ms)
+        is_outside = tally.last_ms < self.since_ms or tally.first_ms > self.until_ms
+        if not (is_within or is_outside):
+            return False
+        self.statuses += tally.statuses
+        for stages in (self.stages, self.work.stages):
+            stages[Stage.DONE] += tally.done
+            stages[Stage.CANCELLED] += tally.cancelled
+        if is_within:
+            self.tallies.append(tally)
+            for run, usage in tally.runs.items():
+                self._add_runs(run, usage)
+            for by, count in tally.completions.items():
+                self._add_finished(by, count, tally.took_s[by])
+                self.work.add_finished(by, count, tally.took_s[by], is_in_batch=True)
+        return True
+
+    async def add_latest_of_tallies(self) -> None:
+        slices = TimeSlices(self.context.node)
+        for tally in latest_tallies(self.tallies, NAMED_MAX):
+            for state, data, *columns in tally.rows(self.index, _COLUMNS):
+                done = self.index.facts(data).completion
+                if state == State.DONE and done and self._is_in_period(done.at_ms):
+                    self.latest.add((done.at_ms, _Task(*columns), done), is_in_batch=True)
+            await slices.next()
+        await self.context.node.settled()
+
+    def _add_runs(self, run: RunFacts, usage: UsageSum) -> None:
+        if run.is_counted:
+            self.usage.merge(usage)
+            self.work.add_runs(run, usage)
+
+    def _add_finished(self, by: Completion, count: int, took_s: int) -> None:
+        self.finished += count
+        who = self.name(by)
+        empty = Contribution(who=who, is_agent=by.is_agent, finished=0, took_s=0)
+        contribution = self.by.setdefault((who, by.is_agent), empty)
+        contribution["finished"] += count
+        contribution["took_s"] += took_s
 
     def name(self, done: Completion) -> str:
         """Return the name of the agent, person or node that completed a task."""
@@ -180,7 +232,11 @@ async def report(
     describe: Callable[[FinishedTask], _Finished],
     work: WorkTotals,
 ) -> Report[_Finished]:
-    """Count a subtree, also into *work*, and *describe* its latest tasks. Cost: O(items in it)."""
+    """
+    Count a subtree, also into *work*, and *describe* its latest tasks.
+
+    Cost: O(tasks in it), except the finished ones of batches, which come from tallies.
+    """
     node, now_ms = context.node, context.node.now().wall_ms
     root = context.subtree(args["node"])
     since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0
@@ -188,23 +244,22 @@ async def report(
     index, slices = await current_index(node), TimeSlices(node)
     await refresh_backlog(node, slices)
     totals = _Totals(context, index, since, until, work)
-    for row in index.rows("SELECT id, state, facts FROM item WHERE id = ?", root):
+    for row in index.rows(_ROOT, root):
         totals.add(*row)
-    await visit(index, root, "id, state, facts", lambda _, row: totals.add(*row))
-    last: list[_Finished] = []
-    for at_ms, _, task, done in sorted(totals.latest, reverse=True):
-        name, item = totals.name(done), reference(node.replica, task)
-        finished = FinishedTask(
-            **item,
-            by=name,
-            is_agent=done.is_agent,
-            at=iso(at_ms),
-            took_s=done.took_s,
-            is_check=checked_task(node.replica.store, task) is not None,
-        )
-        last.append(describe(finished))
+    counted = TASKS | Where(MAY_HAVE_AMOUNT)
+    await scan_tallied(index, root, _COLUMNS, counted, take=totals.add, take_tally=totals.add_tally)
+    await totals.add_latest_of_tallies()
+    last = await _last(context, totals, describe)
+    failed: list[FailedTask] = []
+    for task in _first(node.replica.store, totals.failed):
+        reason = standing_failure(node.replica, task.id)
+        failed.append({**reference(node.replica, task.id), "reason": reason})
         await slices.next()
     await node.settled()
+    duplicated: list[DuplicatedTask] = [
+        {**reference(node.replica, task.id), "why": totals.duplicated[task], "batch": task.batch}
+        for task in _first(node.replica.store, totals.duplicated)
+    ]
     not_cancelled = totals.statuses.total() - totals.statuses["cancelled"]
     return {
         "of": reference(node.replica, root),
@@ -216,18 +271,56 @@ async def report(
         else None,
         "by_status": dict(totals.statuses.most_common()),
         "by_stage": {stage: totals.stages[stage] for stage in Stage if totals.stages[stage]},
-        "duplicates": totals.duplicates,
-        "duplicated": totals.duplicated,
+        "duplicates": len(totals.duplicated),
+        "duplicated": duplicated,
         "finished": totals.finished,
-        "by": sorted(totals.by.values(), key=lambda contribution: -contribution["finished"]),
+        "by": sorted(totals.by.values(), key=lambda row: (-row["finished"], row["who"])),
         "estimate_s": totals.estimate_s,
         "took_s": totals.took_s,
         "sums": dict(totals.sums),
         "usage": totals.usage.total(),
         "last": last,
-        "failed": totals.failed,
+        "failed": failed,
         "models": work.models(),
     }
+
+
+async def _last(
+    context: Context, totals: _Totals, describe: Callable[[FinishedTask], _Finished]
+) -> list[_Finished]:
+    node, slices = context.node, TimeSlices(context.node)
+    position = _tree_order(node.replica.store)
+    entries = sorted(totals.latest.entries(), key=lambda it: (-it[0], position(it[1])))
+    last: list[_Finished] = []
+    for at_ms, task, done in entries:
+        finished = FinishedTask(
+            **reference(node.replica, task.id),
+            by=totals.name(done),
+            is_agent=done.is_agent,
+            at=iso(at_ms),
+            took_s=done.took_s,
+            is_check=checked_task(node.replica.store, task.id) is not None,
+        )
+        last.append(describe(finished))
+        await slices.next()
+    return last
+
+
+def _tree_order(store: Store) -> Callable[[_Task], list[bytes]]:
+    """Return a sort key for the depth-first order of the tree."""
+
+    @cache
+    def path(item: WorknodeId | None) -> list[bytes]:
+        items = () if item is None else (item, *ancestors_of(store, item))
+        return [sibling_key(store, step) for step in reversed(items)]
+
+    return lambda task: [*path(task.parent), task.place]
+
+
+def _first(store: Store, tasks: Iterable[_Task]) -> list[_Task]:
+    """Return the tasks that a report names, in the order of the tree."""
+    ordered = sorted(tasks, key=_tree_order(store))
+    return first_with_displaced(ordered, NAMED_MAX, lambda task: task.batch is not None)
 
 
 def _weekday(word: str) -> int | None:

@@ -67,6 +67,7 @@ class WorkTotals:
     """An accumulator. Checks add their runs, which cost money, but are not counted as tasks."""
 
     stages: Counter[str | None] = field(factory=Counter)
+    finished_in_batches: int = 0
     #: Completions and their seconds, by the actor's key in the index and whether it is an agent.
     _finished: Counter[tuple[int, bool]] = field(factory=Counter)
     _took_s: Counter[tuple[int, bool]] = field(factory=Counter)
@@ -74,16 +75,20 @@ class WorkTotals:
         factory=lambda: defaultdict(_Model)
     )
 
-    def add_run(self, run: RunFacts) -> None:
+    def add_runs(self, run: RunFacts, usage: UsageSum) -> None:
+        """Add the runs that *usage* sums up, which are like *run*."""
         if run.program or run.model:
             model = self._models[run.program, run.model]
-            model.usage.add(run.used)
-            model.fates[run.fate] += 1
-            model.failed += run.has_failed and run.fate == Fate.NOT_LANDED
+            model.usage.merge(usage)
+            model.fates[run.fate] += usage.runs
+            if run.has_failed and run.fate == Fate.NOT_LANDED:
+                model.failed += usage.runs
 
-    def add_finished(self, done: Completion) -> None:
-        self._finished[done.actor, done.is_agent] += 1
-        self._took_s[done.actor, done.is_agent] += done.took_s or 0
+    def add_finished(self, by: Completion, count: int, took_s: int, *, is_in_batch: bool) -> None:
+        self._finished[by.actor, by.is_agent] += count
+        self._took_s[by.actor, by.is_agent] += took_s
+        if is_in_batch:
+            self.finished_in_batches += count
 
     def contributions(self, context: Context, index: Index) -> list[Contribution]:
         """Return who finished the tasks, most first. A restarted worker stays in its row."""

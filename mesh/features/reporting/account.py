@@ -7,10 +7,11 @@ from collections.abc import Iterable, Iterator
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from crdt.classes import define, field
 from mesh.features.agents.usage import runs_of
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
-from mesh.features.index.subtrees import TASKS, Where, inside, latest_ended
+from mesh.features.index.subtrees import TASKS, Ended, Where, inside, latest_with_displaced
 from mesh.features.landing.pull_requests import PullRequestView
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.landing.revert_records import original_of
@@ -31,14 +32,15 @@ from mesh.features.tasks.returns import returns_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.batches import batch_of
+from mesh.worknode.batches import batch_of, first_with_displaced
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.task_state import CANCELLED, COMPLETED
 from mesh.worknode.text import id_bytes, iso
 
-#: The latest completed tasks that are read, and as many others.
+#: The latest completed tasks that are read, and as many others. Each of these limits applies
+#: once to all tasks, and once to those outside batches.
 READ_MAX: Final = 1_000
 #: The completed tasks whose summaries are read, and those that are listed in any case.
 REMARKS_MAX: Final = 200
@@ -49,6 +51,8 @@ class FlaggedTask(WorknodeRef):
     """A completed task with something unusual about it."""
 
     flags: list[Flag]
+    #: The key of its batch.
+    batch: str | None
 
 
 class ReturnedTask(WorknodeRef):
@@ -100,7 +104,7 @@ class Account(TypedDict):
     `landings` counts the completed tasks by `LandingStatus`. If `is_partial`, there were too many
     tasks, and only the latest are covered. Of the checked ones, `changed_checks` fail the old
     check, and `changed_tests` only the old tests. `finished_work` has the latest tasks, and earlier
-    ones with assumptions or notes.
+    ones with assumptions or notes. Each list also has the tasks that batches would displace.
     """
 
     landings: dict[str, int]
@@ -113,6 +117,11 @@ class Account(TypedDict):
     changed_tests: int
     changed_checks: int
     is_partial: bool
+    #: Whether tasks that were not read may have landed or be flagged. A batch that lands nothing
+    #: sets only `is_partial`.
+    are_landings_partial: bool
+    #: Whether there are tasks outside batches whose assumptions and notes were not read.
+    are_remarks_partial: bool
     costliest: list[TaskCost]
     #: As they stand now, whatever the period.
     hard_budgets: list[BudgetView]
@@ -122,16 +131,8 @@ class Account(TypedDict):
 
 async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: int) -> Account:
     node, slices = context.node, TimeSlices(context.node)
-    index, period = await current_index(node), (since_ms, until_ms)
-    is_done = Where(f"state = {State.DONE}")
-    count, done = await latest_ended(
-        index, root, is_done & Where("ended_ms BETWEEN ? AND ?", period), READ_MAX
-    )
-    # `ended_ms` is when the status was last set, which delivering does too.
-    was_delivered = Where(f"state != {State.DONE} AND ended_ms > 0") | Where(
-        "ended_ms > ?", (until_ms,)
-    )
-    others, rest = await latest_ended(index, root, TASKS & was_delivered, READ_MAX)
+    completed, delivered = await _ended(context, root, since_ms, until_ms)
+    done, rest = completed.latest + completed.displaced, delivered.latest + delivered.displaced
     statuses, flagged, returned = Counter[str](), list[FlaggedTask](), list[ReturnedTask]()
     own = node.tasks.row(root)
     if own is not None and own.is_task:
@@ -139,29 +140,32 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         (done if is_counted else rest).append((own.ended_ms, root))
     open_goals = list(filter(inside(node.replica.store, root), node.tasks.goals()))
     goals, reverted = _goals(node.replica, open_goals), list[RevertedTask]()
-    work, changed = list[DoneTask](), Counter[str | None]()
+    work, changed = _FinishedWork(), Counter[str | None]()
+    batches_land = False
     for ended_ms, task in done:
         reverted += _reverted_by(context, task)
-        goals += _goals(node.replica, [task])
         outcome = outcome_of(node.replica, task)
         if outcome["landing"] is not None:
             statuses[outcome["landing"]["status"]] += 1
             changed[changed_part(outcome["landing"]["status"], outcome["landing"]["receipt"])] += 1
-        if len(work) < REMARKS_MAX and not (
-            outcome["judgement"] or checked_task(node.replica.store, task)
-        ):
-            work.append(_done(node.replica, task, ended_ms, outcome))
+            batches_land |= batch_of(node.replica, task) is not None
+        if outcome["judgement"]:
+            goals += _goals(node.replica, [task])
+        elif not checked_task(node.replica.store, task):
+            work.add(node.replica, task, ended_ms, outcome)
         if outcome["flags"]:
-            flagged.append({**reference(node.replica, task), "flags": outcome["flags"]})
+            flagged.append(_flagged(node.replica, task, outcome["flags"]))
         await slices.next()
     for _, task in rest:
         runs = runs_of(node.replica, task)
         if any(run.reported.is_overage and since_ms <= run.at_ms <= until_ms for run in runs):
-            flagged.append({**reference(node.replica, task), "flags": [OVERAGE]})
+            flagged.append(_flagged(node.replica, task, [OVERAGE]))
         await slices.next()
     for _, task in (*rest, *done):
         returned += _returned(context, task, since_ms, until_ms)
         await slices.next()
+    is_partial = max(completed.total, delivered.total) > READ_MAX
+    has_unread = max(completed.outside_batches, delivered.outside_batches) > READ_MAX
     return {
         "landings": {status: statuses[status] for status in LandingStatus if statuses[status]},
         "flagged": flagged,
@@ -169,19 +173,53 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         "reverted": reverted,
         "goals": goals,
         "open_goals": list(_unjudged(context, open_goals)),
-        "finished_work": _listed(work),
+        "finished_work": work.listed(),
         "changed_tests": changed["tests"],
         "changed_checks": changed["check"],
-        "costliest": costliest(node, root, since_ms, until_ms),
+        "costliest": await costliest(node, root, since_ms, until_ms),
         "hard_budgets": hard_budgets_around(context, root),
         "pruned": pruned_work(node, root, since_ms, until_ms),
-        "is_partial": max(count, others) > READ_MAX,
+        "is_partial": is_partial,
+        "are_landings_partial": has_unread or (is_partial and batches_land),
+        "are_remarks_partial": has_unread or work.outside_batches > REMARKS_MAX,
     }
 
 
-def _listed(work: list[DoneTask]) -> list[DoneTask]:
-    latest, earlier = work[:LISTED_MAX], work[LISTED_MAX:]
-    return latest + [it for it in earlier if it["assumed"] or it["review_notes"]]
+async def _ended(
+    context: Context, root: WorknodeId, since_ms: int, until_ms: int
+) -> tuple[Ended, Ended]:
+    """Return the tasks that were completed in the period, and the others that were delivered."""
+    index = await current_index(context.node)
+    is_done = Where(f"state = {State.DONE} AND ended_ms BETWEEN ? AND ?", (since_ms, until_ms))
+    # `ended_ms` is when the status was last set, which delivering does too.
+    was_delivered = Where(f"state != {State.DONE} AND ended_ms > 0") | Where(
+        "ended_ms > ?", (until_ms,)
+    )
+    return (
+        await latest_with_displaced(index, root, is_done, READ_MAX),
+        await latest_with_displaced(index, root, TASKS & was_delivered, READ_MAX),
+    )
+
+
+@define
+class _FinishedWork:
+    """Collects `finished_work`, from tasks that are added the latest first."""
+
+    outside_batches: int = 0
+    _read: list[DoneTask] = field(factory=list)
+
+    def add(
+        self, replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOutcome
+    ) -> None:
+        is_outside = batch_of(replica, task) is None
+        self.outside_batches += is_outside
+        if len(self._read) < REMARKS_MAX or (is_outside and self.outside_batches <= REMARKS_MAX):
+            self._read.append(_done(replica, task, ended_ms, outcome))
+
+    def listed(self) -> list[DoneTask]:
+        latest = first_with_displaced(self._read, LISTED_MAX, lambda it: it["batch"] is not None)
+        ids = {task["id"] for task in latest}
+        return [it for it in self._read if it["id"] in ids or it["assumed"] or it["review_notes"]]
 
 
 def _returned(
@@ -208,8 +246,16 @@ def _done(replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOu
         "landing": outcome["landing"],
         "flags": outcome["flags"],
         "pull_request": outcome["pull_request"],
-        "batch": batch.key if (batch := batch_of(replica, task)) else None,
+        "batch": _batch_key(replica, task),
     }
+
+
+def _flagged(replica: Replica, task: WorknodeId, flags: list[Flag]) -> FlaggedTask:
+    return {**reference(replica, task), "flags": flags, "batch": _batch_key(replica, task)}
+
+
+def _batch_key(replica: Replica, task: WorknodeId) -> str | None:
+    return batch.key if (batch := batch_of(replica, task)) else None
 
 
 def _unjudged(context: Context, goals: Iterable[WorknodeId]) -> Iterator[OpenGoal]:

@@ -5,16 +5,17 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections import Counter
-from typing import Final, TypedDict
+from typing import Any, Final, TypedDict
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import standing_failure
 from mesh.features.agents.usage import MICROS_PER_USD
-from mesh.features.index.items import State
+from mesh.features.index.items import FINISHED_STAGES, State
 from mesh.features.index.service import Index, current_index
-from mesh.features.index.subtrees import Where, scan
+from mesh.features.index.subtrees import Where
+from mesh.features.index.tallies import Tally, cost_micros, scan_tallied
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.batches import batch_of, cancelled_batches
@@ -33,7 +34,6 @@ _POINTS: Final = 30
 #: A run is overdue after this many times the longest that has succeeded. Guesses.
 _OVERDUE_FACTOR: Final = 3
 _OVERDUE_MS_MIN: Final = 10_000
-_FINISHED: Final[dict[int, Stage]] = {State.DONE: Stage.DONE, State.CANCELLED: Stage.CANCELLED}
 #: What differs between failures of one cause: quoted text, and words with digits other than a
 #: status code.
 _DETAILS: Final = re.compile(r"""'[^']*'|"[^"]*"|\b(?![45]\d\d\b)\w*\d\w*""")
@@ -109,47 +109,64 @@ class _Batch:
     micros: int | None = None
     ended_micros: int = 0
 
+    def add_cost(self, micros: int | None) -> None:
+        if micros is not None:
+            self.micros = (self.micros or 0) + micros
 
-async def batches(context: Context, root: WorknodeId, since_ms: int) -> list[BatchView]:
-    """Return the latest batches below *root* that are unfinished, or have ended since then."""
+
+async def batches(context: Context, root: WorknodeId, since_ms: int) -> tuple[int, list[BatchView]]:
+    """Count the batches below *root* that are open or have ended since then; return the latest."""
     node, found = context.node, dict[tuple[WorknodeId, str], _Batch]()
     index, now_ms = await current_index(node), node.now().wall_ms
 
-    def note(parent: WorknodeId, key: str, task: WorknodeId, *columns: int) -> None:
+    def note(
+        name: tuple[WorknodeId, str], began_ms: int, latest: tuple[int, WorknodeId], last_ms: int
+    ) -> _Batch:
+        if (batch := found.get(name)) is None:
+            batch = found[name] = _Batch(*name, began_ms, latest)
+        batch.began_ms = min(batch.began_ms, began_ms)
+        batch.latest = max(batch.latest, latest)
+        batch.last_ms = max(batch.last_ms, last_ms)
+        return batch
+
+    def note_task(parent: WorknodeId, key: str, task: WorknodeId, *columns: int) -> None:
         state, created_hlc, changed_hlc = columns
-        began_ms, creation = milliseconds(created_hlc), (created_hlc, task)
-        if (batch := found.get((parent, key))) is None:
-            batch = found[parent, key] = _Batch(parent, key, began_ms, creation)
-        batch.began_ms, batch.latest = min(batch.began_ms, began_ms), max(batch.latest, creation)
-        batch.last_ms = max(batch.last_ms, milliseconds(changed_hlc))
+        creation = created_hlc, task
+        batch = note((parent, key), milliseconds(created_hlc), creation, milliseconds(changed_hlc))
         if state < State.DONE and not batch.has_open:
             batch.has_open = node.tasks.stage(task, now_ms) is not Stage.FAILED
 
+    def note_tally(tally: Tally) -> bool:
+        note((tally.parent, tally.batch), tally.began_ms, tally.latest, tally.changed_ms)
+        return True
+
     columns = "parent, batch, id, state, created_hlc, changed_hlc"
-    await scan(index, root, columns, Where("batch IS NOT NULL"), note)
-    current = (it for it in found.values() if it.has_open or it.last_ms >= since_ms)
+    await scan_tallied(
+        index, root, columns, Where("batch IS NOT NULL"), take=note_task, take_tally=note_tally
+    )
+    current = [it for it in found.values() if it.has_open or it.last_ms >= since_ms]
     listed = sorted(current, key=lambda it: (it.has_open, it.last_ms), reverse=True)[:BATCHES_MAX]
     if listed:
         await _count(index, root, listed)
-    return [await _view(context, batch) for batch in listed]
+    return len(current), [await _view(context, batch) for batch in listed]
 
 
 async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
     node, by_name = index.node, {(it.parent, it.key): it for it in listed}
     now_ms = node.now().wall_ms
 
-    def count(parent: WorknodeId, key: str, task: WorknodeId, state: int, facts: bytes) -> None:
+    def count_task(parent: WorknodeId, key: str, task: WorknodeId, *columns: Any) -> None:
+        state, ended_ms, facts = columns
         if (batch := by_name.get((parent, key))) is None:
             return
-        stage = _FINISHED.get(state) or node.tasks.stage(task, now_ms)
+        stage = FINISHED_STAGES.get(state) or node.tasks.stage(task, now_ms)
         batch.stages[stage] += 1
         runs = index.facts(facts).runs
-        parts = ((run.used.cost_micros, run.used.estimated_micros) for run in runs)
-        costs = [it for pair in parts for it in pair if it is not None]
-        batch.micros = (batch.micros or 0) + sum(costs) if costs else batch.micros
+        micros = cost_micros(runs)
+        batch.add_cost(micros)
         if stage in {Stage.DONE, Stage.FAILED}:
-            batch.ends_ms.append(max((run.last_ms for run in runs), default=batch.last_ms))
-            batch.ended_micros += sum(costs)
+            batch.ends_ms.append(max((run.last_ms for run in runs), default=ended_ms))
+            batch.ended_micros += micros or 0
             batch.failed += [task] * (stage is Stage.FAILED)
         elif stage is not Stage.CANCELLED and any(run.has_failed for run in runs):
             batch.retrying.append(task)
@@ -159,9 +176,20 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
             claim = milliseconds(row.holder.hlc), task
             batch.oldest = min(batch.oldest or claim, claim)
 
+    def count_tally(tally: Tally) -> bool:
+        if batch := by_name.get((tally.parent, tally.batch)):
+            batch.stages[Stage.DONE] += tally.done
+            batch.stages[Stage.CANCELLED] += tally.cancelled
+            batch.add_cost(tally.micros)
+            batch.ends_ms += tally.ends_ms
+            batch.ended_micros += tally.done_micros
+            batch.longest_done_ms = max(batch.longest_done_ms, tally.longest_done_ms)
+        return True
+
     keys = tuple({it.key for it in listed})
     where = Where(f"batch IN ({', '.join('?' * len(keys))})", keys)
-    await scan(index, root, "parent, batch, id, state, facts", where, count)
+    columns = "parent, batch, id, state, ended_ms, facts"
+    await scan_tallied(index, root, columns, where, take=count_task, take_tally=count_tally)
 
 
 async def _view(context: Context, batch: _Batch) -> BatchView:

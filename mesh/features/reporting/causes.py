@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from typing import Final
 
 from capability.ids import WorknodeId
@@ -28,11 +27,12 @@ from mesh.features.reporting.waits import HELD, KINDS, Found, Waits, target_subj
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
+from mesh.worknode.batches import batch_of, first_with_displaced
 from mesh.worknode.names import WorknodeRef, is_archived, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, iso
 
-#: Tasks that a cause names; all are counted.
+#: Tasks that a cause names, and as many outside batches; all are counted.
 NAMED_MAX: Final = 20
 #: They are chosen among this many of its most urgent ones, since each costs a search.
 _RANKED_MAX: Final = 200
@@ -71,6 +71,8 @@ class WaitingTask(WorknodeRef):
 
     message: str | None
     holds_up: int | None
+    #: The key of its batch.
+    batch: str | None
 
 
 class Cause(Wait):
@@ -161,16 +163,24 @@ async def _name_tasks(
 ) -> None:
     """Fill in those of a cause's tasks that hold up most, in their order of urgency."""
     held, slices = dict[WorknodeId, int](), TimeSlices(context.node)
+    batches: dict[WorknodeId, str] = {}
+    for task in members:
+        if batch := batch_of(context.node.replica, task):
+            batches[task] = batch.key
+        await slices.next()
     if survey:
         cause["holds_up"] = survey.holds_up(*members)
-        for task in islice(members, _RANKED_MAX):
+        for task in first_with_displaced(members, _RANKED_MAX, batches.__contains__):
             held[task] = survey.holds_up(task)
             await slices.next()
-    chosen = set(sorted(members, key=lambda task: -held.get(task, 0))[:NAMED_MAX])
+    ranked = sorted(members, key=lambda task: -held.get(task, 0))
+    chosen = set(first_with_displaced(ranked, NAMED_MAX, batches.__contains__))
     for task in filter(chosen.__contains__, members):
         message = _shortened(members[task]) if cause["code"] in KINDS else None
         named = reference(context.node.replica, task)
-        cause["tasks"].append({**named, "message": message, "holds_up": held.get(task)})
+        cause["tasks"].append(
+            {**named, "message": message, "holds_up": held.get(task), "batch": batches.get(task)}
+        )
 
 
 def raises_alert(code: str, *, needs_person: bool) -> bool:

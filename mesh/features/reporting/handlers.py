@@ -105,6 +105,8 @@ class Report(reports.Report[FinishedTask], Account):
 
     work: Work
     batches: list[BatchView]
+    #: How many batches there are, of which `batches` has the latest.
+    batch_count: int
     causes: list[Cause]
     stale: Staleness | None
 
@@ -211,11 +213,13 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
     totals = WorkTotals()
     counts = await reports.report(context, args, finished, totals)
     survey = await Survey.of(context, root)
+    batch_count, latest_batches = await batches(context, root, _ms(counts["since"]))
     return {
         **counts,
         "stale": stale,
         "work": await work(context, totals, survey),
-        "batches": await batches(context, root, _ms(counts["since"])),
+        "batches": latest_batches,
+        "batch_count": batch_count,
         "causes": await causes(context, root, survey),
         **await account(context, root, _ms(counts["since"]), _ms(counts["until"])),
     }

@@ -9,13 +9,15 @@ it does not expire.
 from __future__ import annotations
 
 from functools import cache
+from heapq import nlargest
 from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT
 from crdt.classes import define, field
 from mesh.features.index.items import State
-from mesh.features.index.service import index_for, index_of
+from mesh.features.index.service import Index, index_for, index_of
+from mesh.features.index.subtrees import key_ranges
 from mesh.features.landing import changed_checks
 from mesh.features.landing.corrections import missed_corrections, missed_rejections
 from mesh.features.landing.left_out import left_out_of
@@ -38,7 +40,7 @@ from mesh.worknode.text import to_json
 
 #: From a Friday evening to the Monday evening after it.
 INCIDENT_MS: Final = 3 * 86_400_000
-#: The latest completed tasks that are looked at.
+#: The latest completed tasks that are looked at, and as many outside batches.
 LOOKED_AT_MAX: Final = 2_000
 _CODES: Final = frozenset(
     {
@@ -58,6 +60,10 @@ _RECENT: Final = f"""
     SELECT id, coalesce(scope, parent) FROM item
     WHERE state > {State.OTHER} AND ended_ms >= ? AND state = {State.DONE}
     ORDER BY ended_ms DESC LIMIT {LOOKED_AT_MAX}
+"""  # noqa: S608 - constants only
+_OUTSIDE_BATCHES: Final = f"""
+    SELECT ended_ms, id, coalesce(scope, parent) FROM item NOT INDEXED
+    WHERE key BETWEEN ? AND ? AND state = {State.DONE} AND batch IS NULL AND ended_ms >= ?
 """  # noqa: S608 - constants only
 
 
@@ -98,7 +104,7 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
     if index is not None:
         known.forget_changed(node.replica.store)
         flags = {}
-        for task, parent in index.rows(_RECENT, node.now().wall_ms - INCIDENT_MS):
+        for task, parent in await _recent(index):
             messages = sum(map(message_count, (task, *lineage(node.replica.store, parent))))
             key = task, messages, (*withdrawn(parent), *built_twice(node.replica.store, task))
             flags[key] = known.flags[key] if key in known.flags else unhandled(node.replica, task)
@@ -113,6 +119,24 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
         if flag["code"] == changed_checks.CODE
     )
     return recent + [incident for incident in lasting if incident not in recent]
+
+
+async def _recent(index: Index) -> list[tuple[WorknodeId, WorknodeId]]:
+    """Return the latest completed tasks with their parents, and those that batches displace."""
+    node, slices = index.node, TimeSlices(index.node)
+    since_ms = node.now().wall_ms - INCIDENT_MS
+    latest = index.rows(_RECENT, since_ms)
+    if len(latest) < LOOKED_AT_MAX:
+        return latest
+    outside_batches = []
+    for keys in key_ranges(index):
+        outside_batches += index.rows(_OUTSIDE_BATCHES, *keys, since_ms)
+        if len(outside_batches) > 2 * LOOKED_AT_MAX:
+            outside_batches = nlargest(LOOKED_AT_MAX, outside_batches)
+        await slices.next()
+    await node.settled()
+    displaced = [row[1:] for row in nlargest(LOOKED_AT_MAX, outside_batches)]
+    return list(dict.fromkeys(latest + displaced))
 
 
 def unhandled(replica: Replica, task: WorknodeId) -> list[Flag]:

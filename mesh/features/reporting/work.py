@@ -44,6 +44,8 @@ class Work(TypedDict):
     percent: int | None
     by_stage: dict[str, int]
     finished: int
+    #: How many of `finished` belong to batches.
+    finished_in_batches: int
     by: list[Contribution]
     awaiting: list[AwaitingTask]
 
@@ -75,6 +77,7 @@ async def work(context: Context, totals: WorkTotals, survey: Survey) -> Work:
         "percent": percent(stages[Stage.DONE], wanted),
         "by_stage": {stage: stages[stage] for stage in Stage if stages[stage]},
         "finished": sum(row["finished"] for row in by),
+        "finished_in_batches": totals.finished_in_batches,
         "by": by,
         "awaiting": listed,
     }

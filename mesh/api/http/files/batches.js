@@ -17,6 +17,7 @@ function outlook({ per_minute: pace, left_s: left, cost_usd: cost, expected_cost
 function batch(one) {
   const { key, under, size, tasks, done, failed, cancelled, failures } = one;
   const rest = (one.is_cancelled ? tasks : size ?? tasks) - done - failed - cancelled;
+  const unexplained = failed + one.retrying - failures.reduce((sum, { count }) => sum + count, 0);
   return h('li.batch', { 'data-key': `${under.id} ${key}` },
     h('div.line', {}, h('span.title', {}, key), h('span.meta', {}, `in ${under.title}`, one.is_cancelled && ', cancelled'),
       failed > 0 && button('.ghost', 'retryBatch', 'Retry failed', { node: under.id, batch: key }, { 'aria-label': `Retry the failed tasks of ${key}` })),
@@ -26,7 +27,12 @@ function batch(one) {
     h('p.meta', {}, outlook(one)),
     one.overdue && h('p.failure', {}, taskLink(one.overdue.task), ` has run for ${duration(one.overdue.seconds)}, far longer than the others`),
     done + failed > 0 && progressChart(one),
-    failures.map(({ count, reason, task }) => h('p.failure', {}, h('b', {}, `${count.toLocaleString()} × `), reason, ' ', taskLink(task))));
+    failures.map(({ count, reason, task }) => h('p.failure', {}, h('b', {}, `${count.toLocaleString()} × `), reason, ' ', taskLink(task))),
+    unexplained > 0 && h('p.meta', {}, `and ${unexplained.toLocaleString()} more failed`));
 }
 
-export const batches = (report) => report.batches?.length > 0 && panel('Batches', null, h('ul.batches', {}, report.batches.map(batch)));
+export const batches = (report) => report.batches?.length > 0 && panel('Batches', null, h('ul.batches', {}, report.batches.map(batch),
+  report.batch_count > report.batches.length && h('li.none', {}, `and ${(report.batch_count - report.batches.length).toLocaleString()} more`)));
+
+/** Order a list that will be cut, so that the many tasks of a batch displace no other. */
+export const batchesLast = (tasks) => [...tasks.filter(({ batch: key }) => key == null), ...tasks.filter(({ batch: key }) => key != null)];

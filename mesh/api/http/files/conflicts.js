@@ -11,9 +11,9 @@ const MARKER = '<<<<<<< concurrent edit';
 const CONFLICT = /^<{7} concurrent edit\n([^]*?)^={7}\n([^]*?)^>{7} concurrent edit(?:\n|$)/gm;
 const LISTED_MAX = 50;
 
-/** The items whose description has conflicts. */
+/** The items whose description has conflicts. The search spares the node from reading every item. */
 export const conflicted = (under) =>
-  background('conflicts', 'list', { under, where: `description ~ "${MARKER}"`, fields: 'title', limit: LISTED_MAX }) ?? [];
+  background('conflicts', 'search', { under, text: MARKER, where: `description ~ "${MARKER}"`, fields: 'title', limit: LISTED_MAX }) ?? [];
 
 /** A field as Markdown, or with its conflicts if it has any. */
 export function mergedText(node, field, text) {

@@ -19,10 +19,20 @@ assumed.map((text) => remark('Assumed', text))];
 
 export function finishedWork(summary) {
   const total = doneCount(summary);
-  const tasks = summary.finished_work;
+  const inBatches = summary.done.in_batches;
+  // A batch has its own panel, and any twenty of its tasks would say nothing.
+  const tasks = summary.finished_work.filter(({ batch }) => batch == null);
+  const unlisted = total - inBatches - tasks.length;
   return panel('Done', total, total === 0 ? h('p.none', {}, 'Nothing was finished in this period.') : h('ul.rows.finished', {},
     tasks.map((task) => h('li', { 'data-key': task.id }, stageIcon('done'), h('div.body', {}, taskLink(task), details(task)), time(task.at))),
-    tasks.length >= LISTED_MAX && total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
+    tasks.length >= LISTED_MAX && unlisted > 0 && h('li.none', {}, `and ${unlisted.toLocaleString()} more`),
+    inBatches > 0 && h('li.none', {}, `${total > inBatches ? 'and ' : ''}${inBatches.toLocaleString()} in batches`),
+    unread(summary) && h('li.none', {}, `${unread(summary)} of earlier tasks are left out. Choose a shorter period.`)));
+}
+
+function unread(summary) {
+  if (summary.are_landings_partial) return 'The landings, flags, assumptions and notes';
+  return summary.are_remarks_partial && 'The assumptions and notes';
 }
 
 const remark = (label, text) => h('p.remark', {}, h('b', {}, `${label}: `), text);

@@ -2,7 +2,7 @@
 
 import { alertLine, staleLine } from './alerts.js';
 import { call } from './api.js';
-import { batches } from './batches.js';
+import { batches, batchesLast } from './batches.js';
 import { hasFailed, noTasks } from './cards.js';
 import { conflicted } from './conflicts.js';
 import { answerForm } from './decisions.js';
@@ -70,7 +70,7 @@ export async function overview({ under, since }) {
   const { columns } = board;
   // Only the report looks at ready tasks.
   const untaken = report?.causes.filter(({ code }) => UNTAKEN.has(code)) ?? [];
-  const items = inbox([...causes, ...untaken], questions, withHeldUp(reviews, report), pullStacks(queues), columns.stuck, under);
+  const items = inbox([...causes, ...untaken], outsideBatchesFirst(questions, report), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
@@ -105,6 +105,25 @@ function withHeldUp(reviews, report) {
   return reviews.map((task) => ({ ...task, holdsUp: counts.get(task.id) }));
 }
 
+/** The tasks that the report names under the causes with these codes, apart from those of batches. */
+const outsideBatches = (report, ...codes) => (report?.causes ?? []).filter(({ code }) => codes.includes(code))
+  .flatMap(({ code, tasks }) => tasks.filter(({ batch }) => batch == null).map((task) => ({ ...task, code })));
+
+function outsideBatchesFirst(questions, report) {
+  const ids = new Set(outsideBatches(report, 'question').map(({ id }) => id));
+  return questions.toSorted((one, other) => ids.has(other.task.id) - ids.has(one.task.id));
+}
+
+/** Put first the failed and blocked tasks outside batches, which the board's latest may lack. */
+function withDisplaced(stuck, report) {
+  if (!report?.batches.length) return stuck;
+  const cards = new Map(stuck.tasks.map((card) => [card.id, card]));
+  const isCut = stuck.count > cards.size;
+  const first = outsideBatches(report, 'failed', 'blocked').filter(({ id }) => isCut || cards.has(id))
+    .map(({ code, message, ...task }) => cards.get(task.id) ?? { ...task, status: code, stage: code === 'failed' ? code : 'waiting', error: message });
+  return { ...stuck, tasks: [...first, ...stuck.tasks.filter((card) => !first.includes(card))] };
+}
+
 const isPull = (wait) => wait?.code === 'pull_request' && wait.needs_person;
 
 /** The pull requests that need a person, each as the rows of its whole stack. */
@@ -134,14 +153,14 @@ function metrics(summary) {
 }
 
 const outcome = (title, stage, { count: total, tasks }) => panel(title, total, h('ul.rows', {},
-  tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task)), time(task.at))),
+  batchesLast(tasks).map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task)), time(task.at))),
   total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
 
 const returns = (task) => h('p.summary', {},
   Object.entries(task.returns).map(([cause, number]) => `${number} × ${cause}`).join(', '), `, now ${task.stage}: ${task.reason}`);
 
 const notes = (title, tasks, describe) => tasks.length > 0 && panel(title, tasks.length, h('ul.inbox', {},
-  tasks.slice(0, SHOWN_MAX).map((task) => item(task.id, null, taskLink(task), null, describe(task))),
+  batchesLast(tasks).slice(0, SHOWN_MAX).map((task) => item(task.id, null, taskLink(task), null, describe(task))),
   tasks.length > SHOWN_MAX && h('li.none', {}, `and ${(tasks.length - SHOWN_MAX).toLocaleString()} more`)));
 
 function inbox(causes, questions, reviews, pulls, stuck, under) {
@@ -200,11 +219,11 @@ const conflictItem = (task) => item(`conflict ${task.id}`, icon(CONFLICT_ICON), 
 const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(cause.code.endsWith('paused') ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
   [h('span.title', {}, CAUSES[cause.code] ?? sentence(cause.code.replaceAll('_', ' '))), cause.since && h('span.meta', {}, 'began ', time(cause.since))],
   null, waitText(cause),
-  cause.count > 0 && h('p.affected', {}, cause.tasks.slice(0, AFFECTED_MAX).map((task) => taskLink(task)),
+  cause.count > 0 && h('p.affected', {}, batchesLast(cause.tasks).slice(0, AFFECTED_MAX).map((task) => taskLink(task)),
     cause.count > AFFECTED_MAX && h('span.meta', {}, `and ${(cause.count - AFFECTED_MAX).toLocaleString()} more`)));
 
 const stuckItem = (task) => item(`stuck ${task.id}`, stageIcon(task.stage),
-  [taskLink(task), h('span.meta', {}, task.failures > 0 && `${plural(task.failures, 'failed attempt')}, `, time(task.at))],
+  [taskLink(task), h('span.meta', {}, task.failures > 0 && `${plural(task.failures, 'failed attempt')}, `, task.at && time(task.at))],
   hasFailed(task)
     ? button('', 'retry', 'Retry', { node: task.id }, { 'aria-label': `Retry ${task.title}` })
     : button('', 'setStatus', 'Unblock', { node: task.id, status: 'pending' }, { 'aria-label': `Unblock ${task.title}` }),

@@ -1,0 +1,208 @@
+"""A batch displaces nothing from the report, and watching it does not read each of its tasks."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from cli.output import query
+from mesh.features.index import subtrees, tallies
+from mesh.features.index.tables import Facts
+from mesh.features.query import period_summary, reports
+from mesh.features.reporting import account, batches, causes, incidents
+from mesh.worknode import families
+from mesh.worknode.store import Store
+from mesh.worknode.text import iso
+from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.reporting.deliveries import delivered, land
+
+LIMIT = 4
+
+
+@pytest.fixture
+async def anna(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        yield members.anna
+
+
+@pytest.fixture
+def short_lists(monkeypatch):
+    limits = {
+        account: ("READ_MAX", "REMARKS_MAX", "LISTED_MAX"),
+        causes: ("NAMED_MAX",),
+        period_summary: ("LISTED_MAX",),
+        reports: ("NAMED_MAX",),
+    }
+    for module, names in limits.items():
+        for name in names:
+            monkeypatch.setattr(module, name, LIMIT)
+
+
+@pytest.fixture
+def small_pages(monkeypatch):
+    monkeypatch.setattr(subtrees, "PAGE_ROWS", 8)
+    monkeypatch.setattr(tallies, "TASKS_MIN", 2)
+
+
+async def end(member, task, operation="done", **arguments):
+    await member.do("claim", "bot", node=task)
+    await member.do(operation, "bot", node=task, **arguments)
+
+
+async def run_batch(member, count, *, under=None, key="reviews", operation="done", **arguments):
+    tasks = [await member.new(f"{key} {n}", under=under, batch=key) for n in range(count)]
+    for task in tasks:
+        await end(member, task, operation, **arguments)
+    return tasks
+
+
+def titles(tasks):
+    return [task["title"] for task in tasks]
+
+
+async def test_a_later_batch_hides_no_landing_assumption_or_flag(anna, short_lists):
+    await land(anna, await delivered(anna, "Landed"))
+    await end(anna, await anna.new("Assuming"), result="Done. Assumed: prices are in euros")
+    flagged = await anna.new("Flagged")
+    await anna.do("claim", "bot", node=flagged)
+    await anna.do("usage_record", "bot", node=flagged, overage=True)
+    await anna.do("done", "bot", node=flagged)
+    await run_batch(anna, 2 * LIMIT)
+    report, summary = await anna.do("report"), await anna.do("period_summary")
+    for listed in (report["last"], report["finished_work"], summary["done"]["tasks"]):
+        assert all(title.startswith("reviews") for title in titles(listed[:LIMIT]))
+        assert set(titles(listed[LIMIT:])) == {"Flagged", "Assuming", "Landed"}
+    assert titles(report["flagged"]) == titles(summary["flagged"]) == ["Flagged"]
+    assert sum(report["landings"].values()) == 1
+    assert report["work"]["finished_in_batches"] == summary["done"]["in_batches"] == 2 * LIMIT
+    text = query.report(report)
+    assert "done: 11 (1 landed" in text and "and 8 in batches" in text and "euros" in text
+    assert "left out" not in text and "reviews 7" not in text
+
+
+async def test_an_earlier_batch_hides_no_failure(anna, short_lists):
+    await run_batch(anna, 2 * LIMIT, operation="fail", reason="no quota", final=True)
+    await end(anna, await anna.new("Own"), "fail", reason="its tests fail", final=True)
+    report = await anna.do("report")
+    (cause,) = report["causes"]
+    assert titles(report["failed"]) == [*(f"reviews {n}" for n in range(LIMIT)), "Own"]
+    assert (cause["count"], len(cause["tasks"])) == (2 * LIMIT + 1, LIMIT + 1)
+    assert "its tests fail" in query.report(report)
+
+
+async def test_a_batch_hides_no_incident(anna, monkeypatch):
+    monkeypatch.setattr(incidents, "LOOKED_AT_MAX", LIMIT)
+    monkeypatch.setattr(incidents, "_RECENT", incidents._RECENT.replace("2000", str(LIMIT)))
+    task = await anna.new("Corrected")
+    await anna.do("claim", "bot", node=task)
+    await anna.do("done", "bot", node=task)
+    looked_at = []
+    monkeypatch.setattr(incidents, "unhandled", lambda _, task: looked_at.append(task) or [])
+    await run_batch(anna, 2 * LIMIT)
+    await anna.do("causes")
+    assert len(looked_at) == LIMIT + 1 and anna.context.subtree(task) in looked_at
+
+
+async def test_a_list_that_is_cut_says_so(anna, short_lists, monkeypatch):
+    monkeypatch.setattr(batches, "BATCHES_MAX", 1)
+    monkeypatch.setattr(batches, "_CAUSES_MAX", 1)
+    for number in range(LIMIT + 1):
+        await end(anna, await anna.new(f"Task {number}"))
+    await run_batch(anna, 1, key="first")
+    for reason in ("no quota", "no quota", "a timeout"):
+        await run_batch(anna, 1, operation="fail", reason=reason, final=True)
+    text = query.report(await anna.do("report"))
+    assert "and 1 more batch" in text and "and 1 more failed" in text
+    assert "of earlier tasks are left out" in text
+
+
+async def random_change(member, rng, parents, tasks):
+    if not tasks or rng.random() < 0.9:
+        key = rng.choice(["a", "a", "a", "b", None])
+        task = await member.new("task", under=rng.choice(parents), batch=key)
+        tasks.append(task)
+        if rng.random() < 0.1:
+            await member.do("cancel", node=task)
+            return
+        session = rng.choice(["bot", "other"])
+        await member.do("claim", session, node=task)
+        usage = rng.choice([{"cost": 0.25}, {"input_tokens": 7, "model": "m"}, {"seconds": 3}])
+        await member.do("usage_record", session, node=task, **usage)
+        await member.do(rng.choice(["done"] * 8 + ["fail"]), session, node=task)
+    else:
+        operation, arguments = rng.choice(
+            [
+                ("update", {"set": [["status", "pending"]]}),
+                ("update", {"set": [["amount", "2.5"]]}),
+                ("move", {"under": rng.choice(parents)}),
+            ]
+        )
+        await member.do(operation, node=rng.choice(tasks), **arguments)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(2))
+async def test_tallies_give_the_same_answers_as_rows(
+    anna, seed, small_pages, short_lists, monkeypatch
+):
+    rng, tasks, times = random.Random(seed), [], []
+    parents = [await anna.new(title, kind="swarm") for title in "xy"]
+    parents += [parents[0]] * 4
+    for _ in range(3):
+        for _ in range(25):
+            await random_change(anna, rng, parents, tasks)
+            await anna.do("board")
+            times.append(iso(anna.node.now().wall_ms))
+        since, until_ = sorted(rng.sample(times, 2))
+        queries = [
+            ("report", {}),
+            ("report", {"node": parents[0], "since": since, "until": until_}),
+            ("period_summary", {"since": since, "steps": 3}),
+            ("period_summary", {"under": parents[0], "since": times[0], "steps": 1}),
+        ]
+        with monkeypatch.context() as patch:
+            now = anna.node.now()
+            patch.setattr(type(anna.node), "now", lambda _, now=now: now)
+            tallied = [await anna.do(name, **arguments) for name, arguments in queries]
+            patch.setattr(tallies._Tallies, "of_page", lambda *_: [])
+            assert tallied == [await anna.do(name, **arguments) for name, arguments in queries]
+    assert any(anna.node.services.get(tallies._Tallies)._by_page.values())
+
+
+async def test_a_report_decodes_only_the_latest_tasks_of_a_batch(
+    anna, small_pages, short_lists, monkeypatch
+):
+    decode, decoded = Facts.decode, []
+    monkeypatch.setattr(Facts, "decode", lambda data: decoded.append(data) or decode(data))
+    counts = []
+    for _ in range(2):
+        for _ in range(6):
+            await run_batch(anna, 8)
+            await anna.do("report")
+            done_ms = anna.node.now().wall_ms
+            await until(lambda done_ms=done_ms: anna.node.now().wall_ms > done_ms)
+        decoded.clear()
+        await anna.do("report")
+        await anna.do("period_summary", steps=1)
+        counts.append(len(decoded))
+    assert counts[1] <= counts[0] + 16 < 96
+
+
+async def test_show_reads_the_children_of_a_large_parent_once(anna, monkeypatch, tmp_path):
+    monkeypatch.setattr(families, "CHILDREN_READ_MAX", 4)
+    parent, elsewhere = await anna.new("Coordinator"), await anna.new("Elsewhere")
+    tasks = [await anna.new("child", under=parent) for _ in range(20)]
+    assert (await anna.do("show", node=parent))["subitems"] == 20
+    is_task, read = Store._is_task, []
+    monkeypatch.setattr(Store, "_is_task", lambda *args: read.append(args) or is_task(*args))
+    (path := tmp_path / "notes.txt").write_text("Notes")
+    await anna.do("attach", node=parent, files=[str(path)])
+    await anna.new("A decision", under=parent, kind="decision")
+    await anna.do("move", node=tasks[0], under=elsewhere)
+    shown = await anna.do("show", node=parent)
+    assert [file["name"] for file in shown["files"]] == ["notes.txt"]
+    assert (shown["subitems"], shown["children"]) == (20, 21)
+    assert len({child for _, child in read}) <= 3
+    await anna.do("archive", node=shown["files"][0]["id"])
+    assert (await anna.do("show", node=parent))["files"] == []
