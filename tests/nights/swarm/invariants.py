@@ -44,6 +44,8 @@ CONFIRM_S = 6
 RECONNECT_S = 60
 #: A task may run again beside a plain handler whose claim has ended this long ago.
 HELD_S = 12
+#: A job that a 429 has cost returns after this time.
+WITHHELD_S = 60
 #: In an outage with more open tasks than this, all but a few tasks outlast it.
 BACKLOG_MIN, FEW = 20, 3
 _LOOK_S = 2
@@ -267,10 +269,8 @@ class Judge:
             if not (machine.host.calls and self._is_healthy(program, now_s, now_s)):
                 continue
             # A worker whose latest run has failed may have paused itself.
-            if len(program.running) >= program.spec.jobs or program.last_end not in {
-                None,
-                End.RETURNED,
-            }:
+            may_be_paused = program.last_end not in {None, End.RETURNED}
+            if may_be_paused or len(program.running) >= self._jobs_at_least(program):
                 continue
             node, own = machine.host.calls.node, {call.input.name for call in program.running}
             if not ledger.apart_from_any(machine, now_s, now_s):
@@ -281,6 +281,14 @@ class Judge:
                 )
                 if is_expired and name not in own and self._may_start(self.night.inputs[name]):
                     yield (TAKEOVER, f"{program.process.name} leaves {name}"), 2 * BEAT_S
+
+    def _jobs_at_least(self, program):
+        """Return the jobs that a worker runs if each 429 has cost it one for a whole minute."""
+        jobs, back_s = program.spec.jobs, -math.inf
+        for limited_s in program.limited_s:
+            back_s = min(max(back_s, limited_s) + WITHHELD_S, limited_s + jobs * WITHHELD_S)
+        withheld = math.ceil(max(0, back_s - self.night.clock.now()) / WITHHELD_S)
+        return max(1, jobs - withheld)
 
     def _may_start(self, input_):
         """Whether no stop can be in the way, on any machine."""

@@ -21,7 +21,7 @@ class End(StrEnum):
     RETURNED = auto()
     #: It raised an error of the task's own.
     RAISED = auto()
-    #: It raised the provider's error: a wrong key, or an outage.
+    #: It raised the provider's error: a wrong key, an outage or a rate limit.
     UNSERVED = auto()
     #: It raised `mesh.Fail`.
     REFUSED = auto()
@@ -92,6 +92,7 @@ class Program(Span):
         ending_s: When it began to end: by a signal, a kill, or the loss of its node.
         running: Its calls that have not ended.
         last_end: How the latest of them ended that has met the provider.
+        limited_s: When its calls have met a rate limit.
         logged: The lines of its log.
     """
 
@@ -100,6 +101,7 @@ class Program(Span):
     ending_s: float = math.inf
     running: list = field(factory=list)
     last_end: End | None = None
+    limited_s: list = field(factory=list)
     logged: list = field(factory=list)
 
 
@@ -141,7 +143,7 @@ class Ledger:
         self.reopened = Counter()
         #: For each batch whose budget has been raised, when a person began to do that.
         self.raised_s = {}
-        #: The spans in which the provider refused a worker's requests, by the worker's name.
+        #: The spans in which the provider could refuse a worker's requests, by the worker's name.
         self.unserved = defaultdict(list)
         #: The spans in which two machines were out of touch; for one machine, its node was down.
         self._apart = defaultdict(list)

@@ -17,6 +17,7 @@ from tests.nights.swarm.draw import draw_batches, draw_regions, draw_workers
 from tests.nights.swarm.invariants import Judge
 from tests.nights.swarm.ledger import End, Ledger, Program
 from tests.nights.swarm.people import FAULTS, People
+from tests.nights.swarm.provider import Provider
 from tests.nights.swarm.seams import Seams
 from tests.nights.world import Machine, World
 
@@ -45,6 +46,7 @@ class SwarmNight(World):
         self.faults_left = len(self.faults)
         self.may_prune = any(kind == "pruning" for _, kind, _ in self.faults)
         self.ledger, self.seams = Ledger(self), Seams(self)
+        self.provider = Provider(self)
         self.people, self.judge = People(self), Judge(self)
         #: The inputs and the ids of the swarms by name, and the batches whose waits have all ended.
         self.inputs, self.swarms, self.submitted = {}, {}, set()

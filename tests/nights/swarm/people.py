@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from contextlib import suppress
 
 import trio
@@ -10,7 +9,7 @@ import trio
 from mesh.api.socket.client import NodeError
 from mesh.core.errors import MeshError, NotFound
 from tests.nights import faults
-from tests.nights.swarm.ledger import Span, Stop
+from tests.nights.swarm.ledger import Stop
 
 #: How long a person takes to notice that work waits for them. A wait must log its cause sooner.
 NOTICE_S = 50
@@ -150,24 +149,23 @@ async def lost_machine(night, machine, duration_s):
     await faults.power_cut(night, machine, duration_s + (120 if len(night.machines) > 2 else 420))
 
 
-async def _unserved(night, workers, duration_s):
-    span = Span(night.clock.now(), math.inf)
-    for worker in workers:
-        night.ledger.unserved[worker.name].append(span)
-    await night.while_there_is_work(duration_s)
-    span.ended_s = night.clock.now()
-
-
 async def wrong_key(night, machine, duration_s):
     worker = night.random.choice(
         [it for it in night.workers if night.machines[it.machine] is machine]
     )
     night.log("FAULT", f"the key of {worker.name} is wrong")
-    await _unserved(night, [worker], 100 + duration_s)
+    with night.provider.wrong_key(worker):
+        await night.while_there_is_work(100 + duration_s)
 
 
 async def outage(night, _, duration_s):
-    await _unserved(night, night.workers, duration_s)
+    with night.provider.outage():
+        await night.while_there_is_work(duration_s)
+
+
+async def rate_limit(night, _, duration_s):
+    with night.provider.rate_limit(night.random.choice((0.1, 0.3, 1))):
+        await night.while_there_is_work(60 + duration_s)
 
 
 async def hung_provider(night, machine, duration_s):
@@ -180,7 +178,7 @@ FAULTS = {
     fault.__name__: fault
     for fault in (
         *(faults.kill, faults.terminate, faults.power_cut, faults.node_restart, lost_machine),
-        *(faults.partition, cut_off, wrong_key, outage, hung_provider),
+        *(faults.partition, cut_off, wrong_key, outage, rate_limit, hung_provider),
         *(brake, cancellation, reopening, cancelled_swarm, pruning),
     )
 }

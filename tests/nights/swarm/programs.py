@@ -1,4 +1,4 @@
-"""A user's programs, which use only the SDK's public names, and the provider that they call."""
+"""A user's programs, which use only the SDK's public names."""
 
 from __future__ import annotations
 
@@ -9,14 +9,11 @@ import trio
 
 import mesh
 from tests.nights.swarm.ledger import Call, End, Request, Wait
+from tests.nights.swarm.provider import ProviderError
 
 #: How long the first request of a task that hangs takes.
 HANG_S = 150
 _REFUSAL_S = 0.3
-
-
-class ProviderError(Exception):
-    pass
 
 
 class Handler:
@@ -105,9 +102,11 @@ class Handler:
         night, process, now_s = self.night, self.program.process, self.night.clock.now()
         if process.is_dead:
             await self._sleep(math.inf)
-        if not self.ledger.is_served(self.program.spec, now_s, now_s):
+        if error := night.provider.refusal(self.program.spec):
             await self._sleep(_REFUSAL_S)
-            raise ProviderError("the provider refuses the request")
+            if getattr(error, "status_code", None) == 429:
+                self.program.limited_s.append(night.clock.now())
+            raise error
         night.judge.before_request(self.call)
         self.call.requests.append(request := Request(now_s))
         night.step(f"a request of {self.call}", process)
