@@ -119,6 +119,8 @@ def execute(
         args["project" if operation.name == "trigger_add" else "under"] = project
     if isinstance(args.get("node"), list):
         _resolve_titles(app, operation, args["node"])
+    if operation.name == "answer":
+        _choose_confirmation(app, args)
     has_more = args.get("claim") or args.get("explain")
     if operation.name in _LISTINGS and not app.is_json and not has_more:
         args["answer"] = "short"
@@ -139,6 +141,15 @@ def execute(
     _note_claim(app, operation, args, data)
     _note_truncation(app, operation, args, data)
     return 0
+
+
+def _choose_confirmation(app: App, args: dict[str, Any]) -> None:
+    from cli.client import later_confirmation  # noqa: PLC0415 - for this command only
+
+    if later_confirmation.may_be_unread(app, args):
+        task = _call(app, OPERATIONS["show"], {"node": args["node"]})
+        if (question := later_confirmation.chosen_question(app, task)) is not None:
+            args |= {"node": task["id"], "question": question}
 
 
 def _default_place(name: str, args: dict[str, Any]) -> str | None:

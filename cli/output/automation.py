@@ -95,7 +95,12 @@ def ask(data: dict[str, Any]) -> str:
 
 
 def answer(data: dict[str, Any]) -> str:
-    return f"{done('answered', data)}  [{one_line(data['status'])}]"
+    lines = [f"{done('answered', data)}  [{one_line(data['status'])}]"]
+    for question in data.get("questions", ()):
+        if question.get("confirmation") and question["id"] in data.get("answered", ()):
+            lines.append(f"  you said {question['answer']['text']} to:")
+            lines += [f"    {line}" for line in question["text"].splitlines()]
+    return "\n".join(lines)
 
 
 def questions(data: list[dict[str, Any]]) -> str:

@@ -24,7 +24,8 @@ def question_lines(task: Mapping[str, Any]) -> list[str]:
     needs_each = any(it.get("confirmation") or it.get("deadline") for it in unanswered)
     lines = []
     for question in unanswered:
-        lines.append(f"  question  {one_line(question['text'])}")
+        first, *rest = question["text"].splitlines() or [""]
+        lines += [f"  question  {first}", *(f"            {line}" for line in rest)]
         if needs_each:
             lines.append(f"            answer with: {answer_command(dict(task), question)}")
     if unanswered and not needs_each:
@@ -33,6 +34,17 @@ def question_lines(task: Mapping[str, Any]) -> list[str]:
 
 
 def step_lines(task: Mapping[str, Any]) -> list[str]:
+    return [*_result_lines(task), *_error_lines(task)]
+
+
+def _error_lines(task: Mapping[str, Any]) -> list[str]:
+    if not (errors := task.get("step_errors")):
+        return []
+    listed = [f"    {one_line(it['name'])}  {it['at']}  {one_line(it['error'])}" for it in errors]
+    return ["  stored errors of steps, which later runs get again", *listed]
+
+
+def _result_lines(task: Mapping[str, Any]) -> list[str]:
     if not (steps := task.get("steps")):
         return []
     names = [one_line(step["name"]) for step in steps]

@@ -1304,6 +1304,7 @@ class StepsQuestionArgs(TypedDict):
     text: str | None
     confirmation: bool
     seconds: float | None
+    own_questions: tuple[str, ...] | None
 
 
 class StepsWaitArgs(TypedDict):

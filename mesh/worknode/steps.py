@@ -6,9 +6,14 @@ with the task, and is pruned with it.
 
 **A run continues exactly one earlier run.** Its first record names that run, and how many of its
 steps it had. Its *line* is that much of the earlier run's line, followed by its own steps. The next
-run continues the longest line. For example, a laptop stores step 3 offline while a server takes the
-task over after step 2, and stores its own steps 3 and 4. When they meet, the server's line is the
-longer, and the laptop's step 3 never enters it.
+run continues the line that has read the most yeses, so that nothing a person has approved is done
+twice; then the longest; then the one that asked a question first. For example, a laptop stores
+step 3 offline while a server takes the task over after step 2, and stores its own steps 3 and 4.
+When they meet, the server's line is the longer, and the laptop's step 3 never enters it.
+
+A line also has *notes*, which are records like steps: errors, the tickets of questions, and flags.
+Of these, only a ticket adds to a line's length. So a late step does not displace a line that is
+waiting for an answer.
 
 A *fresh start* discards all lines. Each line records the last fresh start that its first run knew,
 as its `era`, so a step that arrives late cannot revive a discarded one.
@@ -16,17 +21,21 @@ as its `era`, so a step that arrives late cannot revive a discarded one.
 
 from __future__ import annotations
 
+import json
+from collections.abc import Container
+from itertools import accumulate
 from typing import Final, NamedTuple
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
-from crdt.cells import LOG
+from crdt.cells import LOG, dot_entry
 from crdt.classes import define, field, frozen
+from mesh.core import step_keys
 from mesh.core.writes import Append, SetRegister, Write
 from mesh.worknode.delivery import reopened_hlc
 from mesh.worknode.lifecycle.facts import Delivered
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import Readable, log, read_fields
+from mesh.worknode.reading import Readable, log, read_fields, register
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import CANCELLED, is_status_change
 from mesh.worknode.text import Json, from_json, to_json
@@ -34,6 +43,10 @@ from mesh.worknode.text import Json, from_json, to_json
 _LOG: Final = "_steps"
 #: A register that a caller writes to start afresh. Only its timestamp counts.
 _FRESH: Final = "_fresh_start"
+#: A register with the text of the latest flag, so that a report need not read the steps.
+_FLAG: Final = "_step_flag"
+_FLAG_CHARACTERS_MAX: Final = 1_000
+_YES: Final = '"yes"'
 #: Characters per record, so that four bytes each stay below the limit of a value.
 _PART_CHARACTERS: Final = 15_000
 
@@ -56,6 +69,8 @@ class Step:
         number: Its position among that run's steps, from 0.
         key: What a later run finds it by.
         text: Its result as JSON.
+        arguments: A digest of its arguments; for an answer, the ticket of its question.
+        is_doubtful: Another run could have given its key to another call.
         hlc: When it was stored.
     """
 
@@ -66,6 +81,8 @@ class Step:
     name: str
     duration_ms: int
     text: str
+    arguments: str = ""
+    is_doubtful: bool = False
     hlc: int = 0
 
 
@@ -77,9 +94,32 @@ class Line:
     steps: list[Step] = field(factory=list)
     end: Fork | None = None
 
+    def recovered(self) -> set[str]:
+        """Return the keys of the steps whose result is newer than their last error."""
+        raised: set[str] = set()
+        recovered: set[str] = set()
+        for step in self.steps:
+            if step_keys.is_error(step.key):
+                raised.add(step_keys.step_key_of(step.key))
+                recovered.discard(step_keys.step_key_of(step.key))
+            elif step.key in raised:
+                recovered.add(step.key)
+        return recovered
+
+
+class _Rank(NamedTuple):
+    """What decides between two lines, the weightiest first."""
+
+    yeses: int = 0
+    length: int = 0
+    questions: int = 0
+    #: The negated timestamp of its last ticket.
+    earliness: int = 0
+
 
 @define
 class _Run:
+    signer: NodeKey
     era: str | None = None
     fork: Fork | None = None
     #: Its steps up to the first that is missing.
@@ -106,10 +146,28 @@ def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> l
     }
     if rest:
         head["parts"] = len(rest)
+    if step.arguments:
+        head["arguments"] = step.arguments
+    if step.is_doubtful:
+        head["doubtful"] = True
     if step.number == 0:
         head |= {"era": era, "fork": fork and list(fork)}
     parts = ({**place, "part": index, "text": part} for index, part in enumerate(rest))
-    return [[Append(task, NS_WORK, _LOG, from_json(record))] for record in (*parts, head)]
+    batches: list[list[Write]] = [
+        [Append(task, NS_WORK, _LOG, from_json(record))] for record in (*parts, head)
+    ]
+    if step.key == step_keys.FLAG_KEY:
+        reason = str(json.loads(text))[:_FLAG_CHARACTERS_MAX]
+        batches[-1].append(SetRegister(task, NS_PLAIN, _FLAG, reason))
+    return batches
+
+
+def flag_of(replica: Readable, task: WorknodeId) -> str | None:
+    """Return why a run has doubted that its calls got their own results, if one has."""
+    if not has_steps(replica.store, task):
+        return None
+    reason = register(replica, task, NS_PLAIN, _FLAG)
+    return reason if isinstance(reason, str) else None
 
 
 def fresh_start_write(task: WorknodeId) -> Write:
@@ -135,16 +193,30 @@ def era_of(replica: Readable, task: WorknodeId) -> str:
     return f"{max(0, *starts):x}"
 
 
-def longest_line(replica: Readable, task: WorknodeId) -> Line:
-    """Return the line that a new run continues. Cost: O(the task's steps)."""
-    return _longest(_runs(replica, task), era_of(replica, task))
+def continued_line(replica: Readable, task: WorknodeId, confirmations: Container[str]) -> Line:
+    """
+    Return the line that a new run continues. Cost: O(the task's steps).
+
+    *confirmations* has the keys of the steps that are confirmations.
+    """
+    return _best_line(_runs(replica, task), era_of(replica, task), confirmations)
 
 
-def latest_line(replica: Readable, task: WorknodeId) -> Line:
-    """Like `longest_line`, but of the last era that has steps, for a task whose work is over."""
+def final_line(replica: Readable, task: WorknodeId, confirmations: Container[str]) -> Line:
+    """Return the line of a task whose work is over: of its last era, and that of its result."""
     runs = _runs(replica, task)
     eras = [run.era for run in runs.values() if run.era is not None]
-    return _longest(runs, max(eras, key=lambda era: (len(era), era), default=""))
+    era = max(eras, key=lambda era: (len(era), era), default="")
+    if (result := replica.store.task_state(task).result) is not None:
+        claim = (replica.table.authors[dot_entry(result.at)], result.attempt)
+        for name in _ranks(runs, era, confirmations):
+            if (runs[name].signer, runs[name].steps[0].attempt) == claim:
+                return _line_of(runs, era, name)
+    return _best_line(runs, era, confirmations)
+
+
+def is_yes(step: Step, confirmations: Container[str]) -> bool:
+    return step.text == _YES and step.key in confirmations
 
 
 def all_steps(replica: Readable, task: WorknodeId) -> list[tuple[str, Step]]:
@@ -153,22 +225,46 @@ def all_steps(replica: Readable, task: WorknodeId) -> list[tuple[str, Step]]:
     return [(run.era, step) for run in runs if run.era is not None for step in run.steps]
 
 
-def _longest(runs: dict[str, _Run], era: str) -> Line:
-    # A run is stored after the run that it continues, so one pass finds all lengths.
-    inherited: dict[str, int] = {}
+def _best_line(runs: dict[str, _Run], era: str, confirmations: Container[str]) -> Line:
+    ranks = _ranks(runs, era, confirmations)
+    if not ranks:
+        return Line(era)
+    # Of equal lines, the one whose run began last wins.
+    return _line_of(runs, era, max(reversed(ranks), key=lambda name: ranks[name][-1]))
+
+
+def _ranks(
+    runs: dict[str, _Run], era: str, confirmations: Container[str]
+) -> dict[str, list[_Rank]]:
+    """Return for each usable run the rank of its line before its first step, and after each."""
+
+    def after(rank: _Rank, step: Step) -> _Rank:
+        if step_keys.is_ticket(step.key):
+            return _Rank(rank.yeses, rank.length + 1, rank.questions + 1, -step.hlc)
+        if step_keys.is_note(step.key):
+            return rank
+        return rank._replace(yeses=rank.yeses + is_yes(step, confirmations), length=rank.length + 1)
+
+    # A run is stored after the run that it continues, so one pass finds all ranks.
+    ranks: dict[str, list[_Rank]] = {}
     for name, run in runs.items():
         if run.era != era:
             continue
         if run.fork is None:
-            inherited[name] = 0
-        elif run.fork.run in inherited and run.fork.steps <= len(runs[run.fork.run].steps):
-            inherited[name] = inherited[run.fork.run] + run.fork.steps
-        # Otherwise some of the earlier steps have not arrived, and the line cannot be used yet.
-    if not inherited:
-        return Line(era)
-    best = max(reversed(inherited), key=lambda name: inherited[name] + len(runs[name].steps))
-    end = Fork(best, len(runs[best].steps))
-    pieces, fork = [], end if end.steps else None
+            inherited = _Rank()
+        elif run.fork.steps < len(ranks.get(run.fork.run, ())):
+            inherited = ranks[run.fork.run][run.fork.steps]
+        else:
+            # Some of the earlier steps have not arrived, and the line cannot be used yet.
+            continue
+        ranks[name] = list(accumulate(run.steps, after, initial=inherited))
+    return ranks
+
+
+def _line_of(runs: dict[str, _Run], era: str, last_run: str) -> Line:
+    end = Fork(last_run, len(runs[last_run].steps))
+    pieces = []
+    fork: Fork | None = end
     while fork is not None:
         pieces.append(runs[fork.run].steps[: fork.steps])
         fork = runs[fork.run].fork
@@ -180,15 +276,17 @@ def _runs(replica: Readable, task: WorknodeId) -> dict[str, _Run]:
     runs: dict[str, _Run] = {}
     parts: dict[tuple[str, int, int], str] = {}
     heads: dict[tuple[str, int], tuple[int, dict[str, Json]]] = {}
-    for hlc, _, value in log(replica, task, NS_WORK, _LOG):
+    signers: dict[str, NodeKey] = {}
+    for hlc, signer, value in log(replica, task, NS_WORK, _LOG):
         match record := to_json(value):
             case {"run": str(name), "number": int(number), "part": int(index), "text": str(text)}:
                 parts[name, number, index] = text
             case {"run": str(name), "number": int(number)}:
                 # A record that was sent twice is stored twice.
                 heads.setdefault((name, number), (hlc, record))
+                signers.setdefault(name, signer)
     for (name, number), (_, first) in heads.items():
-        if number == 0 and (run := _run_of(first)) is not None:
+        if number == 0 and (run := _run_of(first, signers[name])) is not None:
             while step := _step_of(heads.get((name, len(run.steps))), parts):
                 run.steps.append(step)
             if run.steps:
@@ -196,12 +294,12 @@ def _runs(replica: Readable, task: WorknodeId) -> dict[str, _Run]:
     return runs
 
 
-def _run_of(first: dict[str, Json]) -> _Run | None:
+def _run_of(first: dict[str, Json], signer: NodeKey) -> _Run | None:
     match first:
         case {"era": str(era), "fork": None}:
-            return _Run(era)
+            return _Run(signer, era)
         case {"era": str(era), "fork": [str(run), int(steps)]} if steps > 0:
-            return _Run(era, Fork(run, steps))
+            return _Run(signer, era, Fork(run, steps))
     return None
 
 
@@ -232,5 +330,5 @@ def _step_of(
     whole = "".join([text, *filter(None, rest)])
     return Step(
         run=run, number=number, attempt=attempt, key=key, name=name, duration_ms=ms, text=whole,
-        hlc=hlc,
+        arguments=str(record.get("arguments", "")), is_doubtful="doubtful" in record, hlc=hlc,
     )  # fmt: skip

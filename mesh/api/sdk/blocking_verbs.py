@@ -13,11 +13,21 @@ from datetime import date
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from mesh.api.sdk.documents import Named, Worknode, as_json, assigned, joined, name_of, pairs
+from mesh.api.sdk.documents import (
+    ConfirmingTask,
+    Named,
+    Worknode,
+    as_json,
+    assigned,
+    joined,
+    name_of,
+    pairs,
+    task_and_question,
+)
 from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import masked
 from mesh.api.sdk.values import Duration, json_text, task_fields
-from mesh.core.errors import Conflict, UsageError
+from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 
 # `list` is a method below.
 Worknodes: TypeAlias = list[Worknode]
@@ -207,14 +217,28 @@ class BlockingVerbs:
         """
         Answer the question that an agent asked about a task, so that the task can resume.
 
-        *question* is the `id` of one of several open questions. `show` lists the questions and
-        their answers under `questions`.
+        Pass a question of `questions()` as *node* to answer exactly that one; this raises
+        Precondition if it has been closed meanwhile. Otherwise *node* is the task, and *question*
+        the `id` of one of several open questions. `show` lists the questions and their answers.
         """
-        return Worknode(self.ask("answer", node=name_of(node), text=text, question=question))
+        task, listed = task_and_question(node)
+        try:
+            chosen = question or listed
+            return Worknode(self.ask("answer", node=task, text=text, question=chosen))
+        except NotFound as error:
+            if question is not None or listed is None:
+                raise
+            raise Precondition(
+                f"the question {listed} is no longer open, so nothing was answered",
+                hint="read the open ones again: m.questions()",
+            ) from error
 
     def questions(self, *, under: Named | None = None) -> Documents:
         """List the open questions, each with its `id`, `task` and `text`."""
         result: Documents = self.ask("questions", under=name_of(under))
+        for question in result:
+            if question.get("confirmation"):
+                question["task"] = ConfirmingTask(question["task"], question["id"])
         return result
 
     def cancel(

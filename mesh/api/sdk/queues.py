@@ -151,7 +151,9 @@ class PolledQueue:
     async def spend(self, _task: str, _attempt: int, _spent: list[list[Any]]) -> News:
         raise Unsupported.of("task.spend")
 
-    async def step(self, _task: str, _attempt: int, **_: Any) -> News:
+    async def steps(
+        self, _task: str, _attempt: int, _steps: Sequence[Mapping[str, Any]], **_: bool
+    ) -> News:
         raise Unsupported.of("task.step", "0.7.0")
 
     async def end(self, call: Call, _attempt: int) -> ClaimState | None:
@@ -268,8 +270,17 @@ class NodeQueue:
     async def spend(self, task: str, attempt: int, spent: list[list[Any]]) -> News:
         return News.of(await self._report(task, attempt=attempt, spent=spent))
 
-    async def step(self, task: str, attempt: int, **facts: Any) -> News:
-        return News.of(await self._report(task, attempt=attempt, **facts))
+    async def steps(
+        self, task: str, attempt: int, steps: Sequence[Mapping[str, Any]], *, between_steps: bool
+    ) -> News:
+        """Store records of a line in their order. Usually they share one request."""
+        *earlier, last = steps
+        reports = [_Report([task, {"attempt": attempt, "step": step}]) for step in earlier]
+        self._unsent.extend(reports)
+        run = await self._report(task, attempt=attempt, step=last, between_steps=between_steps)
+        for report in reports:
+            await self._response(report)
+        return News.of(run)
 
     async def end(self, call: Call, attempt: int) -> ClaimState | None:
         """End a loop's run. The node decides whether a lost claim may still report."""
@@ -281,9 +292,12 @@ class NodeQueue:
         return state if (state := ClaimState(run["state"])).is_lost else None
 
     async def _report(self, task: str, **facts: Any) -> dict[str, Any]:
-        """Have a report sent. One of the callers sends for all, so none needs a background task."""
         report = _Report([task, facts])
         self._unsent.append(report)
+        return await self._response(report)
+
+    async def _response(self, report: _Report) -> dict[str, Any]:
+        """Have a report sent. One of the callers sends for all, so none needs a background task."""
         while report.response is None:
             await (self._send() if self._sending is None else self._sending.wait())
         if isinstance(report.response, MeshError):

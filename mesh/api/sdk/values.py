@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import inspect
 import json
 import math
 import sys
@@ -11,9 +10,9 @@ from collections.abc import Mapping
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import cache, partial
+from functools import partial
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 import attrs
@@ -21,9 +20,6 @@ import attrs
 from mesh.api.sdk.errors import log_warning
 from mesh.core.errors import UsageError
 from mesh.core.json_values import JSON, NESTING_MAX, TEXT, VALUE_BYTES_MAX
-
-if TYPE_CHECKING:
-    from cattrs import Converter
 
 #: Seconds, or text such as `"30s"`.
 Duration: TypeAlias = str | float | timedelta
@@ -34,53 +30,21 @@ _HINT: Final = (
 )
 
 
-def json_text(value: object, name: str, *, is_lenient: bool = False) -> str:
+def json_text(
+    value: object, name: str, *, is_lenient: bool = False, is_round_trip: bool = False
+) -> str:
     """
     Return *value* as JSON. Raises UsageError, which calls it *name*, if it has no such form.
 
-    With *is_lenient*, dates, UUIDs, decimals, paths and enums get their usual form.
+    With *is_lenient*, dates, UUIDs, decimals, paths and enums get their usual form. With
+    *is_round_trip*, Pydantic models get the form that they accept as their input.
     """
     try:
-        text = json.dumps(_plain(value, (name,), is_lenient=is_lenient), ensure_ascii=False)
+        plain = _plain(value, (name,), is_lenient=is_lenient, is_round_trip=is_round_trip)
+        text = json.dumps(plain, ensure_ascii=False)
     except (TypeError, ValueError) as error:
         raise UsageError(f"{name} has no JSON form: {error}", hint=_HINT) from error
     return _storable(text, name)
-
-
-def restored(text: str, kind: Any, name: str) -> Any:
-    """Return the value of the step *name* from its JSON; as an instance of *kind*, if given."""
-    value = json.loads(text)
-    if kind is None:
-        return value
-    from cattrs import transform_error  # noqa: PLC0415 - slow to import
-
-    try:
-        return _converter().structure(value, kind)
-    except Exception as error:
-        problems = "; ".join(transform_error(error)) if isinstance(error, ExceptionGroup) else error
-        wanted = getattr(kind, "__name__", kind)
-        raise UsageError(
-            f"the result of step {name!r} does not fit {wanted}: {problems}",
-            hint="if the class has changed, rename the step, or: mesh redrive --fresh TASK",
-        ) from error
-
-
-@cache
-def _converter() -> Converter:
-    from cattrs.preconf.json import make_converter  # noqa: PLC0415 - as above
-
-    converter: Converter = make_converter()
-    converter.register_structure_hook(UUID, lambda value, _: UUID(value))
-    converter.register_structure_hook(Decimal, lambda value, _: Decimal(value))
-    converter.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
-    converter.register_structure_hook_func(lambda kind: hasattr(kind, "model_dump"), _validated)
-    return converter
-
-
-def _validated(value: Any, model: Any) -> Any:
-    """Return a Pydantic model. Its dump has the names of its fields, and not their aliases."""
-    takes_names = "by_name" in inspect.signature(model.model_validate_json).parameters
-    return model.model_validate_json(json.dumps(value), **{"by_name": True} if takes_names else {})
 
 
 def result_arguments(value: object, *, is_strict: bool) -> dict[str, str]:
@@ -127,25 +91,37 @@ def _storable(text: str, name: str) -> str:
     return text
 
 
-def _unpacked(value: Any) -> Any:
-    """Return the members of a model or an array; *value* itself for any other type."""
-    kind, numpy = type(value), sys.modules.get("numpy")
-    if hasattr(kind, "model_dump"):
-        return value.model_dump(mode="json")
-    if hasattr(kind, "__fields__") and hasattr(kind, "json"):  # Pydantic 1
-        return json.loads(value.json())
+def fields_of(value: Any) -> Mapping[str, Any] | None:
+    """Return the fields of a dataclass, or an attrs or Pydantic model; None for another value."""
+    kind = type(value)
+    if hasattr(kind, "model_dump") or hasattr(kind, "__fields__"):
+        return dict(value)
     if dataclasses.is_dataclass(kind):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(kind)}
     if attrs.has(kind):
         return attrs.asdict(value, recurse=False)
+    return None
+
+
+def _unpacked(value: Any, *, is_round_trip: bool = False) -> Any:
+    """Return the members of a model or an array; *value* itself for any other type."""
+    kind, numpy = type(value), sys.modules.get("numpy")
+    if hasattr(kind, "model_dump"):
+        return value.model_dump(mode="json", **{"round_trip": True} if is_round_trip else {})
+    if hasattr(kind, "__fields__") and hasattr(kind, "json"):  # Pydantic 1
+        return json.loads(value.json())
+    if dataclasses.is_dataclass(kind) or attrs.has(kind):
+        return fields_of(value)
     if numpy is not None and isinstance(value, numpy.ndarray | numpy.generic):
         members = value.tolist()
         return value if isinstance(members, numpy.generic) else members
     return value
 
 
-def _plain(value: object, path: tuple[object, ...], *, is_lenient: bool) -> object:
-    plain = partial(_plain, is_lenient=is_lenient)
+def _plain(
+    value: object, path: tuple[object, ...], *, is_lenient: bool, is_round_trip: bool
+) -> object:
+    plain = partial(_plain, is_lenient=is_lenient, is_round_trip=is_round_trip)
     if len(path) > NESTING_MAX:
         raise _refusal(path[:1], f"contains itself, or nests more than {NESTING_MAX} levels deep")
     if isinstance(value, float) and not math.isfinite(value):
@@ -159,14 +135,14 @@ def _plain(value: object, path: tuple[object, ...], *, is_lenient: bool) -> obje
             if not isinstance(key, str):
                 raise _refusal(path, f"has the {type(key).__name__} key {key!r:.40}, not a string")
         return {key: plain(member, (*path, key)) for key, member in value.items()}
-    if (form := _unpacked(value)) is value and is_lenient:
-        form = _usual_form(value)
+    if (form := _unpacked(value, is_round_trip=is_round_trip)) is value and is_lenient:
+        form = usual_form(value)
     if form is value:
         raise _refusal(path, f"is of type {type(value).__name__}, which has no JSON form")
     return plain(form, path)
 
 
-def _usual_form(value: object) -> object:
+def usual_form(value: object) -> Any:
     """Return what Pydantic and most JSON libraries make of a value; itself if they refuse it."""
     if isinstance(value, Enum):
         return value.value

@@ -19,22 +19,26 @@ from decimal import Decimal
 from functools import partial
 from numbers import Integral, Real
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, overload
 
 import anyio
 
 from mesh.api.sdk.documents import Named, Worknode, joined, name_of
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported, log_warning
-from mesh.api.sdk.helpers import masked, require_process
+from mesh.api.sdk.helpers import require_process
 from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.mapping import check_inputs, task_options
 from mesh.api.sdk.queues import Wanted
 from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
-from mesh.api.sdk.step_scopes import SCOPE
-from mesh.api.sdk.steps import Steps
-from mesh.api.sdk.values import Duration, restored, seconds_of
+from mesh.api.sdk.step_branches import enter_handler
+from mesh.api.sdk.step_checks import StepPolicy
+from mesh.api.sdk.step_maps import Maps
+from mesh.api.sdk.step_questions import PendingConfirmation, Questions
+from mesh.api.sdk.step_returns import NOT_COMPUTED, JsonValue
+from mesh.api.sdk.step_scopes import SCOPE, Scope
+from mesh.api.sdk.steps import Steps, check_name
+from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core.errors import Conflict, MeshError, UsageError
-from mesh.core.workers import ClaimState
 
 if TYPE_CHECKING:
     from mesh.api.sdk.session import Session
@@ -52,20 +56,22 @@ class ClaimedTask(Worknode):
     """A task that this agent has claimed, with the `result` to submit when the work ends."""
 
     __slots__ = (
-        "_answered", "_has_values", "_input", "_outer", "_run", "_steps", "reported_s", "result",
-        "session",
+        "_has_values", "_input", "_maps", "_outer", "_questions", "_run", "_steps", "reported_s",
+        "result", "session",
     )  # fmt: skip
 
-    def __init__(self, found: dict[str, Any], session: Session) -> None:
+    def __init__(
+        self, found: dict[str, Any], session: Session, policy: StepPolicy | None = None
+    ) -> None:
         super().__init__(found)
         self.session = session
         #: A string, or any value with a JSON form.
         self.result: Any = None
         self.reported_s = -math.inf
         self._run = Run(found, session.state.claims)
-        self._steps = Steps(self._run, session.state.waits)
-        #: How often `ask` has returned the stored answer to each text.
-        self._answered: dict[str, int] = {}
+        self._steps = Steps(self._run, policy or StepPolicy())
+        self._questions = Questions(self._run, self._steps)
+        self._maps = Maps(self._run, self._steps, session.state.waits)
         self._input: Any = None
         self._has_values = True
         #: The run inside whose block this one's began.
@@ -182,7 +188,7 @@ class ClaimedTask(Worknode):
         if default is not None and timeout is None:
             raise UsageError("`default` is the answer after a timeout", hint="pass `timeout` too")
         if not again and timeout is None:
-            return partial(self._ask, text)
+            return partial(self._questions.answer_to_text, self._questions.plain_question(), text)
         ask = self._step_question("ask", text, timeout)
 
         async def answer() -> Any:
@@ -202,10 +208,7 @@ class ClaimedTask(Worknode):
         self, kind: str, text: str, timeout: Duration | None
     ) -> Callable[[], Awaitable[str | None]]:
         timeout_s = None if timeout is None else seconds_of(timeout, "timeout")
-        scope, is_confirmation = self._steps.scope(kind, text), kind == "confirm"
-        return partial(
-            self._steps.question, scope, text, is_confirmation=is_confirmation, timeout_s=timeout_s
-        )
+        return partial(self._questions.answer, self._steps.call(kind, text), timeout_s)
 
     def _mapping(
         self, name: str, inputs: Iterable[Any], under: Named, options: Mapping[str, Any]
@@ -213,36 +216,28 @@ class ClaimedTask(Worknode):
         check_inputs(inputs)
         if (parent := name_of(under)) is None:
             raise UsageError("task.map needs `under`", hint="name an item outside the task")
-        scope = self._steps.scope("map", name)
-        return partial(self._steps.map, scope, name, list(inputs), parent, options)
+        listed = list(inputs)
+        scope = self._steps.call("map", name, args=[listed])
+        return partial(self._maps.results, scope, listed, parent, options)
+
+    def _step_call(
+        self, name: str, function: object, args: tuple[Any, ...], kwargs: Mapping[str, Any]
+    ) -> tuple[Scope, Callable[[], Any]]:
+        """Number a call of `step`, and return it with what computes it."""
+        check_name("step", name)
+        if not callable(function):
+            if inspect.iscoroutine(function):
+                function.close()
+            raise UsageError(
+                f"a step needs a function, and got a {type(function).__name__}",
+                hint='do not call it yourself: task.step("name", function, argument)',
+            )
+        scope = self._steps.call("step", name, function, args, kwargs)
+        return scope, partial(function, *args, **kwargs)
 
     async def _halting(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
         with self._run.halting(at_once=at_once):
             return await call()
-
-    async def _ask(self, text: str) -> str:
-        run = self._run
-        run.raise_if_stopped()
-        if run.link.home is None:
-            raise Unsupported.of("task.ask")
-        asked = str(masked({"text": text})["text"]).strip()
-        for question in reversed((await self.session.show(self)).get("questions", ())):
-            answer = question["answer"] if not question.get("confirmation") else None
-            if question["text"] == asked and answer and not answer.get("timed_out"):
-                self._warn_if_repeated(asked)
-                return str(question["answer"]["text"])
-        run.raise_if_stopped()
-        await run.link.repeated("ask", node=self.id, text=text)
-        run.conclude(ClaimState.BLOCKED)
-        raise run.stopped(f"task {self.short} waits for an answer")
-
-    def _warn_if_repeated(self, text: str) -> None:
-        self._answered[text] = self._answered.get(text, 0) + 1
-        if self._answered[text] == 2:
-            log_warning(
-                f"task {self.short} has asked {text!r:.80} again, and gets the same stored answer "
-                "without a person; use task.confirm, or task.ask(text, again=True)"
-            )
 
     async def _add_to_log(self, text: object) -> None:
         self._run.trace.add(str(text))
@@ -250,6 +245,7 @@ class ClaimedTask(Worknode):
     def _enter_block(self) -> None:
         self._outer = CURRENT.get()
         CURRENT.set(self._run)
+        enter_handler()
 
     def _leave_block(self) -> None:
         CURRENT.set(self._outer)
@@ -359,7 +355,35 @@ class Task(ClaimedTask):
         that `except Exception` does not catch. The task then runs again from its start, so put the
         action, and whatever the text is made from, into steps.
         """
-        return self._halting(self._confirmation(text, timeout), at_once=True)
+        asking = self._halting(self._confirmation(text, timeout), at_once=True)
+        return PendingConfirmation(asking, self._steps.checks)
+
+    @overload
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: None = None,
+        **kwargs: Any,
+    ) -> Coroutine[Any, Any, JsonValue]: ...
+
+    @overload
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: type[_T],
+        **kwargs: Any,
+    ) -> Coroutine[Any, Any, _T]: ...
+
+    @overload
+    def step(
+        self, name: str, function: Callable[..., Any], /, *args: Any, returns: object, **kwargs: Any
+    ) -> Coroutine[Any, Any, Any]: ...
 
     def step(
         self,
@@ -374,10 +398,11 @@ class Task(ClaimedTask):
         Call *function* with the other arguments, and store its result with the task.
 
         When the task runs again, on any machine, this returns the stored result instead. A step is
-        known by *name*, and by how often that name has been used; its arguments are not compared.
+        known by *name*, and by how often that name has been used. With `replay=True`, the task
+        fails if the step was stored with other arguments, and an error is stored like a result.
         Every run gets the result in its JSON form, or as an instance of the class *returns*.
         """
-        scope, call = self._steps.scope("step", name), _step_call(function, args, kwargs)
+        scope, call = self._step_call(name, function, args, kwargs)
         return self._halting(partial(self._steps.compute, scope, call, returns))
 
     def map(
@@ -453,8 +478,14 @@ class BlockingTask(ClaimedTask):
 
     __slots__ = ("_call_loop", "_loop_thread", "_pid")
 
-    def __init__(self, view: dict[str, Any], session: Session, run: Callable[..., Any]) -> None:
-        super().__init__(view, session)
+    def __init__(
+        self,
+        view: dict[str, Any],
+        session: Session,
+        run: Callable[..., Any],
+        policy: StepPolicy | None = None,
+    ) -> None:
+        super().__init__(view, session, policy)
         self._call_loop, self._pid = run, os.getpid()
         self._loop_thread = threading.current_thread()
 
@@ -538,7 +569,37 @@ class BlockingTask(ClaimedTask):
 
     def confirm(self, text: str, timeout: Duration | None = None) -> bool:
         """Return whether a person has said yes to *text*; see `Task.confirm`."""
-        return self._perform(self._confirmation(text, timeout), at_once=True)
+        answer: Any = self._perform(self._confirmation(text, timeout), at_once=True)
+        if inspect.iscoroutine(answer):
+            return PendingConfirmation(answer, self._steps.checks)  # type: ignore[return-value]
+        return bool(answer)
+
+    @overload
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: None = None,
+        **kwargs: Any,
+    ) -> JsonValue: ...
+
+    @overload
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: type[_T],
+        **kwargs: Any,
+    ) -> _T: ...
+
+    @overload
+    def step(
+        self, name: str, function: Callable[..., Any], /, *args: Any, returns: object, **kwargs: Any
+    ) -> Any: ...
 
     def step(
         self,
@@ -551,19 +612,19 @@ class BlockingTask(ClaimedTask):
     ) -> Any:
         """Call *function* in this thread, unless its result is stored; see `Task.step`."""
         steps = self._steps
-        scope, call = steps.scope("step", name), _step_call(function, args, kwargs)
+        scope, call = self._step_call(name, function, args, kwargs)
         if self._is_awaited():
             return self._call(steps.compute, scope, call, returns)
-        if (text := self._call(steps.begin, scope)) is None:
-            outer = SCOPE.get()
-            SCOPE.set(scope)
-            try:
-                text = self._call(steps.store, scope, _without_await(call()))
-            finally:
-                SCOPE.set(outer)
-                if not self._run.is_settled:
-                    self._call_loop(steps.end, scope)
-        return restored(text, returns, scope.name)
+        computed = NOT_COMPUTED
+        try:
+            if (text := self._call(steps.begin_in_thread, scope)) is None:
+                with scope.entered():
+                    computed = _without_await(call())
+                text = self._call(steps.store_result, scope, computed, returns)
+        finally:
+            if not scope.has_ended and not self._run.is_settled and os.getpid() == self._pid:
+                self._call_loop(steps.end_in_thread, scope)
+        return steps.value(scope, text, returns, computed)
 
     def map(
         self,
@@ -601,19 +662,6 @@ class BlockingTask(ClaimedTask):
         return self._call(self._run.settle, error, self.result)
 
 
-def _step_call(
-    function: object, args: tuple[Any, ...], kwargs: Mapping[str, Any]
-) -> Callable[[], Any]:
-    if callable(function):
-        return partial(function, *args, **kwargs)
-    if inspect.iscoroutine(function):
-        function.close()
-    raise UsageError(
-        f"a step needs a function, and got a {type(function).__name__}",
-        hint='do not call it yourself: task.step("name", function, argument)',
-    )
-
-
 def _without_await(value: Any) -> Any:
     if not inspect.isawaitable(value):
         return value
@@ -638,7 +686,9 @@ class Work:
         *,
         until_empty: bool,
         patience_s: float | None = None,
+        policy: StepPolicy | None = None,
     ) -> None:
+        self._policy = policy or StepPolicy()
         self._session, self._filters = session, filters
         self._patience_s = patience_s
         self._wanted = Wanted(filters, until_empty=until_empty, is_served=False)
@@ -648,11 +698,13 @@ class Work:
         return self
 
     async def __anext__(self) -> Task:
-        if (task := await self.take(lambda view: Task(view, self._session))) is None:
+        if (
+            task := await self.take(lambda view, policy: Task(view, self._session, policy))
+        ) is None:
             raise StopAsyncIteration
         return task
 
-    async def take(self, new_task: Callable[[dict[str, Any]], _Task]) -> _Task | None:
+    async def take(self, new_task: Callable[[dict[str, Any], StepPolicy], _Task]) -> _Task | None:
         """Wait for a task and claim it; None if the loop is drained, or with `until_empty`."""
         state = self._session.state
         loop = self._loop = self._loop or state.shared_loop(self._filters, self._patience_s)
@@ -661,7 +713,7 @@ class Work:
             claims = await loop.take(self._wanted, 1)
         for claim in claims:
             state.claims.keep(claim.view)
-            task = new_task(claim.view)
+            task = new_task(claim.view, self._policy)
             return await task._prepare(Origin.WORK, loop, claim.input)  # noqa: SLF001 - hidden only from programs
         self._loop = None
         return None

@@ -6,7 +6,9 @@ names the open questions that its author's node had, and applies only to those. 
 0.5.0 names none, and applies to all unanswered questions before it.
 
 A *step question* belongs to one call of `task.confirm`, or of `task.ask` with `again` or a timeout.
-It records that call's key, so no other call can use its answer.
+It records that call's key and its line's ticket, so no other call can use its answer. If its line
+is given up, it is *withdrawn* by a comment that older nodes take for an answer to several questions
+at once. For a step question, that counts as none.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ COMMENTS: Final = "comments"
 _PREFIXES: Final = {"question": "Question: ", "answer": "Answer: "}
 _ID_CHARACTERS: Final = 6
 TIMED_OUT: Final = "Nobody answered in time."
+_WITHDRAWN: Final = "Withdrawn, since the task has gone on without this question."
 #: The start of the year 3000.
 _DEADLINE_MS_MAX: Final = 32_503_680_000_000
 
@@ -47,6 +50,7 @@ class Answer(Said):
     """An answer to a question on a task, or the note of a node that has closed it."""
 
     timed_out: NotRequired[bool]
+    withdrawn: NotRequired[bool]
 
 
 class Terms(TypedDict, total=False):
@@ -69,10 +73,11 @@ class Question(Said, Terms):
 
 
 class Reply(NamedTuple):
-    """An answer, and whether it names only the question that has it."""
+    """An answer, whether it names only the question that has it, and when it was given."""
 
     answer: Answer
     is_alone: bool
+    at_ms: int
 
 
 @define
@@ -82,7 +87,7 @@ class Thread:
 
     Attributes:
         key: The name by which an answer refers to it.
-        step: The era and key of the call that has asked it, if it is a step question.
+        step: For a step question: the era, the call's key and any ticket, joined by spaces.
     """
 
     key: str
@@ -95,6 +100,18 @@ class Thread:
     @property
     def is_confirmation(self) -> bool:
         return self.question.get("confirmation", False)
+
+    @property
+    def era(self) -> str:
+        return str(self.step).partition(" ")[0]
+
+    @property
+    def call(self) -> str:
+        """The era and key of a step question's call, which are the same in all lines."""
+        return " ".join(str(self.step).split(" ")[:2])
+
+    def is_overdue(self, at_ms: int) -> bool:
+        return self.deadline_ms is not None and self.deadline_ms <= at_ms
 
 
 def question_write(
@@ -110,6 +127,12 @@ def answer_write(task_id: WorknodeId, keys: list[str], text: str | None, *, auth
     if text is None:
         return _comment(task_id, "answer", TIMED_OUT, author=author, answers=keys, timed_out=True)
     return _comment(task_id, "answer", text, author=author, answers=keys)
+
+
+def withdrawal_write(task_id: WorknodeId, keys: list[str], *, author: str) -> Append:
+    """Return the write that closes the step questions with these *keys*, without any outcome."""
+    names: list[Json] = [*keys, "withdrawn"]
+    return _comment(task_id, "answer", _WITHDRAWN, author=author, answers=names, withdrawn=True)
 
 
 def _comment(
@@ -154,10 +177,12 @@ def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
         answer = Answer(text=text, by=by, at=said["at"])
         if comment.get("timed_out"):
             answer["timed_out"] = True
+        if comment.get("withdrawn"):
+            answer["withdrawn"] = True
         named = answered_keys(comment)
         for thread in threads:
             if thread.key in (named or ()) or (named is None and not thread.replies):
-                thread.replies.append(Reply(answer, is_alone=named == [thread.key]))
+                thread.replies.append(Reply(answer, named == [thread.key], milliseconds(hlc)))
                 thread.question["answer"] = thread.replies[0].answer
     return threads
 

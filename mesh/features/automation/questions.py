@@ -60,9 +60,16 @@ class TaskQuestions(WorknodeSummary):
     questions: list[Question]
 
 
-class StepQuestion(TypedDict):
-    """Whether a step question has an outcome, and its answer; that is None after a timeout."""
+class Answered(TaskQuestions):
+    """The same, with the ids of the questions that an answer was for."""
 
+    answered: list[str]
+
+
+class StepQuestion(TypedDict):
+    """Whether a step question is waiting or has an outcome; its answer is None after a timeout."""
+
+    is_open: bool
     is_closed: bool
     answer: str | None
 
@@ -106,9 +113,9 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
     node, task_id = context.node, _task(context, args["node"])
     replica, step = node.replica, f"{args['era']} {args['key']}"
     if (outcome := step_questions.outcome_of(replica, task_id, step)) is not None:
-        return {"is_closed": True, "answer": outcome.answer}
+        return {"is_open": False, "is_closed": True, "answer": outcome.answer}
     if args["text"] is None:
-        return {"is_closed": False, "answer": None}
+        return {"is_open": _is_open(context, task_id, step), "is_closed": False, "answer": None}
     text = _require_text(args["text"], "question")
     # Several questions of one run arrive together, and the first releases the claim.
     async with context.services.get(_Asking).lock:
@@ -119,7 +126,7 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
                 f"your claim on task {short_id(replica, task_id)} has ended",
                 hint="stop working on it",
             )
-        if any(thread.step == step for thread in open_threads(replica, task_id)):
+        if _is_open(context, task_id, step):
             await _wait_again(context, task_id, text)
         else:
             seconds, now_ms = args["seconds"], node.now().wall_ms
@@ -129,7 +136,15 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
                 "deadline_ms": None if seconds is None else now_ms + round(1_000 * seconds),
             }
             await _ask(context, task_id, text, own.attempt, terms)
-    return {"is_closed": False, "answer": None}
+        await node.settled()
+        # A worker of 0.7.0 does not say which questions are its line's.
+        own_questions = {f"{args['era']} {key}" for key in args["own_questions"] or ()}
+        await step_questions.withdraw_other_lines(context, task_id, own_questions or None)
+    return {"is_open": True, "is_closed": False, "answer": None}
+
+
+def _is_open(context: Context, task_id: WorknodeId, step: str) -> bool:
+    return any(thread.step == step for thread in open_threads(context.node.replica, task_id))
 
 
 async def _wait_again(context: Context, task_id: WorknodeId, text: str) -> None:
@@ -241,7 +256,7 @@ def _escalation(
     ]
 
 
-async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
+async def answer(context: Context, args: AnswerArgs) -> Answered:
     """Answer a task's open questions, and unblock the task so that it can be claimed again."""
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "answer")
     replica = context.node.replica
@@ -255,10 +270,19 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
     if file_requests.requested(context, task_id):
         context.warn("an answer grants no files; `mesh review TASK --approve` does")
     only = _chosen(context, task_id, args["question"])
+    if only is not None and only.is_overdue(context.node.now().wall_ms):
+        # No node has been running to close it.
+        await record_answer(context, task_id, None, only=only)
+        raise Precondition(
+            f"the time for this question was up at {only.question['deadline']}, so it counts as "
+            f"unanswered: {only.question['text']:.200}",
+            hint=f"the task goes on without an answer; see: mesh show {short_id(replica, task_id)}",
+        )
     if only is not None and only.is_confirmation:
         text = _confirmation(context, text, is_from_run=args["from_run"])
+    answered = open_threads(replica, task_id) if only is None else [only]
     await record_answer(context, task_id, text, only=only)
-    return _view(context, task_id)
+    return {**_view(context, task_id), "answered": [it.question["id"] for it in answered]}
 
 
 def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread | None:
@@ -306,10 +330,10 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
         if root in (task_id, *ancestors_of(replica.store, task_id))
     )
     unanswered: list[OpenQuestion] = [
-        _open_question(reference(replica, task_id), question)
+        _open_question(reference(replica, task_id), thread.question)
         for task_id in parked
-        for question in questions_of(context, task_id)
-        if question["answer"] is None
+        for thread in open_threads(replica, task_id)
+        if not thread.is_overdue(context.node.now().wall_ms)
     ]
     return sorted(unanswered, key=lambda question: question["at"])
 

@@ -50,8 +50,13 @@ _INCIDENTS: Final = {
     "left_out": "left out: landed without commits on its branch, or notes on an approval",
     "built_twice": "built twice: machines that were apart each ran a breakdown of their own",
     "late_answer": "an answer came too late: its run had gone on with a timeout or another answer",
+    "discarded_yes": "two runs may have acted on a yes, as on both sides of a partition",
+    "steps_mixed": "a resumed run may have repeated a step, or given its result to another call",
 }
+_CHECK_EFFECTS: Final = "check its effects with mesh show TASK; then mesh comment TASK TEXT"
 _HINTS: Final = {
+    "discarded_yes": _CHECK_EFFECTS,
+    "steps_mixed": _CHECK_EFFECTS,
     "left_out": "see mesh show TASK; then mesh reopen TASK to add it, or mesh comment TASK TEXT",
     "built_twice": "see mesh show TASK; then revert a subtask, or mesh comment TASK TEXT",
 }

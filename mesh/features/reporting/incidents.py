@@ -54,6 +54,8 @@ _CODES: Final = frozenset(
         "left_out",
         "built_twice",
         "late_answer",
+        "discarded_yes",
+        "steps_mixed",
     }
 )
 _RECENT: Final = f"""

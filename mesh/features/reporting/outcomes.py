@@ -24,11 +24,12 @@ from mesh.features.landing.revert_records import original_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.reruns import was_cut_off
 from mesh.features.tasks.rival_plans import built_twice
-from mesh.features.tasks.step_questions import late_answers
+from mesh.features.tasks.step_questions import discarded_yeses, late_answers
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import short_id
+from mesh.worknode.steps import flag_of, has_steps
 from mesh.worknode.task_state import is_ok
 from mesh.worknode.withdrawals import missed_archivings, missed_cancellations
 
@@ -68,6 +69,8 @@ class Flag(TypedDict):
         "left_out",
         "built_twice",
         "late_answer",
+        "discarded_yes",
+        "steps_mixed",
     ]
     message: str
 
@@ -164,11 +167,23 @@ def _decision_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
         yield {"code": "despite_rejection", "message": f"{verb} despite a person's rejection"}
     if "reopening" in overridden:
         yield {"code": "despite_reopening", "message": f"{verb} without knowing of a reopening"}
-    for text in late_answers(replica, task_id):
-        yield {"code": "late_answer", "message": f"an answer came too late: {text:.200}"}
+    yield from _step_flags(replica, task_id)
     if subtasks := built_twice(replica.store, task_id):
         names = ", ".join(short_id(replica, task) for task in subtasks)
         yield {"code": "built_twice", "message": f"built twice, by rival breakdowns: {names}"}
+
+
+def _step_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
+    if not has_steps(replica.store, task_id):
+        return
+    for text in late_answers(replica, task_id):
+        yield {"code": "late_answer", "message": f"an answer came too late: {text:.200}"}
+    is_over = replica.store.task_state(task_id).is_ended
+    for text in discarded_yeses(replica, task_id, is_over=is_over):
+        message = f"a run whose steps were discarded may also have acted on a yes: {text:.200}"
+        yield {"code": "discarded_yes", "message": message}
+    if (reason := flag_of(replica, task_id)) is not None:
+        yield {"code": "steps_mixed", "message": reason}
 
 
 def _landing_flags(

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import json
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from crdt.hlc import milliseconds
+from mesh.core import step_keys
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
+from mesh.features.tasks.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.worknode.made_tasks import mapped_tasks
 from mesh.worknode.stage import Stage
-from mesh.worknode.steps import Step, has_steps, latest_line, longest_line
+from mesh.worknode.steps import Line, Step, continued_line, final_line, has_steps
 from mesh.worknode.text import iso
 
 #: The latest steps that are listed, and the characters of each result.
@@ -30,6 +33,15 @@ class StepView(TypedDict):
     result_preview: str
 
 
+class StepErrorView(TypedDict):
+    """A step's stored error, which later runs get again; `error` is its class and message."""
+
+    name: str
+    attempt: int
+    at: str
+    error: str
+
+
 class Mapped(TypedDict):
     """How many tasks `task.map` has created for a task, and what they have used."""
 
@@ -43,6 +55,7 @@ class StepDetails(TypedDict, total=False):
 
     steps: list[StepView]
     step_count: int
+    step_errors: list[StepErrorView]
     mapped: Mapped
 
 
@@ -51,8 +64,13 @@ def step_details(context: Context, task: WorknodeId) -> StepDetails:
     details: StepDetails = {}
     if has_steps(replica.store, task):
         is_over = node.tasks.stage(task, now_ms) in _WORK_IS_OVER
-        steps = (latest_line if is_over else longest_line)(replica, task).steps
-        details = {"steps": list(map(_view, steps[-LISTED_MAX:])), "step_count": len(steps)}
+        confirmations = confirmation_steps(replica, task)
+        line = (final_line if is_over else continued_line)(replica, task, confirmations)
+        steps = [step for step in line.steps if not step_keys.is_note(step.key)]
+        if steps:
+            details = {"steps": list(map(_view, steps[-LISTED_MAX:])), "step_count": len(steps)}
+        if errors := _kept_errors(line):
+            details["step_errors"] = errors[-LISTED_MAX:]
     mapped = mapped_tasks(replica.store.worknodes[task])
     if children := [it for it in mapped if replica.store.exists(it) and context.can_see(it)]:
         details["mapped"] = {
@@ -61,6 +79,20 @@ def step_details(context: Context, task: WorknodeId) -> StepDetails:
             "usage": total_usage(run for it in children for run in counted_runs(replica, it)),
         }
     return details
+
+
+def _kept_errors(line: Line) -> list[StepErrorView]:
+    recovered = line.recovered()
+    last_notes = {step.key: step for step in line.steps if step_keys.is_error(step.key)}
+    errors: list[StepErrorView] = []
+    for key, note in last_notes.items():
+        match json.loads(note.text):
+            case {"is_kept": True, "text": str(text)} if (
+                step_keys.step_key_of(key) not in recovered
+            ):
+                at = iso(milliseconds(note.hlc))
+                errors.append({"name": note.name, "attempt": note.attempt, "at": at, "error": text})
+    return errors
 
 
 def _view(step: Step) -> StepView:

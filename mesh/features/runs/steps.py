@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypedDict
+from typing import Any, Final, TypedDict
 
 import trio
 
@@ -11,11 +11,13 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import WRITE
 from crdt.classes import define, field
+from mesh.core import step_keys
 from mesh.core.errors import Denied, UsageError
 from mesh.core.json_values import checked_input
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import permission_filter
 from mesh.features.tasks.claims import confirm
+from mesh.features.tasks.step_questions import confirmation_steps
 from mesh.operations.args import StepsLoadArgs, StepsWaitArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
@@ -26,15 +28,32 @@ from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.pruned import is_stub, require_unpruned
 from mesh.worknode.reading import register
 from mesh.worknode.resolve import resolve, resolve_run
-from mesh.worknode.steps import Fork, Step, longest_line, step_batches
+from mesh.worknode.steps import Fork, Step, continued_line, step_batches
+
+_NOTES_VERSION: Final = (0, 8)
 
 
 class Loaded(TypedDict):
-    """The line that a run continues: its results as JSON by key, and what the run must record."""
+    """
+    The line that a run continues, and what the run must record about it.
+
+    Attributes:
+        results: Each step's result as JSON, by its key.
+        notes: The same for the line's notes, of which the last with each key counts.
+        arguments: The digests of the steps that have one.
+        doubtful: The steps whose keys another run could have given to other calls.
+        recovered: The steps whose result is newer than their error.
+        older_members: The connected members whose workers know nothing of notes.
+    """
 
     results: dict[str, str]
+    notes: dict[str, str]
+    arguments: dict[str, str]
+    doubtful: list[str]
+    recovered: list[str]
     era: str
     fork: Fork | None
+    older_members: list[str]
 
 
 class Room(TypedDict):
@@ -60,8 +79,19 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
             f"you may not store steps on task {short_id(replica, task)}",
             hint="ask an administrator of the mesh for the permission WRITE there",
         )
-    line = longest_line(replica, task)
-    return {"results": {it.key: it.text for it in line.steps}, "era": line.era, "fork": line.end}
+    line = continued_line(replica, task, confirmation_steps(replica, task))
+    steps = [it for it in line.steps if not step_keys.is_note(it.key)]
+    hellos = context.node.hellos().values()
+    return {
+        "results": {it.key: it.text for it in steps},
+        "notes": {it.key: it.text for it in line.steps if step_keys.is_note(it.key)},
+        "arguments": {it.key: it.arguments for it in steps if it.arguments},
+        "doubtful": [it.key for it in steps if it.is_doubtful],
+        "recovered": sorted(line.recovered()),
+        "era": line.era,
+        "fork": line.end,
+        "older_members": sorted(it.name for it in hellos if it.is_older_than(*_NOTES_VERSION)),
+    }
 
 
 async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping[str, Any]) -> None:
@@ -73,6 +103,7 @@ async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping
     step = Step(
         run=args["run"], number=args["number"], attempt=attempt, key=args["key"],
         name=args["name"], duration_ms=args["duration_ms"], text=checked_input(args["result"]),
+        arguments=args["arguments"], is_doubtful=args["is_doubtful"],
     )  # fmt: skip
     fork = Fork(args["after_run"], args["after_steps"]) if args["after_run"] else None
     for batch in step_batches(task, step, args["era"], fork):

@@ -8,7 +8,13 @@ from capability.ids import WorknodeId
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import writer_for
-from mesh.features.agents.questions import Thread, answer_write, is_question_alert, open_threads
+from mesh.features.agents.questions import (
+    Thread,
+    answer_write,
+    is_question_alert,
+    open_threads,
+    withdrawal_write,
+)
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import caller_name
 from mesh.operations.context import Context
@@ -37,8 +43,7 @@ async def record_answer(
     """
     threads, writer = open_threads(context.node.replica, task), writer_for(context, task)
     answered = [thread.key for thread in threads if only is None or thread.key == only.key]
-    asked = {stop.text for stop in context.node.tasks.stops(task) if isinstance(stop, stops.Asked)}
-    left = asked & {thread.question["text"] for thread in threads if thread.key not in answered}
+    left = _texts_left(context, task, answered)
     writes: list[Write] = [
         answer_write(task, answered, text, author=caller_name(context)),
         *stops.lift_questions(writer, besides=left),
@@ -49,6 +54,27 @@ async def record_answer(
     await context.submit(writes)
     if not left:
         await _end_alerts(context, task)
+
+
+async def record_withdrawal(context: Context, task: WorknodeId, withdrawn: list[Thread]) -> None:
+    """Close step questions without an outcome. The caller decides whether the task goes on."""
+    keys = [thread.key for thread in withdrawn]
+    left = _texts_left(context, task, keys)
+    await context.submit(
+        [
+            withdrawal_write(task, keys, author=caller_name(context)),
+            *stops.lift_questions(writer_for(context, task), besides=left),
+        ]
+    )
+    if not left:
+        await _end_alerts(context, task)
+
+
+def _texts_left(context: Context, task: WorknodeId, closed: list[str]) -> set[str]:
+    """Return the questions that still stop a task once those with the keys *closed* are closed."""
+    threads = open_threads(context.node.replica, task)
+    asked = {stop.text for stop in context.node.tasks.stops(task) if isinstance(stop, stops.Asked)}
+    return asked & {thread.question["text"] for thread in threads if thread.key not in closed}
 
 
 async def resume(context: Context, task: WorknodeId) -> None:

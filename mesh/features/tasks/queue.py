@@ -20,6 +20,7 @@ from mesh.features.memory.messages import address_of, send
 from mesh.features.tasks import batches
 from mesh.features.tasks.claims import release
 from mesh.features.tasks.mapped_tasks import failed_children
+from mesh.features.tasks.step_questions import withdraw_other_lines
 from mesh.features.tree.handlers import update_sets
 from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
@@ -122,6 +123,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     for task_id, *_ in list(requeued):
         if args["fresh"]:
             await context.submit([fresh_start_write(task_id)])
+            await withdraw_other_lines(context, task_id)
         # Before their task, which would otherwise find them failed and fail again.
         children = [] if args["fresh"] else failed_children(context, task_id)
         for child in sorted(set(children) - {it for it, *_ in requeued}) if children else ():

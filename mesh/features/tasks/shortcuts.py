@@ -17,6 +17,7 @@ from mesh.features.tasks.claims import note_writes
 from mesh.features.tasks.completion import done
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.mapped_tasks import pass_cancellation_on
+from mesh.features.tasks.step_questions import withdraw_other_lines
 from mesh.features.tasks.trust import LocalTrust
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import (
@@ -178,6 +179,7 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
         writes = cancelled_swarms.lift(replica.store.worknodes[item], item)
         context.warn(f"{short} is still paused; to go on: mesh resume {short}")
     await context.submit(writes)
+    await withdraw_other_lines(context, item)
     return context.response(item)
 
 

@@ -2,7 +2,8 @@
 What the answers to a step question amount to, and its deadline.
 
 A yes lets a program act, so whatever is doubtful is no yes. It counts only if a person has given it
-to that question alone. If people on different machines have said yes and no, the answer is no.
+to that question alone, before its deadline. If people on different machines have said yes and no,
+the answer is no.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -18,16 +19,24 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT
 from crdt.cells import LOG, DotCell
 from crdt.classes import define, field
+from mesh.core import step_keys
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.features.agents.questions import COMMENTS, Thread, open_threads, threads_of
 from mesh.features.policy.edits import is_persons_name
-from mesh.features.tasks.answers import record_answer, resume
+from mesh.features.tasks.answers import record_answer, record_withdrawal, resume
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode import stops
 from mesh.worknode.stage import Stage
-from mesh.worknode.steps import all_steps
+from mesh.worknode.steps import (
+    Step,
+    all_steps,
+    continued_line,
+    era_of,
+    final_line,
+    is_yes,
+)
 
 YES: Final = "yes"
 NO: Final = "no"
@@ -49,43 +58,107 @@ def yes_or_no(text: str) -> str | None:
 
 
 def outcome_of(replica: Replica, task: WorknodeId, step: str) -> Outcome | None:
-    """Return the outcome of the call *step*; None if it is still to be asked, or asked again."""
-    threads = [thread for thread in threads_of(replica, task) if thread.step == step]
-    answers = [answer for thread in threads for answer in _answers(thread)]
-    if answers:
-        is_refused = threads[0].is_confirmation and NO in answers
-        return Outcome(NO if is_refused else answers[0])
-    replies = (reply for thread in threads for reply in thread.replies)
-    return Outcome(None) if any(reply.answer.get("timed_out") for reply in replies) else None
+    """Return the outcome of the question *step*; None if it is still to be asked, or again."""
+    all_threads = threads_of(replica, task)
+    threads = [thread for thread in all_threads if thread.step == step]
+    answers = [answer for thread in threads for answer in _timely_answers(thread)]
+    if not answers:
+        return Outcome(None) if any(map(_has_timed_out, threads)) else None
+    if not threads[0].is_confirmation:
+        return Outcome(answers[0])
+    # A worker of 0.7.0 that has continued the line has asked again, without the line's ticket.
+    repeated = [thread for thread in all_threads if thread.step == threads[0].call]
+    answers += [answer for thread in repeated for answer in _timely_answers(thread)]
+    return Outcome(NO if NO in answers else YES)
 
 
-def _answers(thread: Thread) -> Iterator[str]:
-    """Yield the answers that count. An older node checks none of this."""
-    for answer, is_alone in thread.replies:
-        if answer.get("timed_out"):
+def _has_timed_out(thread: Thread) -> bool:
+    replies = [reply for reply in thread.replies if not reply.answer.get("withdrawn")]
+    return any(it.answer.get("timed_out") or thread.is_overdue(it.at_ms) for it in replies)
+
+
+def _timely_answers(thread: Thread) -> Iterator[str]:
+    """Yield the answers that count. A no counts at any time, until a run has read the outcome."""
+    for answer, at_ms in _answers(thread):
+        if not thread.is_overdue(at_ms) or (thread.is_confirmation and answer == NO):
+            yield answer
+
+
+def _answers(thread: Thread) -> Iterator[tuple[str, int]]:
+    """Yield the well-formed answers with their times. An older node checks none of this."""
+    for answer, is_alone, at_ms in thread.replies:
+        if answer.get("timed_out") or answer.get("withdrawn"):
             continue
         word = yes_or_no(answer["text"])
         if not thread.is_confirmation:
-            yield from [answer["text"]] if is_alone else ()
+            if is_alone:
+                yield answer["text"], at_ms
         elif word == NO or (word == YES and is_alone and is_persons_name(answer["by"])):
-            yield word
+            yield word, at_ms
+
+
+def confirmation_steps(replica: Replica, task: WorknodeId) -> set[str]:
+    """Return the keys of the task's steps that are confirmations."""
+    threads = threads_of(replica, task)
+    return {thread.call.partition(" ")[2] for thread in threads if thread.is_confirmation}
 
 
 def late_answers(replica: Replica, task: WorknodeId) -> list[str]:
     """Return the questions with an answer that differs from the outcome that a run has read."""
-    answered: dict[str, tuple[str, list[str]]] = {}
     threads = [thread for thread in threads_of(replica, task) if thread.step is not None]
-    if sum(len(thread.replies) for thread in threads) < 2:
+    replies = [(thread, reply) for thread in threads for reply in thread.replies]
+    if len(replies) < 2 and not any(thread.is_overdue(it.at_ms) for thread, it in replies):
         return []
-    for thread in threads:
-        _, answers = answered.setdefault(str(thread.step), (thread.question["text"], []))
-        answers += _answers(thread)
     late = []
     for era, step in all_steps(replica, task):
-        text, answers = answered.get(f"{era} {step.key}", ("", []))
-        if any(json.dumps(answer, ensure_ascii=False) != step.text for answer in answers):
-            late.append(text)
+        names = {f"{era} {step.key}", f"{era} {step_keys.question_key(step.key, step.arguments)}"}
+        late += [it.question["text"] for it in threads if it.step in names and _differs(it, step)]
     return list(dict.fromkeys(late))
+
+
+def _differs(thread: Thread, read: Step) -> bool:
+    return any(json.dumps(it, ensure_ascii=False) != read.text for it, _ in _answers(thread))
+
+
+def discarded_yeses(replica: Replica, task: WorknodeId, *, is_over: bool) -> list[str]:
+    """Return the confirmations whose yes a line has read that was not continued."""
+    if not (confirmations := confirmation_steps(replica, task)):
+        return []
+    line = (final_line if is_over else continued_line)(replica, task, confirmations)
+    kept = {(step.run, step.number) for step in line.steps}
+    return [
+        step.name
+        for era, step in all_steps(replica, task)
+        if era == line.era and is_yes(step, confirmations) and (step.run, step.number) not in kept
+    ]
+
+
+async def withdraw_other_lines(
+    context: Context, task: WorknodeId, own_questions: Collection[str] | None = None
+) -> None:
+    """
+    Close the open questions that no run will read.
+
+    Those are the ones from before a fresh start; and, for a run that asks, the ones with a ticket
+    that is not among its *own_questions*.
+    """
+    replica = context.node.replica
+    threads = [thread for thread in open_threads(replica, task) if thread.step is not None]
+    if not threads:
+        return
+    era = era_of(replica, task)
+
+    def is_given_up(thread: Thread) -> bool:
+        if thread.era != era:
+            return True
+        has_ticket = thread.step != thread.call
+        return has_ticket and own_questions is not None and thread.step not in own_questions
+
+    given_up = list(filter(is_given_up, threads))
+    if given_up:
+        # A member that may not answer leaves this to the next run that asks.
+        with suppress(Denied):
+            await record_withdrawal(context, task, given_up)
 
 
 @define

@@ -50,7 +50,7 @@ export const hasFailed = ({ stage }) => stage === 'failed';
 /** One line that explains the task's stage. */
 export function reason(task) {
   switch (task.stage) {
-    case 'needs_answer': return typeof task.question === 'string' && h('p.reason', {}, excerpt(task.question));
+    case 'needs_answer': return typeof task.question === 'string' && h('p.reason', {}, task.question);
     case 'failed': return h('p.reason.bad', {}, task.error ? lastLine(task.error) : 'Expired or failed without a reason');
     case 'landing': return h('p.reason', {}, 'Waiting to land');
     case 'paused': return h('p.reason', {}, 'Paused');

@@ -9,6 +9,9 @@ import { perform } from './router.js';
 /** The approvals after which an agent runs. */
 const WORK_AHEAD = new Set(['breakdown', 'follow_up', 'files']);
 
+/** A question is shown as it was written. Markdown would turn `2*15*10` into 21510. */
+export const questionText = (text) => h('p.text', {}, text);
+
 /** A form that answers one `question` of a task, or without one all that are open. */
 export function answerForm(node, { id: question, confirmation, deadline } = {}) {
   const due = deadline && h('span.meta.due', {}, `Open until ${new Date(deadline).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`);

@@ -5,7 +5,7 @@ import { call } from './api.js';
 import { batches, batchesLast } from './batches.js';
 import { hasFailed, noTasks } from './cards.js';
 import { conflicted } from './conflicts.js';
-import { answerForm } from './decisions.js';
+import { answerForm, questionText } from './decisions.js';
 import { button, h } from './dom.js';
 import { doneCount, finishedWork, goalState } from './finished.js';
 import { compact, costOf, duration, lastLine, plural, sentence, time } from './format.js';
@@ -197,7 +197,7 @@ const item = (key, symbol, top, controls, ...body) => h('li.item', { 'data-key':
   h('div.body', {}, h('div.line', {}, top), body), controls && h('div.actions', {}, controls));
 
 const questionItem = ({ task, text, by, at, ...question }) => item(`question ${task.id} ${question.id}`, stageIcon('needs_answer'),
-  [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, markdown(text), answerForm(task.id, question));
+  [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, questionText(text), answerForm(task.id, question));
 
 const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
   [taskLink(task), h('span.meta', {}, SUBJECTS[task.about] ?? task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`,

@@ -5,7 +5,7 @@ import { attachments, isAttachment } from './attachments.js';
 import { breakdown } from './breakdown.js';
 import { MERGED_FIELDS, mergedText } from './conflicts.js';
 import { messageBox, revertBox } from './corrections.js';
-import { answerForm } from './decisions.js';
+import { answerForm, questionText } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
 import { button, draw, h, island, notify, showError } from './dom.js';
 import { openForm } from './form.js';
@@ -18,7 +18,7 @@ import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } f
 import { pullReason } from './pulls.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
-import { inputSection, resultText, stepSection } from './values.js';
+import { inputSection, resultText, stepErrorSection, stepSection } from './values.js';
 
 const sheet = document.getElementById('sheet');
 const sheetContent = document.getElementById('inside');
@@ -123,7 +123,7 @@ function decision(task, review) {
   }
   if (task.stage === 'needs_answer') {
     const open = task.questions.filter(({ answer }) => !answer);
-    return open.length > 0 && callout(`${open[0].by} asks`, open.map((question) => [markdown(question.text), answerForm(task.id, question)]));
+    return open.length > 0 && callout(`${open[0].by} asks`, open.map((question) => [questionText(question.text), answerForm(task.id, question)]));
   }
   if (task.stage === 'failed') {
     return callout(sentence(task.status), task.failure && output(task.failure),
@@ -199,6 +199,7 @@ function activity(task) {
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${item.by}, `, time(item.at))),
       item.text ? resultText(item.text) : longResult(item.document))),
     stepSection(task),
+    stepErrorSection(task),
     timeline(task),
     composer('comment', task.id, task.stage === 'done' ? 'Leave a comment; an agent reads it only if you reopen the task' : 'Leave a comment', h('button', {}, 'Comment')),
   ];

@@ -2,6 +2,7 @@
 
 import { call } from './api.js';
 import { correctionTag } from './corrections.js';
+import { questionText } from './decisions.js';
 import { h, island } from './dom.js';
 import { compact, costOf, duration, plain, time } from './format.js';
 import { markdown, output } from './markdown.js';
@@ -53,10 +54,11 @@ function attempt({ attempt: number, run, node_id: machine, by, started, ended, o
 }
 
 function comment({ type, text, author, at }, index) {
+  const show = type === 'question' ? questionText : markdown;
   const verb = type === 'question' ? 'asked' : type === 'answer' ? 'answered' : 'commented';
   return entry(`comment ${index}`, type === 'question' ? stageIcon('needs_answer', { 'aria-hidden': 'true' }) : icon(COMMENT_ICON),
     [h('b', {}, plain(author)), ` ${verb}`], at,
-    h('div.bubble', {}, markdown(verb === 'commented' ? text : text.replace(/^\w+: /, ''))));
+    h('div.bubble', {}, show(verb === 'commented' ? text : text.replace(/^\w+: /, ''))));
 }
 
 const message = (item) => entry(`message ${item.at}`, icon(COMMENT_ICON),

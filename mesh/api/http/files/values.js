@@ -33,3 +33,9 @@ export const stepSection = ({ steps, step_count: count }) => steps?.length > 0 &
   h('ol.steps', { tabindex: '0', 'aria-label': 'Steps' }, steps.map(({ name, at, seconds, result_preview: result }) => h('li', {},
     h('p.line', {}, h('b', {}, name), h('span.meta', {}, seconds < 60 ? `${seconds.toFixed(1)} s` : duration(seconds), ' · ', time(at))),
     h('code', {}, result)))));
+
+export const stepErrorSection = ({ step_errors: errors }) => errors?.length > 0 && h('div.description', { 'data-key': 'step-errors' },
+  h('h3', {}, 'Stored errors of steps, which later runs get again'),
+  h('ol.steps', { tabindex: '0', 'aria-label': 'Stored errors of steps' }, errors.map(({ name, at, error }) => h('li', {},
+    h('p.line', {}, h('b', {}, name), h('span.meta', {}, time(at))),
+    h('code', {}, error)))));

@@ -1,0 +1,252 @@
+"""
+The errors that a run's steps have raised, and which of them later runs get again.
+
+A step that raises has used up its number. If a later run called it again and it succeeded, the
+handler would take another way, and reach the stored steps after it with other items. So once the
+handler has gone on, the line gets a note of the error:
+
+- The error is *kept* with `replay=True`, or if the handler has repeated the very same call. Later
+  runs then get the error again.
+- Otherwise later runs call the step, and the note serves to flag the task if that succeeds.
+
+A note is stored only together with the next step or question, so a retry calls the step that has
+ended the run. If a step in a `finally` has come between, the error is *forgotten* at the run's end.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from crdt.classes import define
+from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported
+from mesh.api.sdk.failures import members
+from mesh.api.sdk.step_branches import are_together, next_tick
+from mesh.api.sdk.step_checks import Checks
+from mesh.api.sdk.step_digests import Fingerprint
+from mesh.api.sdk.step_errors import described, message_of
+from mesh.api.sdk.step_line import ErrorNote, Follower, Line, Record
+from mesh.api.sdk.step_scopes import Scope
+from mesh.core import step_keys
+
+#: The errors of steps that a run keeps track of, as many as a task may have steps. A guess.
+ERRORS_MAX: Final = 10_000
+_TEXT_CHARACTERS_MAX: Final = 200
+
+
+@define(eq=False)
+class _Raised:
+    """
+    A step's error in this run.
+
+    Attributes:
+        run_s: How long the run had lasted.
+        is_repeated: The handler has made the same call again.
+        note: What the line says of it, once it does.
+    """
+
+    call: Scope
+    error: BaseException
+    tick: int
+    run_s: float
+    is_repeated: bool = False
+    note: ErrorNote | None = None
+
+    @property
+    def is_snooze(self) -> bool:
+        return any(isinstance(it, Snooze) for it in members(self.error))
+
+
+class Catches:
+    """The errors of one run's steps. It is used in the event loop, and does no I/O."""
+
+    def __init__(self, line: Line, checks: Checks, mask: Callable[[str], str]) -> None:
+        self._line = line
+        self._checks = checks
+        self._mask = mask
+        self._raised: list[_Raised] = []
+        self._by_error: dict[int, _Raised] = {}
+        self._by_call: dict[tuple[Scope | None, str, Fingerprint], _Raised] = {}
+        #: The errors whose notes are still to be stored, by the scope that has caught them.
+        self._pending: defaultdict[Scope | None, list[_Raised]] = defaultdict(list)
+        #: The calls that have begun, by their keys.
+        self._reached: dict[str, Scope] = {}
+        self._followers = {
+            key: follower
+            for note in line.errors.values()
+            for key, follower in note.get("followers", {}).items()
+        }
+
+    def note_begun(self, call: Scope) -> None:
+        self._reached[call.key] = call
+        if stored := self._followers.get(call.key):
+            self._checks.check_follower(call, stored, self._as_follower(call))
+        failed = self._by_call.pop(_identity(call), None)
+        if failed is not None and failed.tick < call.called_at.tick:
+            failed.is_repeated = True
+            if failed.note is not None and not failed.note["is_kept"]:
+                self._pending[call.parent].append(failed)
+        if self._checks.policy.replay and call.handled is None:
+            self._refuse_after_caught_snooze(call)
+
+    def _refuse_after_caught_snooze(self, call: Scope) -> None:
+        for failed in self._pending.get(call.parent, ()):
+            if failed.is_snooze and _is_followed_by(failed, call):
+                self._checks.refuse(
+                    Fail(
+                        f"the handler has caught the Snooze of step {failed.call.name!r}, which "
+                        "cannot be stored; let it end the handler, or raise another exception"
+                    )
+                )
+
+    def note_raised(self, call: Scope, error: BaseException, run_s: float) -> None:
+        """Record a step's error, also one that was rebuilt."""
+        if any(isinstance(it, Stopped | Unsupported) for it in members(error)):
+            return
+        if len(self._raised) >= ERRORS_MAX:
+            if self._checks.policy.replay and self._checks.refusal is None:
+                reason = f"its steps have raised over {ERRORS_MAX:,} errors; split it into tasks"
+                self._checks.refusal = Fail(reason)
+            return
+        raised = _Raised(call, error, next_tick(), run_s)
+        self._raised.append(raised)
+        self._by_error[id(error)] = raised
+        if call.was_replayed:
+            raised.note = self._line.errors[call.key]
+        else:
+            self._by_call[_identity(call)] = raised
+            self._pending[call.parent].append(raised)
+
+    def note_succeeded(self, call: Scope) -> None:
+        """Have the task flagged if *call* had raised before the stored steps that are to come."""
+        note = self._line.errors.get(call.key)
+        if note is None or note["next"] in self._reached:
+            return
+        has_checked_followers = self._checks.policy.replay and "followers" in note
+        if not has_checked_followers:
+            self._checks.note_recovered(call)
+
+    # -- storing --------------------------------------------------------------------------------
+
+    def notes_before(self, step: Scope) -> list[Record]:
+        """Return the notes of the errors from which the handler has gone on to *step*."""
+        records = []
+        for call in reversed(step.lineage()[:-1]):
+            still_pending = []
+            for failed in self._pending.pop(call.parent, ()):
+                if _is_followed_by(failed, call):
+                    failed.note = self._new_note(failed, call)
+                    records.append(_record(failed.call, failed.note))
+                else:
+                    still_pending.append(failed)
+            if still_pending:
+                self._pending[call.parent] = still_pending
+        return records
+
+    def _new_note(self, failed: _Raised, next_call: Scope) -> ErrorNote:
+        error = failed.error
+        is_kept = (self._checks.policy.replay or failed.is_repeated) and not failed.is_snooze
+        is_cancellation = not isinstance(error, Exception)
+        text = "cancelled" if is_cancellation else f"{type(error).__name__}: {message_of(error)}"
+        note = ErrorNote(
+            is_kept=is_kept,
+            text=self._mask(text)[:_TEXT_CHARACTERS_MAX].encode(errors="replace").decode(),
+            arguments=failed.call.arguments,
+            next=next_call.key,
+        )
+        if not is_kept:
+            self._checks.note_caught(failed.call)
+        elif is_cancellation:
+            note["cancelled_after_s"] = round(failed.run_s, 3)
+        else:
+            note["error"] = described(error, self._mask)
+        return note
+
+    # -- forgetting -----------------------------------------------------------------------------
+
+    def notes_at_failure(self, error: BaseException) -> list[Record]:
+        """Return the notes that forget the stored errors which have ended the run as *error*."""
+        ending = set(map(id, _origins(error)))
+        records = []
+        for failed in self._raised:
+            if failed.note is not None and self._has_ended_the_run(failed, failed.note, ending):
+                note = ErrorNote(
+                    is_kept=False,
+                    text=failed.note["text"],
+                    arguments=failed.note["arguments"],
+                    next=failed.note["next"],
+                    followers=self._followers_of(failed),
+                )
+                records.append(_record(failed.call, note))
+        return records
+
+    def _has_ended_the_run(self, failed: _Raised, note: ErrorNote, ending: set[int]) -> bool:
+        next_call = self._reached.get(note["next"])
+        if next_call is None:
+            # An earlier run has caught this error and gone on, but this run has not. Calling the
+            # step again could repeat what that run has paid for.
+            return False
+        if id(failed.error) in ending:
+            return True
+        # Without the step in its `finally`, this error would have been at the end of the run.
+        is_before_clean_up = next_call.handled is not failed.call.handled
+        return is_before_clean_up and id(next_call.handled) in ending
+
+    def _followers_of(self, failed: _Raised) -> dict[str, Follower]:
+        later = [
+            call
+            for call in self._reached.values()
+            if call.parent is failed.call.parent and _is_followed_by(failed, call)
+        ]
+        stored_names = {call.given_name for call in later if call.key in self._line.results}
+        return {it.key: self._as_follower(it) for it in later if it.given_name in stored_names}
+
+    def _as_follower(self, call: Scope) -> Follower:
+        handles = None
+        if call.handled is not None:
+            failed = self._by_error.get(id(call.handled))
+            handles = failed.call.key if failed else ""
+        return {"digest": call.arguments or call.fingerprint.digest, "handles": handles}
+
+
+def _identity(call: Scope) -> tuple[Scope | None, str, Fingerprint]:
+    return call.parent, f"{call.kind} {call.given_name}", call.fingerprint
+
+
+def _is_followed_by(failed: _Raised, call: Scope) -> bool:
+    """Whether *call* comes after the error in each run, and not only by the timing of branches."""
+    if call.called_at.tick < failed.tick:
+        return False
+    if failed.is_repeated or call.called_at.branch.is_handler:
+        return True
+    return not are_together(failed.call.called_at, call.called_at)
+
+
+def _origins(error: BaseException) -> Iterator[BaseException]:
+    """Yield *error* and those that it passes on: its cause, and a group's members."""
+    seen = set()
+    unvisited: list[BaseException | None] = [error]
+    while unvisited:
+        current = unvisited.pop()
+        if current is None or id(current) in seen:
+            continue
+        seen.add(id(current))
+        yield current
+        unvisited.append(current.__cause__)
+        if isinstance(current, BaseExceptionGroup):
+            unvisited += current.exceptions
+        # Any other exception in an `except` may be a bug that has followed a paid fallback.
+        if isinstance(current, Snooze | Fail) or _is_timeout(current):
+            unvisited.append(current.__context__)
+
+
+def _is_timeout(error: BaseException) -> bool:
+    """Whether *error* has replaced a cancellation, as those of trio and anyio do."""
+    return error.__context__ is not None and not isinstance(error.__context__, Exception)
+
+
+def _record(call: Scope, note: ErrorNote) -> Record:
+    text = json.dumps(note, ensure_ascii=False)
+    return Record(key=step_keys.error_key(call.key), name=call.name, text=text)

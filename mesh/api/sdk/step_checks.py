@@ -1,0 +1,226 @@
+"""
+What happens to a handler whose calls could get each other's results in a later run.
+
+Steps are known by name and number, which is exact only if each run makes the same calls in the
+same order. Each check here finds one way in which a handler departs from that. With `replay=True`
+the task then fails, before the call is made. By default the call goes ahead with a warning, and the
+task is flagged once a stored value may really have reached the wrong call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NoReturn, Protocol
+
+from crdt.classes import define, field
+from mesh.api.sdk.errors import Fail, Unsupported, log_warning
+from mesh.api.sdk.step_branches import are_interleaved, are_together
+from mesh.api.sdk.step_line import Follower, Line
+from mesh.api.sdk.step_scopes import Scope
+from mesh.core.errors import UsageError
+
+_START_AFRESH: Final = "to discard all steps of the task: mesh redrive --fresh TASK"
+_NOT_AWAITED: Final = (
+    "task.confirm was tested without `await`, so nobody was asked; write: if await task.confirm(…)"
+)
+
+
+@define(eq=False)
+class StepPolicy:
+    """The option `replay` of one `serve` or `work()`, and the warnings that it has had."""
+
+    replay: bool = False
+    _warned: set[str] = field(factory=set)
+
+    @classmethod
+    def of(cls, replay: object) -> StepPolicy:
+        if not isinstance(replay, bool):
+            raise UsageError(f"invalid replay: {replay!r:.40}", hint="pass True or False")
+        return cls(replay)
+
+    def warn_once(self, topic: str, text: str) -> None:
+        if topic not in self._warned:
+            self._warned.add(topic)
+            log_warning(text)
+
+
+class Unawaited(Protocol):
+    """A confirmation of async code whose truth has been tested."""
+
+    was_awaited: bool
+
+    def close(self) -> None: ...
+
+
+class Checks:
+    """
+    The checks of one run.
+
+    Attributes:
+        refusal: Why the run may start no further step and must fail, even if the handler has caught
+            this exception.
+    """
+
+    def __init__(self, policy: StepPolicy, task_short: str) -> None:
+        self.policy = policy
+        self.refusal: Exception | None = None
+        self._task_short = task_short
+        self._tested: list[Unawaited] = []
+        self._flag: str | None = None
+        self._has_flagged = False
+
+    # -- the three reactions --------------------------------------------------------------------
+
+    def refuse(self, error: Exception) -> NoReturn:
+        self.refusal = self.refusal or error
+        raise error
+
+    def _object_to(self, topic: str, problem: str, remedy: str) -> None:
+        if self.policy.replay:
+            self.refuse(Fail(f"{problem}; {remedy}"))
+        self.policy.warn_once(
+            topic,
+            f"task {self._task_short}: {problem}; {remedy}. With replay=True, such a task fails",
+        )
+
+    def _raise_flag(self, problem: str) -> None:
+        if not self._has_flagged:
+            self._has_flagged = True
+            self._flag = problem
+            log_warning(f"task {self._task_short} is flagged: {problem}")
+
+    def take_flag(self) -> str | None:
+        """Return why the task is to be flagged, if that has not been stored yet."""
+        flag = self._flag
+        self._flag = None
+        return flag
+
+    # -- when a call is made, in any thread -----------------------------------------------------
+
+    def check_context(self, call: Scope, running: Iterable[Scope]) -> None:
+        """Object to a call from a thread that may have lost its enclosing step."""
+        is_outside_any_step = call.parent is not None and call.parent.parent is None
+        if call.has_context or not is_outside_any_step:
+            return
+        hosts = [it for it in running if it.has_context and it.kind == "step"]
+        if hosts:
+            call.is_doubtful = True
+            self._object_to(
+                "context",
+                f"task.{call.kind} {call.given_name!r:.60} was called in a thread that cannot "
+                f"know whether it is inside step {hosts[0].name!r:.60}",
+                "start the thread's work with pool.submit(contextvars.copy_context().run, "
+                "function, …)",
+            )
+
+    def check_order(self, call: Scope) -> None:
+        """Object to a call that could have swapped places with the previous one of its name."""
+        previous = call.previous
+        call.previous = None
+        if previous is None or previous.called_at.branch is call.called_at.branch:
+            return
+        problem = (
+            f"parallel branches call task.{call.kind} with {call.given_name!r:.60}, and could get "
+            "each other's results when the task resumes"
+        )
+        remedy = f"put the item into it: f'{call.given_name:.20} {{item}}'"
+        if not previous.has_ended or are_interleaved(previous.called_at, call.called_at):
+            if self.policy.replay:
+                self.refuse(Fail(f"{problem}; {remedy}"))
+            raise Fail(f"{problem}; {remedy}")
+        if are_together(previous.called_at, call.called_at):
+            call.is_doubtful = True
+            self._object_to("order", problem, remedy)
+            if previous.was_replayed:
+                self._flag_doubtful(previous)
+
+    def note_tested(self, confirmation: Unawaited) -> None:
+        """Record that async code has taken a confirmation for its answer."""
+        if self.policy.replay:
+            confirmation.close()
+            self.refuse(Fail(_NOT_AWAITED))
+        self._tested.append(confirmation)
+
+    # -- when a step begins, or the run ends ----------------------------------------------------
+
+    def due_refusal(self) -> Exception | None:
+        """Return the error with which the run must fail, if there is one."""
+        while self._tested:
+            confirmation = self._tested.pop()
+            if not confirmation.was_awaited:
+                confirmation.close()
+                self.refusal = self.refusal or Fail(_NOT_AWAITED)
+        return self.refusal
+
+    def check_versions(self, line: Line) -> None:
+        if not self.policy.replay:
+            return
+        if line.is_from_older_node:
+            self.refuse(Unsupported.of("replay=True", "0.8.0"))
+        if line.older_members:
+            self.policy.warn_once(
+                "members",
+                "replay=True does not bind the workers of these members, which run a version "
+                f"before 0.8.0: {', '.join(line.older_members)}; upgrade them",
+            )
+
+    def check_replay(self, call: Scope, stored_arguments: str, *, was_doubtful: bool) -> None:
+        """Check a call that is about to get what an earlier run has stored."""
+        call.was_replayed = True
+        if stored_arguments and stored_arguments != call.arguments:
+            self._object_to(
+                "arguments",
+                f"step {call.name!r} was stored with other arguments, and may be another item's",
+                "put the item into the step's name, and whatever changes between runs into a step "
+                f"or into the step's function; {_START_AFRESH}",
+            )
+        if call.is_doubtful or was_doubtful:
+            self._flag_doubtful(call)
+
+    def _flag_doubtful(self, call: Scope) -> None:
+        self._raise_flag(
+            f"step {call.name!r} may have got another call's result, since several threads or "
+            "tasks use its name"
+        )
+
+    def check_follower(self, call: Scope, stored: Follower, current: Follower) -> None:
+        """Check a call whose number was first used after an error that has been forgotten."""
+        if not self.policy.replay or stored["digest"] == current["digest"]:
+            return
+        # A `finally` is the same call whether the steps before it fail or succeed, although its
+        # closure may differ. Only the clean-up after another step's error is a different call.
+        is_clean_up = stored["handles"] is not None
+        if is_clean_up and current["handles"] in {None, stored["handles"]}:
+            return
+        self.refuse(
+            Fail(
+                f"step {call.name!r} was called after an error in an earlier run, and seems to be "
+                "for another item now; put the item into its name and pass it as an argument; "
+                f"{_START_AFRESH}"
+            )
+        )
+
+    def note_caught(self, failed: Scope) -> None:
+        """Record that the handler has gone on after an error that is not kept."""
+        if not self.policy.replay:
+            self.policy.warn_once(
+                "caught",
+                f"task {self._task_short}: step {failed.name!r} has raised, and the handler has "
+                "gone on. A later run calls that step again, and the steps after it may then get "
+                "each other's results; pass replay=True to store the error instead",
+            )
+
+    def note_recovered(self, call: Scope) -> None:
+        """Record that a step has succeeded, although the stored steps after it saw it fail."""
+        self._raise_flag(
+            f"step {call.name!r} had raised and has now succeeded, so the stored steps after it "
+            "may have repeated it, or may be other items'"
+        )
+
+    def note_not_cancelled(self, call: Scope) -> None:
+        """Record that a step which an earlier run has cancelled has waited for that in vain."""
+        self._object_to(
+            "cancellation",
+            f"step {call.name!r} was cancelled in an earlier run, as by a timeout, but not in this",
+            f"restore that timeout; {_START_AFRESH}",
+        )

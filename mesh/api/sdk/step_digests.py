@@ -1,0 +1,167 @@
+"""
+Digests of a step's call, which tell whether two calls are for the same thing.
+
+*Data* is what has a JSON form, and also sets, bytes, and mappings with other keys. A client or a
+lock is not data: it differs between two processes, and says nothing about the item at hand.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
+from typing import Any, Final
+
+from crdt.classes import field, frozen
+from mesh.api.sdk.documents import Worknode
+from mesh.api.sdk.values import fields_of, usual_form
+
+#: The members that are read of an argument, and of a value in a closure or in `self`. A closure may
+#: hold a whole data set, and is read at each call. Guesses.
+_ARGUMENT_MEMBERS_MAX: Final = 100_000
+_SURROUNDING_MEMBERS_MAX: Final = 1_000
+_DEPTH_MAX: Final = 40
+#: Functions within a function's closure, such as those of decorators.
+_FUNCTION_DEPTH_MAX: Final = 3
+
+
+@frozen
+class Fingerprint:
+    """
+    A call's function and arguments, with the function's closure and `self`.
+
+    Attributes:
+        digest: Covers the data, and is the same in any process.
+        identities: The ids of all other objects, which mean something only within one run.
+        objects: Those objects, so that no other gets their ids.
+    """
+
+    digest: str = ""
+    identities: tuple[int, ...] = ()
+    objects: tuple[object, ...] = field(default=(), eq=False)
+
+
+def digests_of(
+    function: Callable[..., Any] | None, args: Iterable[Any], kwargs: Mapping[str, Any], salt: str
+) -> tuple[str, Fingerprint]:
+    """
+    Return the digest of the arguments that are data, or "" if none is; and the fingerprint.
+
+    *salt* keeps the digest of a short secret from being looked up in a table.
+    """
+    reader = _Reader()
+    data = []
+    everything = []
+    for place, value in (*enumerate(args), *sorted(kwargs.items())):
+        objects_before = len(reader.objects)
+        text = f"{place}={reader.read(value, _ARGUMENT_MEMBERS_MAX)}"
+        everything.append(text)
+        if len(reader.objects) == objects_before:
+            data.append(text)
+    if function is not None:
+        everything.append(reader.read_function(function))
+    identities = tuple(map(id, reader.objects))
+    fingerprint = Fingerprint(_digest([salt, *everything]), identities, tuple(reader.objects))
+    return _digest([salt, *data]) if data else "", fingerprint
+
+
+class _Reader:
+    """Turns values into text that is equal for equal data, and collects what is not data."""
+
+    def __init__(self) -> None:
+        self.objects: list[object] = []
+        self._members_left = 0
+
+    def read(self, value: object, members_max: int) -> str:
+        self._members_left = members_max
+        try:
+            return self._text(value, 0)
+        except Exception:  # noqa: BLE001 - another thread has changed it, or its own code has failed
+            return self._object(value)
+
+    def read_function(self, function: Any, depth: int = 0) -> str:
+        if isinstance(function, partial):
+            given = self._surroundings([function.args, function.keywords], depth)
+            return f"{self.read_function(function.func, depth)} {given}"
+        if isinstance(function, MethodType):
+            owner = self._read_self(function.__self__)
+            return f"{self.read_function(function.__func__, depth)} {owner}"
+        if isinstance(function, BuiltinMethodType):
+            return f"{function.__name__} {self._read_self(function.__self__)}"
+        if not isinstance(function, FunctionType):
+            return self._read_self(function)
+        # Each evaluation of a `lambda` makes a new function, but with the same code.
+        self.objects.append(function.__code__)
+        values = [function.__defaults__, function.__kwdefaults__]
+        for cell in function.__closure__ or ():
+            with suppress(ValueError):  # The variable has no value yet.
+                values.append(cell.cell_contents)
+        return f"{function.__qualname__} {self._surroundings(values, depth)}"
+
+    def _surroundings(self, values: Iterable[object], depth: int) -> str:
+        texts = []
+        for value in values:
+            is_function = isinstance(value, FunctionType | MethodType | partial)
+            if is_function and depth < _FUNCTION_DEPTH_MAX:
+                texts.append(self.read_function(value, depth + 1))
+            else:
+                texts.append(self.read(value, _SURROUNDING_MEMBERS_MAX))
+        return " ".join(texts)
+
+    def _read_self(self, owner: object) -> str:
+        attributes = getattr(owner, "__dict__", None)
+        if not attributes or isinstance(owner, type | ModuleType | Mapping):
+            return self.read(owner, _SURROUNDING_MEMBERS_MAX)
+        return f"{type(owner).__qualname__} {self.read(attributes, _SURROUNDING_MEMBERS_MAX)}"
+
+    def _text(self, value: Any, depth: int) -> str:
+        self._members_left -= 1
+        if self._members_left < 0 or depth > _DEPTH_MAX:
+            return "…"
+        if (scalar := _scalar_text(value)) is not None:
+            return scalar
+        text_of = partial(self._text, depth=depth + 1)
+        fields = value if isinstance(value, Mapping) else fields_of(value)
+        if fields is not None:
+            items = islice(fields.items(), self._members_left)
+            texts = sorted(f"{text_of(key)}:{text_of(member)}" for key, member in items)
+            return f"{{{len(fields)} {','.join(texts)}}}"
+        if isinstance(value, list | tuple):
+            return f"[{len(value)} {','.join(map(text_of, value[: self._members_left]))}]"
+        if isinstance(value, set | frozenset):
+            # Each process iterates a set in another order, so a part of it would not do.
+            members = value if len(value) <= self._members_left else ()
+            return f"<{len(value)} {','.join(sorted(map(text_of, members)))}>"
+        return self._object(value)
+
+    def _object(self, value: object) -> str:
+        self.objects.append(value)
+        return "?"
+
+
+def _scalar_text(value: Any) -> str | None:
+    if isinstance(value, Worknode):
+        # A task's snapshot differs in each run.
+        return repr(value.id)
+    value = usual_form(value)
+    if isinstance(value, str):
+        return f"{len(value)}'{value}"
+    if isinstance(value, int | float | None):
+        return str(value)
+    if isinstance(value, bytes | bytearray):
+        return hashlib.blake2b(value).hexdigest()
+    numpy = sys.modules.get("numpy")
+    if numpy is not None and isinstance(value, numpy.ndarray | numpy.generic):
+        return None if value.dtype.hasobject else hashlib.blake2b(value.tobytes()).hexdigest()
+    return None
+
+
+def _digest(texts: Iterable[str]) -> str:
+    digest = hashlib.blake2b(digest_size=8)
+    for text in texts:
+        digest.update(text.encode(errors="surrogatepass") + b"\0")
+    return digest.hexdigest()

@@ -1,0 +1,234 @@
+"""
+A step's exception as JSON, and the exception that a later run gets in its place.
+
+The handler must take the same way as before, so the rebuilt error has what handlers decide by: its
+class, message and simple attributes, its response's status and headers, its cause, and a group's
+members. The JSON may come from any member, so nothing is imported or unpickled, and no `__init__`
+runs.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, Final
+
+from crdt.classes import frozen
+
+#: The errors that are described for one step, with causes and members; and the characters of each
+#: one's message and attributes. Together they stay below the limit of a step's result. Guesses.
+_ERRORS_MAX: Final = 12
+_MESSAGE_CHARACTERS_MAX: Final = 20_000
+_ATTRIBUTES_CHARACTERS_MAX: Final = 20_000
+_CLASSES_CACHED_MAX: Final = 256
+#: The attributes in which clients keep a response's headers.
+_HEADERS: Final = frozenset({"headers", "hdrs", "litellm_response_headers"})
+_SECRET_HEADERS: Final = frozenset({"authorization", "set-cookie"})
+_MARK: Final = "_mesh_is_rebuilt"
+
+
+class Headers(Mapping[str, str]):
+    """A stored response's headers, whose names may be written in any case."""
+
+    def __init__(self, headers: Mapping[str, str]) -> None:
+        self._headers = {name.lower(): value for name, value in headers.items()}
+
+    def __getitem__(self, name: str) -> str:
+        return self._headers[name.lower()]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._headers)
+
+    def __len__(self) -> int:
+        return len(self._headers)
+
+
+@frozen
+class StoredResponse:
+    """What is left of the HTTP response that an error has carried."""
+
+    status_code: int
+    headers: Headers
+
+    @property
+    def status(self) -> int:
+        return self.status_code
+
+
+def is_rebuilt(error: BaseException) -> bool:
+    """Whether an earlier run has met *error*, which so says nothing about this worker."""
+    return _MARK in vars(error)
+
+
+def message_of(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:  # noqa: BLE001 - its `__str__` is broken
+        return ""
+
+
+# -- describing -----------------------------------------------------------------------------------
+
+
+def described(error: BaseException, mask: Callable[[str], str]) -> dict[str, Any]:
+    """Return *error* as JSON. *mask* hides the secrets in a text."""
+    return _Describer(mask).describe(error)
+
+
+class _Describer:
+    def __init__(self, mask: Callable[[str], str]) -> None:
+        self._mask = mask
+        self._errors_left = _ERRORS_MAX
+
+    def describe(self, error: BaseException) -> dict[str, Any]:
+        self._errors_left -= 1
+        classes = [it for it in type(error).__mro__ if issubclass(it, Exception)]
+        description: dict[str, Any] = {
+            "classes": [_name_of(it) for it in classes],
+            "message": self._text(message_of(error))[:_MESSAGE_CHARACTERS_MAX],
+            "attributes": {},
+            "headers": {},
+        }
+        room = _ATTRIBUTES_CHARACTERS_MAX
+        for name, value in _attributes(error):
+            # An attribute that is not simple is left out.
+            with suppress(Exception):
+                part, form = self._attribute(name, value)
+                size = len(name) + len(json.dumps(form, allow_nan=False))
+                if size <= room:
+                    description[part][name] = form
+                    room -= size
+        with suppress(Exception):
+            description["response"] = self._response(error.response)  # type: ignore[attr-defined]
+        if isinstance(error, BaseExceptionGroup):
+            description["title"] = self._text(error.message)[:_MESSAGE_CHARACTERS_MAX]
+            description["members"] = self._members(error)
+        if error.__cause__ is not None and self._errors_left > 0:
+            description["cause"] = self.describe(error.__cause__)
+        return description
+
+    def _members(self, group: BaseExceptionGroup[BaseException]) -> list[dict[str, Any]]:
+        return [self.describe(member) for member in group.exceptions if self._errors_left > 0]
+
+    def _attribute(self, name: str, value: Any) -> tuple[str, Any]:
+        if name in _HEADERS:
+            return "headers", self._headers(value)
+        return "attributes", self._simple(value)
+
+    def _response(self, response: Any) -> dict[str, Any]:
+        status = response.status_code if hasattr(response, "status_code") else response.status
+        return {"status": int(status), "headers": self._headers(getattr(response, "headers", {}))}
+
+    def _headers(self, headers: Any) -> dict[str, str]:
+        kept = {}
+        room = _ATTRIBUTES_CHARACTERS_MAX
+        for name, value in headers.items():
+            room -= len(str(name)) + len(str(value))
+            if room >= 0 and str(name).lower() not in _SECRET_HEADERS:
+                kept[self._text(str(name))] = self._text(str(value))
+        return kept
+
+    def _simple(self, value: Any) -> Any:
+        if isinstance(value, str):
+            return self._text(value)
+        if isinstance(value, int | float | None):
+            return value
+        if isinstance(value, list | tuple):
+            return [self._simple(member) for member in value]
+        if isinstance(value, dict) and all(isinstance(key, str) for key in value):
+            return {self._text(key): self._simple(member) for key, member in value.items()}
+        raise TypeError(f"a {type(value).__name__} is not simple")
+
+    def _text(self, text: str) -> str:
+        return self._mask(text).encode(errors="replace").decode()
+
+
+def _attributes(error: BaseException) -> Iterator[tuple[str, Any]]:
+    yield "args", error.args
+    # `errno` and the fields of a class with slots are not in the instance's dictionary.
+    for kind in type(error).__mro__:
+        for name, member in vars(kind).items():
+            is_slot = inspect.ismemberdescriptor(member) and not name.startswith("__")
+            if is_slot and (value := getattr(error, name, None)) is not None:
+                yield name, value
+    yield from ((name, value) for name, value in list(vars(error).items()) if name != _MARK)
+
+
+def _name_of(kind: type) -> str:
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
+# -- rebuilding -----------------------------------------------------------------------------------
+
+
+def rebuilt(description: Mapping[str, Any]) -> Exception:
+    """Return an error of the nearest class that this process has loaded."""
+    for name in description["classes"]:
+        if (kind := _loaded_class(name)) is not None:
+            # A class that cannot be made without its `__init__` gives way to its base.
+            with suppress(Exception):
+                return _with_message(kind, description)
+    return _instance(Exception, description)
+
+
+def _loaded_class(name: str) -> type[Exception] | None:
+    """Search the subclasses, since a module does not list those that a function has defined."""
+    found = None
+    unvisited = [Exception]
+    while unvisited:
+        kind = unvisited.pop(0)
+        if _MARK not in vars(kind):
+            # If a handler defines the class in each run, the newest comes last.
+            found = kind if _name_of(kind) == name else found
+            unvisited += type.__subclasses__(kind)
+    return found
+
+
+def _with_message(kind: Any, description: Mapping[str, Any]) -> Exception:
+    error = _instance(kind, description)
+    if message_of(error) != description["message"]:
+        # Its `__str__` reads something that is not stored. Handlers pass that text on to models.
+        with suppress(Exception):
+            error = _instance(_with_fixed_message(kind), description)
+    return error
+
+
+@lru_cache(maxsize=_CLASSES_CACHED_MAX)
+def _with_fixed_message(kind: type[Exception]) -> type[Exception]:
+    members = {
+        "__module__": kind.__module__,
+        "__qualname__": kind.__qualname__,
+        "__str__": lambda error: vars(error)[_MARK],
+        _MARK: True,
+    }
+    return type(kind.__name__, (kind,), members)
+
+
+def _instance(kind: type[Exception], description: Mapping[str, Any]) -> Exception:
+    error: Exception = _bare_instance(kind, description)
+    attributes = {"args": [description["message"]], **description["attributes"]}
+    attributes |= {name: Headers(it) for name, it in description["headers"].items()}
+    if response := description.get("response"):
+        attributes["response"] = StoredResponse(response["status"], Headers(response["headers"]))
+    for name, value in attributes.items():
+        if name == "__notes__" or not name.startswith("__"):
+            with suppress(Exception):  # It is read-only.
+                BaseException.__setattr__(error, name, value)
+    if cause := description.get("cause"):
+        BaseException.__setattr__(error, "__cause__", rebuilt(cause))
+    vars(error)[_MARK] = description["message"]
+    return error
+
+
+def _bare_instance(kind: Any, description: Mapping[str, Any]) -> Any:
+    if issubclass(kind, BaseExceptionGroup):
+        members = [rebuilt(member) for member in description["members"]]
+        return BaseExceptionGroup.__new__(kind, description["title"], members)
+    if hasattr(kind, "from_exception_data"):
+        # Pydantic's ValidationError, by which agents decide to ask their model again.
+        return kind.from_exception_data("a stored step", [])
+    builtin = next(it for it in kind.__mro__ if it.__module__ == "builtins")
+    return builtin.__new__(kind)

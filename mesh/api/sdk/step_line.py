@@ -1,0 +1,139 @@
+"""
+The line of steps that one run continues: what earlier runs have stored, and what this one adds.
+
+`mesh.worknode.steps` has the rules by which the node chooses that line.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from typing import Any, NotRequired, TypedDict
+
+from crdt.classes import frozen
+from mesh.core import step_keys
+
+
+class Follower(TypedDict):
+    """
+    A call that came after an error which has since been forgotten.
+
+    `handles` is set for a call in an `except` or `finally`. It is the key of the step whose error
+    was being handled, or "" for any other exception.
+    """
+
+    digest: str
+    handles: str | None
+
+
+class ErrorNote(TypedDict):
+    """
+    The note that a step has raised.
+
+    Attributes:
+        is_kept: Later runs get the error again. Otherwise they call the step.
+        text: The error's class and message, for people.
+        arguments: The digest of the step's arguments.
+        next: The key of the call with which the handler went on.
+        error: What `step_errors` rebuilds it from.
+        cancelled_after_s: In place of `error`, how long the run had lasted at the cancellation.
+        followers: The later calls by their keys, if the error has ended its run.
+    """
+
+    is_kept: bool
+    text: str
+    arguments: str
+    next: str
+    error: NotRequired[dict[str, Any]]
+    cancelled_after_s: NotRequired[float]
+    followers: NotRequired[dict[str, Follower]]
+
+
+@frozen(kw_only=True)
+class Record:
+    """A step or a note that is to be stored. `text` is its value as JSON."""
+
+    key: str
+    name: str
+    text: str
+    duration_s: float = 0.0
+    arguments: str = ""
+    is_doubtful: bool = False
+
+
+class Line:
+    """
+    The answer of `steps_load`, and the records that this run has added.
+
+    Attributes:
+        results: Each step's result as JSON, by its key.
+        characters: The size of those results.
+        arguments: The digest of each step's arguments, if it has one.
+        doubtful: The steps that were stored by a call whose number is in doubt.
+        errors: The notes that earlier runs have left, by their steps' keys.
+        tickets: The random value of each question, by its step's key.
+        is_from_older_node: The node is of 0.7.0, and stores no arguments, doubts or flags.
+        older_members: The names of the connected members of 0.7.0 or earlier.
+    """
+
+    def __init__(self, loaded: Mapping[str, Any]) -> None:
+        self.era: str = loaded["era"]
+        self.is_from_older_node = "notes" not in loaded
+        self.older_members: list[str] = loaded.get("older_members", [])
+        self.arguments: dict[str, str] = loaded.get("arguments", {})
+        self.doubtful = set[str](loaded.get("doubtful", ()))
+        self.results: dict[str, str] = {}
+        self.errors: dict[str, ErrorNote] = {}
+        self.tickets: dict[str, str] = {}
+        # An older node takes the notes for steps.
+        for key, text in {**loaded["results"], **loaded.get("notes", {})}.items():
+            if step_keys.is_error(key):
+                self.errors[step_keys.step_key_of(key)] = json.loads(text)
+            elif step_keys.is_ticket(key):
+                self.tickets[step_keys.step_key_of(key)] = json.loads(text)
+            elif not step_keys.is_note(key):
+                self.results[key] = text
+        self.characters = sum(map(len, self.results.values()))
+        #: The steps whose result is newer than their error.
+        self._recovered = set[str](loaded.get("recovered", self.results))
+        self._fork = loaded["fork"] or [None, 0]
+        self._run_name = os.urandom(6).hex()
+        self._added = 0
+
+    def kept_error(self, key: str) -> ErrorNote | None:
+        """Return the note of a step that is to raise again."""
+        note = self.errors.get(key)
+        if note is None or not note["is_kept"] or key in self._recovered:
+            return None
+        return note
+
+    def open_questions(self) -> list[str]:
+        """Return the keys under which this line has asked, without having read an answer."""
+        return [
+            step_keys.question_key(key, ticket)
+            for key, ticket in self.tickets.items()
+            if key not in self.results
+        ]
+
+    def add(self, record: Record) -> dict[str, Any]:
+        """Append a record, and return it as the `step` of `loop_report`."""
+        step = {
+            "run": self._run_name,
+            "number": self._added,
+            "key": record.key,
+            "name": record.name,
+            "duration_ms": round(1_000 * record.duration_s),
+            "result": record.text,
+            "era": self.era,
+            "after_run": self._fork[0],
+            "after_steps": self._fork[1],
+        }
+        if not self.is_from_older_node:
+            step["arguments"] = record.arguments or None
+            step["is_doubtful"] = record.is_doubtful or None
+        self._added += 1
+        if not step_keys.is_note(record.key):
+            self.results[record.key] = record.text
+            self.characters += len(record.text)
+        return {name: value for name, value in step.items() if value is not None}

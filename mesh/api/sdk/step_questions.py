@@ -1,0 +1,200 @@
+"""
+A run's questions to people.
+
+A question that is a step belongs to the line of steps that has led to it. Before it is asked, the
+line gets a random *ticket*, and the question is asked under that. So an answer reaches only the
+runs that continue this line, and another line asks a question of its own.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from functools import partial
+from typing import Any, Final
+
+from mesh.api.sdk.errors import Stopped, Unsupported, log_warning
+from mesh.api.sdk.helpers import masked
+from mesh.api.sdk.run import CURRENT, Run
+from mesh.api.sdk.step_checks import Checks
+from mesh.api.sdk.step_line import Record
+from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.steps import Steps
+from mesh.core import step_keys
+from mesh.core.errors import Conflict
+from mesh.core.workers import ClaimState
+from mesh.operations.arguments import ITEMS_MAX
+
+#: How long a question from a thread without the handler's context waits for the running steps. One
+#: of them may be waiting for that thread, and would never finish. A guess.
+UNKNOWN_THREAD_WAIT_S: Final = 30.0
+
+
+class Questions:
+    """The questions of one run."""
+
+    def __init__(self, run: Run, steps: Steps) -> None:
+        self._run = run
+        self._steps = steps
+        #: How often `task.ask` has returned the stored answer to each text.
+        self._answered = Counter[str]()
+
+    # -- questions that are steps ---------------------------------------------------------------
+
+    async def answer(self, scope: Scope, timeout_s: float | None) -> str | None:
+        """Return this call's answer, or None after its timeout. Otherwise ask, and stop the run."""
+        steps = self._steps
+        with steps.ending(scope):
+            if (text := await steps.begin(scope)) is None:
+                given = await self._outcome(scope, timeout_s)
+                steps.checks.check_replay(scope, "", was_doubtful=False)
+                scope.arguments = steps.line.tickets.get(scope.key, "")
+                text = steps.storable_text(scope, given)
+                await steps.store(scope, text)
+        answer: str | None = json.loads(text)
+        return answer
+
+    async def _outcome(self, scope: Scope, timeout_s: float | None) -> object:
+        line = self._steps.line
+        request = partial(
+            self._run.link.repeated,
+            "steps_question",
+            node=self._run.id,
+            era=line.era,
+            confirmation=scope.kind == "confirm",
+            seconds=timeout_s,
+        )
+        ticket = line.tickets.get(scope.key)
+        # Without a ticket, this finds a question that a worker of 0.7.0 has asked.
+        key = scope.key if ticket is None else step_keys.question_key(scope.key, ticket)
+        outcome = await request(key=key)
+        if outcome["is_closed"]:
+            return outcome["answer"]
+        if ticket is None and not outcome.get("is_open"):
+            key = step_keys.question_key(scope.key, await self._draw_ticket(scope))
+        async with self._steps.traffic.turn_of_question(scope, _wait_s_max(scope)):
+            own = self._own_questions(key)
+            send = partial(request, key=key, text=scope.given_name, own_questions=own)
+            outcome = await self._send(send)
+        if outcome["is_closed"]:
+            return outcome["answer"]
+        raise await self._stop()
+
+    def _own_questions(self, key: str) -> list[str] | None:
+        """Return the questions that the node must leave open; None if it is to close none."""
+        line = self._steps.line
+        own = sorted({key, *line.open_questions()})
+        return None if line.is_from_older_node or len(own) > ITEMS_MAX else own
+
+    async def _draw_ticket(self, scope: Scope) -> str:
+        ticket = os.urandom(6).hex()
+        self._steps.line.tickets[scope.key] = ticket
+        key = step_keys.ticket_key(scope.key)
+        await self._steps.store_notes(scope, Record(key=key, name=scope.name, text=f'"{ticket}"'))
+        return ticket
+
+    async def _send(self, send: Callable[[], Awaitable[Any]]) -> Any:
+        run = self._run
+        with run.holding_news():
+            try:
+                outcome = await send()
+            except Conflict:
+                outcome = None
+            if outcome is not None and not outcome["is_closed"]:
+                self._note_asked()
+        if outcome is None:
+            run.lose()
+            raise run.stopped(f"task {run.short} was stopped: its claim has ended")
+        return outcome
+
+    def _note_asked(self) -> None:
+        self._run.conclude(ClaimState.BLOCKED)
+        self._steps.traffic.has_asked = True
+
+    async def _stop(self) -> Stopped:
+        await self._steps.traffic.all_questions_sent()
+        return self._run.stopped(f"task {self._run.short} waits for an answer")
+
+    # -- questions that are known by their text alone -------------------------------------------
+
+    def plain_question(self) -> Scope:
+        """Return the scope of a `task.ask` that is no step. This may be called in any thread."""
+        return Scope(self._run.scope.innermost(), has_context=CURRENT.get() is self._run)
+
+    async def answer_to_text(self, scope: Scope, text: str) -> str:
+        """Return the answer that *text* has had on this task. Otherwise ask, and stop the run."""
+        run = self._run
+        run.raise_if_stopped()
+        if run.link.home is None:
+            raise Unsupported.of("task.ask")
+        asked = str(masked({"text": text})["text"]).strip()
+        for question in reversed((await run.link.ask("show", node=run.id)).get("questions", ())):
+            if question["text"] == asked and _has_answer_in_words(question):
+                self._warn_if_repeated(asked)
+                return str(question["answer"]["text"])
+        traffic = self._steps.traffic
+        try:
+            async with traffic.turn_of_question(scope, math.inf if scope.has_context else 0):
+                run.raise_if_stopped()
+                await run.link.repeated("ask", node=run.id, text=text)
+                self._note_asked()
+            raise await self._stop()
+        finally:
+            traffic.end(scope)
+
+    def _warn_if_repeated(self, text: str) -> None:
+        self._answered[text] += 1
+        if self._answered[text] == 2:
+            log_warning(
+                f"task {self._run.short} has asked {text!r:.80} again, and gets the same stored "
+                "answer without a person; use task.confirm, or task.ask(text, again=True)"
+            )
+
+
+def _wait_s_max(scope: Scope) -> float:
+    return math.inf if scope.has_context else UNKNOWN_THREAD_WAIT_S
+
+
+def _has_answer_in_words(question: dict[str, Any]) -> bool:
+    answer = question["answer"]
+    if not answer or question.get("confirmation"):
+        return False
+    return not answer.get("timed_out") and not answer.get("withdrawn")
+
+
+class PendingConfirmation(Coroutine[Any, Any, bool]):
+    """
+    The coroutine of an async `task.confirm`, which notices a forgotten `await`.
+
+    An ordinary coroutine is true, so `if task.confirm(…)` would act without having asked.
+    """
+
+    def __init__(self, coroutine: Coroutine[Any, Any, bool], checks: Checks) -> None:
+        self._coroutine = coroutine
+        self._checks = checks
+        self.was_awaited = False
+
+    def __bool__(self) -> bool:
+        self._checks.note_tested(self)
+        return True
+
+    def __await__(self) -> Generator[Any, None, bool]:
+        self.was_awaited = True
+        return self._coroutine.__await__()
+
+    def send(self, value: Any) -> Any:
+        self.was_awaited = True
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def __getattr__(self, name: str) -> Any:
+        """Give event loops and debuggers the coroutine's own attributes, such as `cr_frame`."""
+        return getattr(self._coroutine, name)

@@ -1,0 +1,87 @@
+"""
+The steps of a run that are under way, and the turns that they take with its questions.
+
+A question ends the run, and would cut off a step that is being paid for. So a question is sent only
+while every step *rests*, which means that it waits for a question or for other tasks. And no step
+starts while a question is being sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import anyio
+
+from mesh.api.sdk.step_scopes import Scope
+
+
+class Traffic:
+    """
+    It is used in the event loop, apart from reading `running`.
+
+    Attributes:
+        running: The steps that are being computed, including those that rest.
+        has_asked: A question has ended the run.
+    """
+
+    def __init__(self) -> None:
+        self.running: set[Scope] = set()
+        self.has_asked = False
+        self._resting: set[Scope] = set()
+        #: The questions that wait for their turn or are being sent, and those being sent.
+        self._asking = 0
+        self._sending = 0
+        self._changed: anyio.Event | None = None
+
+    def rest(self, scope: Scope) -> None:
+        self._resting.add(scope)
+        self._notify()
+
+    def resume(self, scope: Scope) -> None:
+        self._resting.discard(scope)
+
+    def end(self, scope: Scope) -> None:
+        self.running.discard(scope)
+        self._resting.discard(scope)
+        self._notify()
+
+    def are_all_resting(self) -> bool:
+        return self.running <= {outer for scope in self._resting for outer in scope.lineage()}
+
+    async def turn_of_step(self) -> None:
+        """Wait until no question is being sent. Afterwards `has_asked` says what came of it."""
+        await self.until(lambda: not self._sending)
+        if self.has_asked:
+            await self.all_questions_sent()
+
+    @asynccontextmanager
+    async def turn_of_question(self, scope: Scope, wait_s_max: float) -> AsyncIterator[None]:
+        """Wait until all steps rest, and start none during the block."""
+        self._asking += 1
+        self.rest(scope)
+        try:
+            with anyio.move_on_after(wait_s_max):
+                await self.until(self.are_all_resting)
+            self._sending += 1
+            try:
+                yield
+            finally:
+                self._sending -= 1
+        finally:
+            self._asking -= 1
+            self._notify()
+
+    async def all_questions_sent(self) -> None:
+        """Wait before ending the run, which would cancel the questions of other branches."""
+        await self.until(lambda: not self._asking)
+
+    async def until(self, is_true: Callable[[], bool]) -> None:
+        while not is_true():
+            self._changed = self._changed or anyio.Event()
+            await self._changed.wait()
+
+    def _notify(self) -> None:
+        if self._changed is not None:
+            self._changed.set()
+            self._changed = None

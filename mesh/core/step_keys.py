@@ -1,0 +1,46 @@
+"""
+The keys of *notes*: the records in a task's line of steps that are not steps themselves.
+
+A step's key is hexadecimal, so a worker of 0.7.0 never looks a note up.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_ERROR_SUFFIX: Final = "!"
+_TICKET_SUFFIX: Final = "?"
+#: The note that says why a person should look at the task.
+FLAG_KEY: Final = "flag"
+
+
+def error_key(step_key: str) -> str:
+    """Return the key of the note that says what a step has raised."""
+    return step_key + _ERROR_SUFFIX
+
+
+def ticket_key(step_key: str) -> str:
+    """Return the key of the note with the random value that ties a question to its line."""
+    return step_key + _TICKET_SUFFIX
+
+
+def is_error(key: str) -> bool:
+    return key.endswith(_ERROR_SUFFIX)
+
+
+def is_ticket(key: str) -> bool:
+    return key.endswith(_TICKET_SUFFIX)
+
+
+def is_note(key: str) -> bool:
+    return is_error(key) or is_ticket(key) or key == FLAG_KEY
+
+
+def step_key_of(note_key: str) -> str:
+    """Return the key of the step that an error or a ticket belongs to."""
+    return note_key[:-1]
+
+
+def question_key(step_key: str, ticket: str) -> str:
+    """Return what a question is asked under. One that 0.7.0 has asked has only its step's key."""
+    return f"{step_key} {ticket}"
