@@ -182,7 +182,7 @@ class Seams:
 
     # -- the node -------------------------------------------------------------------------------
 
-    def call(self, _, request, wait_s, on_item, *, kept, until):
+    def call(self, _, request, wait_s, on_item, *, kept, until, on_progress):
         night, machine, name = self.night, self.clock.process.machine, request["op"]
         self.clock.sleep(night.random.uniform(0.001, 0.01))
         if machine.host.calls is None:

@@ -204,8 +204,9 @@ def call(
     try:
         request = {"op": name, "arguments": arguments, "tell": on_item is not None}
         request["progress"] = on_progress is not None
-        listeners = {"told": on_item, "progress": on_progress}
-        response = _call_jsonl(path, request, wait_s, listeners, kept=kept, until=until)
+        response = _call_jsonl(
+            path, request, wait_s, on_item, kept=kept, until=until, on_progress=on_progress
+        )
         if response is None:
             from mesh.api.socket import legacy_http  # noqa: PLC0415 - see above
 
@@ -238,16 +239,16 @@ def _call_jsonl(
     path: Path | str,
     request: Mapping[str, Any],
     wait_s: float,
-    listeners: Mapping[str, Callable[[Any], None] | None],
+    on_item: Callable[[Any], None] | None,
     *,
     kept: KeptConnections | None,
     until: Callable[[], bool] | None,
+    on_progress: Callable[[str], None] | None,
 ) -> dict[str, Any] | None:
     """
     Send one request to the node as a JSON line, and return its response.
 
-    An earlier line goes to the one of *listeners* whose key it has. Returns None if the node is of
-    an older version that speaks only HTTP, and so did nothing.
+    Returns None if the node is of an older version that speaks only HTTP, and so did nothing.
     """
     connection = (kept and kept.take(path)) or connect(path, wait_s)
     connection.settimeout(wait_s if wait_s <= _POLL_S_MAX else None)
@@ -261,13 +262,14 @@ def _call_jsonl(
             if line.startswith(b"HTTP/"):
                 return None
             document: dict[str, Any] = json.loads(line)
-            if document.keys().isdisjoint(listeners):
+            if "told" not in document and "progress" not in document:
                 # After some errors the node hangs up, which may not be visible yet.
                 is_reusable = "error" not in document and request["op"] != CONFINE
                 return document
-            for key, listener in listeners.items():
-                if key in document and listener is not None:
-                    listener(document[key])
+            if "told" in document and on_item is not None:
+                on_item(document["told"])
+            elif "progress" in document and on_progress is not None:
+                on_progress(document["progress"])
     finally:
         if kept is not None and is_reusable:
             kept.keep(path, connection)
