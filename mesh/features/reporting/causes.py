@@ -22,6 +22,7 @@ from mesh.features.reporting.late_machines import late_machines
 from mesh.features.reporting.late_writes import unreviewed_stubs
 from mesh.features.reporting.reused_tickets import reused_tickets
 from mesh.features.reporting.setup_needed import setup_needed
+from mesh.features.reporting.slowed_workers import slowed_workers
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import HELD, KINDS, Found, Waits, target_subject
 from mesh.operations.context import Context
@@ -121,6 +122,7 @@ async def causes(
         groups.add_all(target_problems(state))
     groups.add_all(_unpublished_commits(context))
     groups.add_all(waits.workers)
+    groups.add_all(slowed_workers(context))
     groups.add_all(setup_needed(context))
     groups.add_all(reused_tickets(context))
     groups.add_all(late_machines(context))

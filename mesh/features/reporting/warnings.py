@@ -8,6 +8,7 @@ from typing import Final
 from mesh.core.workers import disputed_key
 from mesh.features.landing.pull_requests import record_of
 from mesh.features.reporting.setup_needed import WARNINGS, setup_needed
+from mesh.features.reporting.slowed_workers import slowed_workers
 from mesh.features.reporting.untaken import UNTAKEN
 from mesh.features.reporting.waits import Waits
 from mesh.operations.args import WarningsArgs
@@ -48,6 +49,7 @@ async def add_warnings(context: Context, *, expects_worker: bool) -> list[str]:
                 f"project; {UNTAKEN['no_worker'][1]}"
             )
     texts += first.values()
+    texts += (f"{it.wait['message']}; {it.wait['hint']}" for it in slowed_workers(context))
     for task in filter(context.can_see, node.tasks.parked(Stage.LANDING)[:_LOOKED_AT_MAX]):
         pull = record_of(replica, task)
         if pull and pull["needs_person"] and disputed_key(pull["head"] or "") in pull["seen"]:

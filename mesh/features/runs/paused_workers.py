@@ -1,5 +1,5 @@
 """
-The paused workers of every machine, those whose jobs are held, and those that gave up.
+The paused workers of every machine, and those that are slowed, have held jobs or gave up.
 
 Each node reads its own from the registries, and copies them to its profile for the others. It
 writes when a worker pauses or resumes, and seldom when only the reason changes.
@@ -26,6 +26,7 @@ from mesh.worknode.reading import read_fields
 
 _PAUSED: Final = "_paused_workers"
 _HELD_JOBS: Final = "_held_jobs"
+_SLOWED: Final = "_slowed_workers"
 _STOPPED: Final = "_stopped_worker"
 #: Workers of one machine, and the characters of a reason, so that they fit in one field.
 WORKERS_MAX: Final = 16
@@ -42,8 +43,13 @@ def _own(node: Node, field: str) -> dict[str, str]:
     if field == _PAUSED:
         found = [(it.process, "", it.pause_reason()) for it in registrations(home)]
     for loop in loop_registrations(home):
-        pause, held_jobs, _ = loop.trouble()
-        found.append((loop.process, f"-{loop.number}", pause if field == _PAUSED else held_jobs))
+        trouble = loop.trouble()
+        by_field = {
+            _PAUSED: trouble.pause,
+            _HELD_JOBS: trouble.held_jobs,
+            _SLOWED: trouble.slowdown,
+        }
+        found.append((loop.process, f"-{loop.number}", by_field[field]))
     reasons = [
         (f"{process.pid}{suffix}", reason[:_REASON_CHARACTERS_MAX])
         for process, suffix, reason in found
@@ -56,7 +62,7 @@ async def publish(node: Node) -> None:
     """Tell the other nodes which of this machine's workers are in trouble, if that has changed."""
     await node.settled()
     await _publish_stop(node)
-    for field in (_PAUSED, _HELD_JOBS):
+    for field in (_PAUSED, _HELD_JOBS, _SLOWED):
         await _publish_reasons(node, field)
 
 
@@ -108,6 +114,11 @@ def paused_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
 def machines_with_held_jobs(context: Context) -> Iterator[tuple[str, str, list[str]]]:
     """Like `paused_machines`, for jobs whose stopped handlers have not returned."""
     return _machines(context, _HELD_JOBS)
+
+
+def slowed_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
+    """Like `paused_machines`, for loops that run fewer jobs because of a rate limit."""
+    return _machines(context, _SLOWED)
 
 
 def _machines(context: Context, field: str) -> Iterator[tuple[str, str, list[str]]]:

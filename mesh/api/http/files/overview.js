@@ -71,6 +71,7 @@ export async function overview({ under, since }) {
   // Only the report looks at ready tasks.
   const untaken = report?.causes.filter(({ code }) => UNTAKEN.has(code)) ?? [];
   const items = inbox([...causes, ...untaken], outsideBatchesFirst(questions, report), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
+  const slowed = causes.filter(({ code }) => code === 'worker_slowed');
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
@@ -94,6 +95,7 @@ export async function overview({ under, since }) {
         ]),
         h('div.stack.aside', {},
           panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, summary && !summary.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.')),
+          slowed.length > 0 && panel('Rate limits', null, h('ul.inbox', {}, slowed.map(causeItem))),
           report && [costliest(report), models(report)])),
       metrics(summary)),
   ];
@@ -216,7 +218,7 @@ const conflictItem = (task) => item(`conflict ${task.id}`, icon(CONFLICT_ICON), 
   h('a.button', { href: toTask(task.id), 'aria-label': `Resolve ${task.title}` }, 'Resolve'),
   h('p.summary', {}, 'The description has conflicting edits.'));
 
-const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(cause.code.endsWith('paused') ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
+const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(/(paused|slowed)$/.test(cause.code) ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
   [h('span.title', {}, CAUSES[cause.code] ?? sentence(cause.code.replaceAll('_', ' '))), cause.since && h('span.meta', {}, 'began ', time(cause.since))],
   null, waitText(cause),
   cause.count > 0 && h('p.affected', {}, batchesLast(cause.tasks).slice(0, AFFECTED_MAX).map((task) => taskLink(task)),
