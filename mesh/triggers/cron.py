@@ -24,6 +24,14 @@ from mesh.core.errors import UsageError
 CATCH_UP_MS: Final = 300_000
 #: The longest schedule accepted. An estimate.
 SCHEDULE_CHARACTERS_MAX: Final = 200
+#: For each field but the seconds: its unit, the number of its values, and how often they repeat.
+_FIELDS: Final = (
+    ("minutes", 60, "an hour"),
+    ("hours", 24, "a day"),
+    ("days", 31, "a month"),
+    ("months", 12, "a year"),
+    ("days", 7, "a week"),
+)
 _ALIASES: Final = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
@@ -79,6 +87,19 @@ def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
         )
 
 
+def step_warning(schedule: str) -> str | None:
+    """Explain a step that exceeds its field, such as `*/90` for minutes. Cron accepts those."""
+    for text, (unit, size, cycle) in zip(schedule.split()[-5:], _FIELDS, strict=False):
+        for term in text.split(","):
+            step = term.partition("/")[2]
+            if step.isdecimal() and int(step) > size:
+                return (
+                    f"{term!r:.40} matches once {cycle}, not every {int(step)} {unit}, because a "
+                    "step starts again with its field; list the times, or use several schedules"
+                )
+    return None
+
+
 def missed_firings(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Firing]:
     """
     Return the past occurrences of a cron schedule that should still be run, latest first.
@@ -124,4 +145,12 @@ def _firings(
         yield Firing(round(at.timestamp() * 1_000), name)
 
 
-__all__ = ["CATCH_UP_MS", "Firing", "check_schedule", "missed_firings", "next_firing", "zone_of"]
+__all__ = [
+    "CATCH_UP_MS",
+    "Firing",
+    "check_schedule",
+    "missed_firings",
+    "next_firing",
+    "step_warning",
+    "zone_of",
+]

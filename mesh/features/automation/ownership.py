@@ -13,13 +13,10 @@ from typing import Final
 
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF
-from capability.permissions import CREATE, WRITE
 from capability.values import Value
-from crdt.hlc import milliseconds
 from mesh.core.errors import Denied
 from mesh.core.writes import Create, Move, SetRegister, Write
-from mesh.features.access.rights import has_lost_permission
-from mesh.node.node import Node
+from mesh.features.reporting.suspended_triggers import TOKEN_EXPIRY, has_lost_grant
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.tokens import Token
@@ -30,17 +27,14 @@ from mesh.triggers.trigger import (
     SETTINGS,
     Trigger,
     approval_of,
-    defining_entries,
     read_trigger,
     settings_of,
 )
-from mesh.worknode.names import ancestors_of
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.view import kind_of
 
-#: The token with which a trigger was last changed, and when that token expires.
+#: The token with which a trigger was last changed.
 _TOKEN: Final = "_token"  # noqa: S105 - a field name
-_TOKEN_EXPIRY: Final = "_token_expires_ms"  # noqa: S105 - a field name
 _TAG_CHARACTERS: Final = 16
 
 
@@ -79,10 +73,10 @@ def _check_change(
         yield SetRegister(trigger_id, NS_SELF, APPROVED, approval)
     if token is not None and not token.is_browser:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, token.digest[:_TAG_CHARACTERS])
-        yield SetRegister(trigger_id, NS_PLAIN, _TOKEN_EXPIRY, token.expires_ms)
+        yield SetRegister(trigger_id, NS_PLAIN, TOKEN_EXPIRY, token.expires_ms)
     elif read_fields(replica, trigger_id).register(NS_PLAIN, _TOKEN) is not None:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, None)
-        yield SetRegister(trigger_id, NS_PLAIN, _TOKEN_EXPIRY, None)
+        yield SetRegister(trigger_id, NS_PLAIN, TOKEN_EXPIRY, None)
 
 
 def _check_move(context: Context, move: Move) -> None:
@@ -91,7 +85,7 @@ def _check_move(context: Context, move: Move) -> None:
     if trigger is None or not trigger.program:
         return
     # What a former member left behind cannot run any more, and may be removed.
-    if move.parent != TRASH or not _has_lost_grant(context.node, trigger):
+    if move.parent != TRASH or not has_lost_grant(context.node, trigger):
         _require_owner(context, trigger)
 
 
@@ -131,49 +125,4 @@ def was_set_with(replica: Readable, trigger_id: WorknodeId, token: Token) -> boo
     return (
         read_fields(replica, trigger_id).register(NS_PLAIN, _TOKEN)
         == token.digest[:_TAG_CHARACTERS]
-    )
-
-
-def why_suspended(node: Node, trigger: Trigger) -> str | None:
-    """Explain why a trigger is suspended until resumed; None if it may fire."""
-    replica = node.replica
-    expires_ms = read_fields(replica, trigger.node).register(NS_PLAIN, _TOKEN_EXPIRY)
-    is_mine = bool(trigger.program) and trigger.owner == node.node_key
-    # Every member can write the token's expiry, so a spawn trigger ends only by being paused.
-    if not trigger.program and type(expires_ms) is int and expires_ms <= node.now().wall_ms:
-        cause = "the token that set it has expired"
-    elif _has_lost_grant(node, trigger):
-        cause = "the grant of the member that set it has ended"
-    elif is_mine and any(
-        replica.table.authors[entry] != node.node_key
-        for entry in defining_entries(replica, trigger.node)
-    ):
-        cause = "another member has changed it"
-    elif is_mine and _was_archived(replica, trigger):
-        cause = "it has been archived since it was set"
-    else:
-        return None
-    return f"suspended: {cause}; to take it over: mesh trigger resume"
-
-
-def _has_lost_grant(node: Node, trigger: Trigger) -> bool:
-    entry = defining_entries(node.replica, trigger.node)[-1]
-    at_ms = node.now().wall_ms
-    return has_lost_permission(node.replica, entry, trigger.place, CREATE | WRITE, at_ms=at_ms)
-
-
-def _was_archived(replica: Readable, trigger: Trigger) -> bool:
-    """
-    Whether a trigger or an ancestor was archived since the trigger was last changed.
-
-    It must not start running again merely because it is restored from the archive.
-    """
-    store = replica.store
-    lineage = {trigger.node, trigger.place, *ancestors_of(store, trigger.node)}
-    records = (store.worknodes.get(worknode_id) for worknode_id in lineage)
-    return any(
-        move.parent == TRASH and milliseconds(move.key[0]) >= trigger.since_ms
-        for record in records
-        if record is not None
-        for move in record.moves.values()
     )

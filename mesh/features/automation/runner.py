@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError
-from mesh.core.writes import Create
-from mesh.features.automation.ownership import why_suspended
+from mesh.core.writes import Create, Write
 from mesh.features.monitoring.monitor import notify_people
 from mesh.features.policy.quotas import check_quota
 from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import ProcessSpec, State
+from mesh.features.reporting.suspended_triggers import why_suspended
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
@@ -82,10 +83,7 @@ class Runner:
         problem = action.problem or (trigger and why_suspended(node, trigger))
         if not problem:
             try:
-                context = Context(node, is_running=True)
-                for write in action.writes:
-                    if isinstance(write, Create):
-                        check_quota(context, write.parent, write.kind)
+                check_quotas(node, action.writes)
                 if action.program is not None:
                     _start(node, action.program)
                 if action.writes:
@@ -110,6 +108,14 @@ class Runner:
             if node.replica.entry_store.ledger.is_member(key)
         )
         return [key for key, ago_s in last_heard if ago_s is not None and ago_s < LIVE_S]
+
+
+def check_quotas(node: Node, writes: Iterable[Write]) -> None:
+    """Raise if a quota has no room for the items that a trigger's *writes* create."""
+    context = Context(node, is_running=True)
+    for write in writes:
+        if isinstance(write, Create):
+            check_quota(context, write.parent, write.kind)
 
 
 def _start(node: Node, program: Program) -> None:

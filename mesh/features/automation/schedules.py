@@ -6,24 +6,28 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.core.errors import Precondition, UsageError
+from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.core.json_values import checked_input
 from mesh.core.writes import Move, SetRegister, Write
+from mesh.features.automation.runner import check_quotas
 from mesh.features.automation.triggers import (
     AddedTrigger,
     all_triggers,
+    check_cron,
     require_room,
     trigger_view,
 )
 from mesh.features.query.listing import parse_context
+from mesh.features.reporting.suspended_triggers import why_suspended
 from mesh.operations.args import ScheduleArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
-from mesh.triggers.cron import check_schedule
-from mesh.triggers.effects import CREATE_WITH_INPUT
-from mesh.triggers.trigger import KIND
+from mesh.triggers.cron import missed_firings
+from mesh.triggers.effects import CREATE_WITH_INPUT, Cause, effects
+from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.compose import create_writes, shared_key
 from mesh.worknode.names import is_archived
+from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import register
 from mesh.worknode.text import Json
 
@@ -34,7 +38,7 @@ _FIRST_VERSION: Final = (0, 7)
 
 async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
     replica, zone = context.node.replica, args["timezone"] or zone_name()
-    check_schedule(args["cron"], zone, context.node.now().wall_ms)
+    check_cron(context, args["cron"], zone)
     parent = context.subtree(args["under"])
     composed = create_writes(
         parse_context(context),
@@ -52,6 +56,14 @@ async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
     )
     if existed := replica.store.exists(composed.node):
         writes = _changes(context, composed.node, parent, list(composed.writes))
+        # It is None if it is paused or archived.
+        if (trigger := read_trigger(replica, composed.node)) is not None:
+            if why_suspended(context.node, trigger):
+                # A trigger lasts as long as the grant of its last change. The type is the same in
+                # every statement, so this write undoes no concurrent change.
+                writes.append(SetRegister(trigger.node, NS_PLAIN, "type", "cron"))
+            elif writes:
+                await _fire_missed(context, trigger)
     else:
         require_room(all_triggers(context))
         writes = list(composed.writes)
@@ -70,6 +82,20 @@ def _changes(
         return [Move(trigger, parent), *map(_as_of_now, settings)]
     changed = (it for it in settings if register(replica, trigger, it.ns, it.name) != it.value)
     return list(map(_as_of_now, changed))
+
+
+async def _fire_missed(context: Context, trigger: Trigger) -> None:
+    """Fire what is due under the present settings, which the change is about to discard."""
+    node, now_ms = context.node, context.node.now().wall_ms
+    try:
+        for firing in missed_firings(trigger.schedule, trigger.zone, trigger.since_ms, now_ms):
+            for effect in list(effects(node.replica, trigger, Cause(firing.name, firing.at_ms))):
+                if not was_created(node.replica.store, effect.node):
+                    check_quotas(node, effect.writes)
+                    await node.submit(effect.writes)
+    except MeshError as error:
+        # A schedule that cannot fire must still be replaceable.
+        context.warn(f"the replaced schedule could not make up for its last time: {error.message}")
 
 
 def _as_of_now(write: SetRegister) -> Write:

@@ -15,11 +15,11 @@ from capability.permissions import CREATE, WRITE
 from mesh.core.errors import BackPressure, Precondition, UsageError
 from mesh.core.writes import AddToSet, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
-from mesh.features.automation.ownership import why_suspended
 from mesh.features.automation.presets import expand_template, in_current_wording
 from mesh.features.memory.messages import address_of
 from mesh.features.processes.supervisor import ProcessSupervisor
 from mesh.features.query.listing import parse_context
+from mesh.features.reporting.suspended_triggers import why_suspended
 from mesh.features.tree.handlers import archive
 from mesh.operations.args import (
     TriggerAddArgs,
@@ -32,7 +32,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
 from mesh.triggers.conditions import with_failures
-from mesh.triggers.cron import check_schedule, next_firing, zone_of
+from mesh.triggers.cron import check_schedule, next_firing, step_warning, zone_of
 from mesh.triggers.effects import ASSIGNEES, PROJECTS, Cause, effects, projects_of
 from mesh.triggers.escalations import path_of
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
@@ -179,6 +179,13 @@ def _is_identical(
     return all((stored.get(name) or None) == (value or None) for name, value in fields.items())
 
 
+def check_cron(context: Context, schedule: str, zone: str) -> None:
+    """Raise UsageError if *schedule* is invalid, and warn if it does not mean what it seems to."""
+    check_schedule(schedule, zone, context.node.now().wall_ms)
+    if warning := step_warning(schedule):
+        context.warn(warning)
+
+
 def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     """Parse and validate the schedule or condition on which a trigger runs."""
     kind, text, where = args["type"], args["when"], args["where"]
@@ -189,7 +196,7 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
         )
     fields: dict[str, Json] = {"type": kind, "span": None, "condition": where}
     if kind == "cron":
-        check_schedule(text, args["zone"] or zone_name(), context.node.now().wall_ms)
+        check_cron(context, text, args["zone"] or zone_name())
         fields["schedule"] = text
     elif kind == "event":
         fields["condition"] = text if where is None else f"({text}) and ({where})"

@@ -1,0 +1,93 @@
+"""A schedule outlasts the member that first stated it, and the deployments that change it."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from mesh.features.automation.runner import Runner
+from mesh.triggers import triggers
+from mesh.triggers.cron import step_warning
+from tests.mesh.features.automation.test_triggers import DAY_S, HOUR_S, run_until_idle
+from tests.mesh.features.members import mesh_of
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """A wall clock that runs `ahead_s` seconds ahead, also for the timestamps of writes."""
+    clock = SimpleNamespace(ahead_s=0, time_ns=lambda: time.time_ns() + 10**9 * clock.ahead_s)
+    monkeypatch.setattr("mesh.node.clock.time", clock)
+    monkeypatch.setattr(triggers, "SETTLE_MS", 0)
+    return clock
+
+
+def digest(**more):
+    """Return the arguments of a daily schedule whose first time is in three hours."""
+    at = datetime.now(UTC) + timedelta(hours=3)
+    cron = f"{at.minute} {at.hour} * * *"
+    return {"cron": cron, "title": "Digest", "key": "digest", "timezone": "UTC", **more}
+
+
+async def inputs(member):
+    await run_until_idle(Runner(member.node))
+    tasks = await member.do("list", kind="task")
+    return [await member.do("values_input", node=task["id"]) for task in tasks]
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_a_member_that_states_it_again_takes_it_over(tmp_path, clock, is_paused):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben, stated = mesh.anna, await mesh.join("ben"), digest()
+        trigger = await ben.do("schedule", **stated)
+        if is_paused:
+            await ben.do("trigger_pause", node=trigger["id"])
+        await mesh.agree(anna, ben)
+        await mesh.close("ben")
+        await anna.do("revoke", who="ben", yes=True)
+        clock.ahead_s = 4 * HOUR_S
+        assert await inputs(anna) == []
+        anna.context.warnings.clear()
+        await anna.do("health")
+        named = [text for text in anna.context.warnings if trigger["short"] in text]
+        assert len(named) == (0 if is_paused else 1)
+        again = await anna.do("schedule", **stated)
+        assert again["problem"] is None
+        assert again["status"] == ("disabled" if is_paused else "enabled")
+        assert await inputs(anna) == []
+        clock.ahead_s += DAY_S
+        assert len(await inputs(anna)) == (0 if is_paused else 1)
+
+
+@pytest.mark.parametrize(
+    ("before", "fired"), [(None, ["1"]), ("fired", ["1"]), ("trigger_pause", []), ("archive", [])]
+)
+async def test_a_replaced_schedule_first_fires_what_it_has_missed(tmp_path, clock, before, fired):
+    async with mesh_of(tmp_path) as mesh:
+        anna, stated = mesh.anna, digest(input="1")
+        trigger = await anna.do("schedule", **stated)
+        clock.ahead_s = 4 * HOUR_S
+        if before == "fired":
+            await inputs(anna)
+        elif before:
+            await anna.do(before, node=trigger["id"])
+        for _ in range(2):
+            await anna.do("schedule", **{**stated, "input": "2"})
+        assert await inputs(anna) == fired
+
+
+@pytest.mark.parametrize(
+    "cron", ["*/90 * * * *", "0 */36 * * *", "0 0 1,*/45 * *", "5 */61 * * * *", "0 0 * * */14"]
+)
+async def test_a_step_that_exceeds_its_field_gets_a_warning(tmp_path, cron):
+    async with mesh_of(tmp_path) as mesh:
+        await mesh.anna.do("schedule", **digest(cron=cron))
+        await mesh.anna.do("trigger_add", type="cron", when=cron, create="Poll")
+        assert set(mesh.anna.context.warnings) == {step_warning(cron)}
+
+
+@pytest.mark.parametrize("cron", ["*/60 */24 * */12 *", "*/15 9-17/2 * * 1-5", "@daily"])
+def test_a_step_within_its_field_gets_none(cron):
+    assert step_warning(cron) is None
