@@ -78,8 +78,8 @@ def call(
 
 def _show_progress(app: App, text: str) -> None:
     if sys.stderr.isatty():
-        app.progress(text)
-    elif not app.is_json:
+        app.progress(text or "the node is working on it")
+    elif text and not app.is_json:
         app.note("waiting for the node to build its search index")
 
 

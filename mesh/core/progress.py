@@ -14,6 +14,7 @@ T = TypeVar("T")
 Report = Callable[[str], None]
 
 _REPORTER: Final[ContextVar[Report | None]] = ContextVar("waiting", default=None)
+_ACTIVITY: Final[ContextVar[Callable[[], None] | None]] = ContextVar("activity", default=None)
 
 
 @contextmanager
@@ -24,6 +25,21 @@ def report_progress_to(report: Report) -> Iterator[None]:
         yield
     finally:
         _REPORTER.reset(token)
+
+
+@contextmanager
+def report_activity_to(note: Callable[[], None]) -> Iterator[None]:
+    """Call *note* whenever long work has advanced, even if it cannot tell how far it is."""
+    token = _ACTIVITY.set(note)
+    try:
+        yield
+    finally:
+        _ACTIVITY.reset(token)
+
+
+def report_activity() -> None:
+    if (note := _ACTIVITY.get()) is not None:
+        note()
 
 
 def is_progress_wanted() -> bool:

@@ -10,6 +10,7 @@ import trio
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
+from mesh.core.progress import report_activity
 from mesh.node.node import Node
 
 #: Items that the backlog reads between two checks of the clock.
@@ -51,18 +52,24 @@ class TimeSlices:
         ended_s = perf_counter()
         if ended_s - self._began_s < max(SLICE_S, self._earned_s):
             return
+        report_activity()
         is_patient = ended_s - self._created_s < self.patience_s
         if is_patient and self.is_deferrable and self.node.is_overloaded:
             await trio.sleep(DEFERRED_S)
         if is_patient and self.is_background:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
         await trio.lowlevel.checkpoint()
-        if self.is_background:
+        if self.is_background or not is_patient:
             # Computing during a commit would keep the interpreter's lock from the commit thread.
             await self.node.settled()
         self._began_s = perf_counter()
         if not is_patient:
             self._earned_s = min(_OVERDUE_SHARE * (self._began_s - ended_s), OVERDUE_SLICE_S_MAX)
+
+
+def query_slices(node: Node) -> TimeSlices:
+    """Return the slices of a long query for which a caller waits, even on a saturated node."""
+    return TimeSlices(node, patience_s=0)
 
 
 async def refresh_backlog(node: Node, slices: TimeSlices) -> None:
@@ -79,7 +86,7 @@ async def refresh_backlog(node: Node, slices: TimeSlices) -> None:
 
 async def read_children(node: Node, parent: WorknodeId) -> None:
     """Do in time slices what `Store.non_tasks` would do at once for a large *parent*."""
-    slices = TimeSlices(node)
+    slices = query_slices(node)
     while not node.replica.store.read_children(parent, READ_BATCH):
         await slices.next()
         await node.settled()

@@ -5,9 +5,10 @@ The JSON Lines protocol, in which each request and each response is one line.
     {"schema_version": 1, "data": …, "version": …}
 
 With `"tell": true`, streamed items precede the response as {"told": …} lines. With
-`"progress": true` instead, a call that waits for the index sends {"progress": TEXT} every second.
-An error carries its HTTP `status`. Requests on one connection are answered in order. This protocol
-exists because HTTP costs several times as much as most operations.
+`"progress": true` instead, a call that waits for the index sends {"progress": TEXT} every second,
+and one that advances in other long work sends an empty text now and then. An error carries its HTTP
+`status`. Requests on one connection are answered in order. This protocol exists because HTTP costs
+several times as much as most operations.
 
 The request `confine` limits all later ones on its connection; see `mesh.operations.attempt_scope`.
 """
@@ -32,13 +33,15 @@ from mesh.api.calls import (
     with_status,
 )
 from mesh.core.errors import MeshError, UsageError
-from mesh.core.progress import report_progress_to
+from mesh.core.progress import report_activity_to, report_progress_to
 from mesh.operations.attempt_scope import AttemptToken, attempt_token
 from mesh.operations.envelope import dump, failure, status_of, success
 from mesh.operations.spec import Operation
 from mesh.operations.version import CONFINE, VERSION
 
 _READ_BYTES: Final = 64 * 1024
+#: How often a long call shows that it is advancing; far less than its client waits in silence.
+ACTIVITY_S: Final = 5.0
 #: The allowance for the rest of a request besides its arguments.
 _FRAME_BYTES: Final = 1024
 #: A line over a megabyte must start with its operation, since few operations allow that size.
@@ -112,8 +115,15 @@ class JsonLinesConnection:
         self, operation: Operation, args: object
     ) -> tuple[dict[str, Any], int]:
         sender, receiver = trio.open_memory_channel[str](1)
+        noted_s = trio.current_time()
+
+        def note_activity() -> None:
+            if trio.current_time() >= noted_s + ACTIVITY_S:
+                note("")
 
         def note(text: str) -> None:
+            nonlocal noted_s
+            noted_s = trio.current_time()
             with suppress(trio.WouldBlock, trio.ClosedResourceError):
                 sender.send_nowait(text)
 
@@ -125,7 +135,7 @@ class JsonLinesConnection:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(forward)
-            with sender, report_progress_to(note):
+            with sender, report_progress_to(note), report_activity_to(note_activity):
                 return await self.calls.call(operation, args, self._token)
 
     async def _send(self, document: dict[str, Any], status: int) -> None:

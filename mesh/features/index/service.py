@@ -40,7 +40,7 @@ from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations import provisional
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import TimeSlices, query_slices
 from mesh.replica.transient import is_ephemeral
 from mesh.storage.index_file import NAME, IndexReset, delete_index, is_damage, open_index
 from mesh.worknode.store import PROGRESS, Store
@@ -655,7 +655,9 @@ async def index_for(context: Context) -> Index | None:
 
 
 async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) -> bool:
-    refresh = partial(index_of(node).refresh, TimeSlices(node), history=history, if_short=if_short)
+    refresh = partial(
+        index_of(node).refresh, query_slices(node), history=history, if_short=if_short
+    )
     # First a damaged file is replaced, and then an unwritable one.
     for _ in range(2):
         with suppress(IndexReset):

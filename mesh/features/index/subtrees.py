@@ -12,7 +12,7 @@ from capability.ids import WORKNODE_BYTES, WorknodeId
 from mesh.features.index.items import State
 from mesh.features.index.service import Index, current_index, ready_index
 from mesh.node.node import Node
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import query_slices
 from mesh.worknode.files import is_internal
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
@@ -77,7 +77,7 @@ async def scan(
 
     The order is unspecified.
     """
-    is_inside, slices = inside(index.node.replica.store, root), TimeSlices(index.node)
+    is_inside, slices = inside(index.node.replica.store, root), query_slices(index.node)
     query = (
         f"SELECT parent, {columns} FROM item NOT INDEXED "
         f"WHERE key BETWEEN ? AND ? AND ({where.sql})"
@@ -98,7 +98,7 @@ async def latest_ended(
 
     Return the count, and up to *limit* (end time in ms, id) pairs, the latest first.
     """
-    is_inside, slices = inside(index.node.replica.store, root), TimeSlices(index.node)
+    is_inside, slices = inside(index.node.replica.store, root), query_slices(index.node)
     source = f"FROM item NOT INDEXED WHERE key BETWEEN ? AND ? AND ({where.sql})"
     count, pages, latest = 0, [], list[tuple[int, WorknodeId]]()
     for keys in key_ranges(index):
@@ -172,7 +172,7 @@ async def visit(
                 return
             place = page[-1][0]
 
-    slices, read, taken = TimeSlices(index.node), 0, 0
+    slices, read, taken = query_slices(index.node), 0, 0
     levels = [children(root)] if depth_max is None or depth_max > 0 else []
     async with index.read_lock:
         while levels and taken != limit:

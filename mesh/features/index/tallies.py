@@ -22,7 +22,7 @@ from mesh.features.index.items import Completion, Item, RunFacts, State
 from mesh.features.index.service import Index
 from mesh.features.index.subtrees import Where, first_key_of_page, inside, key_ranges
 from mesh.features.index.tables import Facts, Previous
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import query_slices
 
 #: Fewer tasks of a page are read one by one, so that small batches take no memory.
 TASKS_MIN: Final = 32
@@ -181,7 +181,7 @@ async def scan_tallied(
     tally's rows. Each task is passed once, in one way or the other. *where* applies only to rows.
     """
     node = index.node
-    is_inside, slices = inside(node.replica.store, root), TimeSlices(node)
+    is_inside, slices = inside(node.replica.store, root), query_slices(node)
     tallies = node.services.get(_Tallies, lambda: _Tallies(index))
     for keys in key_ranges(index):
         rest = where

@@ -20,7 +20,7 @@ from mesh.features.policy.pruned_spending import Amounts, Charge, PrunedSpending
 from mesh.features.policy.running_totals import unlogged
 from mesh.features.policy.spending import Spending
 from mesh.node.node import Node
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import query_slices
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
 from mesh.worknode.names import WorknodeRef, reference
@@ -75,7 +75,7 @@ def _is_inside(node: Node, root: WorknodeId, scope: WorknodeId | None) -> bool:
 
 async def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) -> list[TaskCost]:
     """Cost: O(runs of the period), in pages."""
-    index, slices = index_of(node), TimeSlices(node)
+    index, slices = index_of(node), query_slices(node)
     is_inside = cache(partial(_is_inside, node, root))
     micros, runs = Counter[WorknodeId](), Counter[WorknodeId]()
     after_ms = since_ms - 1

@@ -21,7 +21,7 @@ from mesh.features.query.reports import parse_period_start
 from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.operations.timeslice import query_slices, refresh_backlog
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.text import iso
@@ -231,7 +231,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         parse_period_start(args["since"] or "1d", now_ms, LocalZone()), now_ms, args["steps"]
     )
     index = await current_index(context.node)
-    await refresh_backlog(context.node, TimeSlices(context.node))
+    await refresh_backlog(context.node, query_slices(context.node))
     summary = _Summary(context, index, period)
     recent = TASKS & (UNFINISHED | Where("ended_ms >= ?", (period.since_ms,)))
     columns = "id, state, ended_ms, batch, facts"

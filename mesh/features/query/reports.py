@@ -24,7 +24,7 @@ from mesh.features.query.work_totals import Contribution, ModelTotals, WorkTotal
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.operations.timeslice import query_slices, refresh_backlog
 from mesh.worknode.batches import first_with_displaced
 from mesh.worknode.dates import WEEKDAYS, parse_instant
 from mesh.worknode.duplicates import Duplication
@@ -192,7 +192,7 @@ class _Totals:
         return True
 
     async def add_latest_of_tallies(self) -> None:
-        slices = TimeSlices(self.context.node)
+        slices = query_slices(self.context.node)
         for tally in latest_tallies(self.tallies, NAMED_MAX):
             for state, data, *columns in tally.rows(self.index, _COLUMNS):
                 done = self.index.facts(data).completion
@@ -241,7 +241,7 @@ async def report(
     root = context.subtree(args["node"])
     since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
-    index, slices = await current_index(node), TimeSlices(node)
+    index, slices = await current_index(node), query_slices(node)
     await refresh_backlog(node, slices)
     totals = _Totals(context, index, since, until, work)
     for row in index.rows(_ROOT, root):
@@ -288,7 +288,7 @@ async def report(
 async def _last(
     context: Context, totals: _Totals, describe: Callable[[FinishedTask], _Finished]
 ) -> list[_Finished]:
-    node, slices = context.node, TimeSlices(context.node)
+    node, slices = context.node, query_slices(context.node)
     position = _tree_order(node.replica.store)
     entries = sorted(totals.latest.entries(), key=lambda it: (-it[0], position(it[1])))
     last: list[_Finished] = []

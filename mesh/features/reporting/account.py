@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
@@ -23,14 +23,13 @@ from mesh.features.reporting.outcomes import (
     Flag,
     LandingView,
     changed_part,
-    outcome_of,
 )
 from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_on
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.returns import returns_of
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import query_slices
 from mesh.replica.replica import Replica
 from mesh.worknode.batches import batch_of, first_with_displaced
 from mesh.worknode.gates import checked_task
@@ -129,8 +128,15 @@ class Account(TypedDict):
     pruned: PrunedWork | None
 
 
-async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: int) -> Account:
-    node, slices = context.node, TimeSlices(context.node)
+async def account(
+    context: Context,
+    root: WorknodeId,
+    since_ms: int,
+    until_ms: int,
+    outcome_of: Callable[[WorknodeId], DeliveryOutcome],
+) -> Account:
+    """*outcome_of* may remember its results, since the caller lists many of the same tasks."""
+    node, slices = context.node, query_slices(context.node)
     completed, delivered = await _ended(context, root, since_ms, until_ms)
     done, rest = completed.latest + completed.displaced, delivered.latest + delivered.displaced
     statuses, flagged, returned = Counter[str](), list[FlaggedTask](), list[ReturnedTask]()
@@ -144,7 +150,7 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
     batches_land = False
     for ended_ms, task in done:
         reverted += _reverted_by(context, task)
-        outcome = outcome_of(node.replica, task)
+        outcome = outcome_of(task)
         if outcome["landing"] is not None:
             statuses[outcome["landing"]["status"]] += 1
             changed[changed_part(outcome["landing"]["status"], outcome["landing"]["receipt"])] += 1

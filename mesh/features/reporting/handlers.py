@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache, partial
 from typing import NotRequired, TypedDict, cast
 
 from capability.ids import WorknodeId
@@ -203,8 +204,10 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
             "stale": stale,
         }
 
+    outcomes = cache(partial(outcome_of, replica))
+
     def finished(task: reports.FinishedTask) -> FinishedTask:
-        outcome = outcome_of(replica, _id(task))
+        outcome = outcomes(_id(task))
         landing = outcome["landing"]
         has_changes = landing is not None and landing["status"] is not LandingStatus.NO_CHANGES
         branch = landing["branch"] if landing and has_changes else None
@@ -221,7 +224,7 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
         "batches": latest_batches,
         "batch_count": batch_count,
         "causes": await causes(context, root, survey),
-        **await account(context, root, _ms(counts["since"]), _ms(counts["until"])),
+        **await account(context, root, _ms(counts["since"]), _ms(counts["until"]), outcomes),
     }
 
 
@@ -229,13 +232,12 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     stale = staleness(context)
     summary = await summaries.period_summary(context, args)
     root, replica = context.subtree(args["under"]), context.node.replica
+    outcomes = cache(partial(outcome_of, replica))
     return {
         **summary,
         "stale": stale,
-        **await account(context, root, _ms(summary["since"]), _ms(summary["until"])),
-        "outcomes": {
-            task["id"]: outcome_of(replica, _id(task)) for task in summary["done"]["tasks"]
-        },
+        **await account(context, root, _ms(summary["since"]), _ms(summary["until"]), outcomes),
+        "outcomes": {task["id"]: outcomes(_id(task)) for task in summary["done"]["tasks"]},
         "checks": [
             task["id"]
             for task in summary["done"]["tasks"]

@@ -11,7 +11,7 @@ from mesh.features.index.subtrees import inside
 from mesh.features.reporting.waits import Found, Waits
 from mesh.features.tasks.breakdown import proposing_goal
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, read_children, refresh_backlog
+from mesh.operations.timeslice import query_slices, read_children, refresh_backlog
 from mesh.worknode.gates import checked_task
 from mesh.worknode.view import kind_of
 
@@ -39,7 +39,7 @@ class Survey:
     @classmethod
     async def of(cls, context: Context, root: WorknodeId) -> Survey:
         """Survey the tasks at and below *root*. Cost: O(open tasks and their dependencies)."""
-        node, slices = context.node, TimeSlices(context.node)
+        node, slices = context.node, query_slices(context.node)
         await refresh_backlog(node, slices)
         store = node.replica.store
         survey = cls(Waits(context), list(filter(inside(store, root), node.tasks.open())))

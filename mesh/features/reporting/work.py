@@ -11,7 +11,7 @@ from mesh.features.query.work_totals import Contribution, WorkTotals, percent
 from mesh.features.reporting.survey import Survey
 from mesh.features.tasks.review import subject_of
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import query_slices
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
@@ -51,7 +51,7 @@ class Work(TypedDict):
 
 
 async def work(context: Context, totals: WorkTotals, survey: Survey) -> Work:
-    replica, stages, slices = context.node.replica, totals.stages, TimeSlices(context.node)
+    replica, stages, slices = context.node.replica, totals.stages, query_slices(context.node)
     waiting = []
     for task in filter(survey.is_stuck, survey.tasks):
         waiting += [task] if _is_finished(context, task) else []

@@ -168,3 +168,18 @@ async def test_disconnect_ends_one_stream_and_shutdown_ends_all(
         assert await idle.answer() is None and await busy.answer() is None
         # Neither connection will end by itself, so shutdown waits for neither.
         assert trio.current_time() - started_s < calls.GRACE_S
+
+
+async def test_a_long_call_shows_its_progress_only_to_a_caller_that_asks(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.features.index.service.PROGRESS_S", 0)
+    monkeypatch.setattr("mesh.api.socket.jsonl.ACTIVITY_S", 0)
+    monkeypatch.setattr("mesh.operations.timeslice.SLICE_S", 0)
+    async with served(tmp_path) as connect:
+        caller = await connect()
+        lines = [await caller.ask({"op": "report", "progress": True})]
+        while "progress" in lines[-1]:
+            lines.append(await caller.answer())
+        *progress, response = lines
+        assert any("building the search index" in line["progress"] for line in progress)
+        assert {"progress": ""} in progress and response["data"]["tasks"] == 0
+        assert "data" in await caller.ask({"op": "report"})
