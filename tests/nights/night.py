@@ -17,6 +17,7 @@ from cli.app import App
 from mesh.worker.git.process import Git
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.mesh.worker.git.projects import ENVIRONMENT
+from tests.nights.batch import audit_batch
 from tests.nights.changed_checks import ChangedChecks
 from tests.nights.clone_setup import CloneSetup
 from tests.nights.corrections import Corrections
@@ -127,6 +128,8 @@ class Night(World):
             await self.terminate(machine)
         await self.judge.audit()
         await self.project.audit()
+        if self.options.agent:
+            await audit_batch(self)
 
     # -- the evening ----------------------------------------------------------------------------
 

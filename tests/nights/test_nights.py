@@ -11,6 +11,7 @@ from random import Random
 import pytest
 from attrs import asdict
 
+from mesh.features.index.subtrees import Where
 from mesh.worker.git.change import Change
 from tests.nights.corrections import Correction
 from tests.nights.draw import Options, Task
@@ -120,6 +121,14 @@ def test_a_lander_that_keeps_an_outdated_check_is_noticed(tmp_path, monkeypatch)
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
     night.project.is_drawn, night.project.change, night.project.at_s = True, "person", 5
     with pytest.raises(Violation, match="a landing has passed the check of the file below it"):
+        night.run()
+
+
+@pytest.mark.full
+def test_a_batch_that_displaces_the_nights_work_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.features.index.subtrees.OUTSIDE_BATCHES", Where("0"))
+    night = Night(0, tmp_path, [], route="push", agent="custom", merge=False, has_gate=False)
+    with pytest.raises(Violation, match="a batch displaces nothing"):
         night.run()
 
 
