@@ -31,11 +31,23 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     if (others := batch["failed"] + batch["retrying"] - explained) > 0:
         lines.append(f"  and {others:,} more failed: mesh list --stage failed")
     if overdue := batch["overdue"]:
-        task, age = short(overdue["task"]), span(overdue["seconds"])
-        lines.append(f"  {task} has run for {age}; to run it again: mesh release --force {task}")
+        lines += _overdue(overdue)
     if batch["failed"]:
         lines.append(f"  → mesh redrive {short(batch['under'])} --batch={shlex.quote(key)}")
     return ["", *lines]
+
+
+def _overdue(overdue: Mapping[str, Any]) -> list[str]:
+    # Older nodes send only the task that has run longest.
+    tasks, count = overdue.get("tasks", [overdue["task"]]), overdue.get("count", 1)
+    ids, age = " ".join(map(short, tasks)), span(overdue["seconds"])
+    if count == 1:
+        return [f"  {ids} has run for {age}; to run it again: mesh release --force {ids}"]
+    which = "them" if count == len(tasks) else f"the first {len(tasks)}"
+    return [
+        f"  {count:,} tasks have run far longer than the others, for up to {age}",
+        f"  to run {which} again: mesh release --force {ids}",
+    ]
 
 
 def _outlook(batch: Mapping[str, Any]) -> Iterator[str]:

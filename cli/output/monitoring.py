@@ -61,7 +61,9 @@ def health(data: list[dict[str, Any]]) -> str:
     """Render the result of each health check, with a remedy for each problem."""
     lines = []
     for check in data:
-        lines.append(f"{'ok ' if check['ok'] else 'BAD'}  {check['check']}")
+        # Older nodes do not send `has_warning`.
+        passed = "warn" if check.get("has_warning") else "ok"
+        lines.append(f"{passed if check['ok'] else 'BAD':<4} {check['check']}")
         lines += [
             f"     {one_line(problem['found'])}\n     → {one_line(problem['remedy'])}"
             for problem in check["problems"]

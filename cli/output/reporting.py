@@ -16,6 +16,7 @@ from cli.output.render import (
     truncate,
     wrap,
 )
+from mesh.core.excerpts import assertion_line
 from mesh.core.report_texts import by_machine, holds_up
 
 Task = TypeVar("Task", bound=Mapping[str, Any])
@@ -42,11 +43,12 @@ def stale_lines(view: Mapping[str, Any]) -> list[str]:
 
 
 def brief_message(text: str) -> str:
-    """Fit a message into a line. Of several lines, the last often has the error itself."""
+    """Fit a message into a line. Of several lines, an assertion or the last has the error."""
     first, *rest = [*filter(None, map(plain, text.splitlines()))] or [""]
     if len(whole := " ".join([first, *rest])) <= _MESSAGE_CHARACTERS or not rest:
         return truncate(whole, _MESSAGE_CHARACTERS)
-    return " … ".join(truncate(line, _MESSAGE_CHARACTERS // 2) for line in (first, rest[-1]))
+    error = plain(assertion_line(_COLOUR.sub("", text).partition("\n")[2]) or rest[-1])
+    return " … ".join(truncate(line, _MESSAGE_CHARACTERS // 2) for line in (first, error))
 
 
 def _lasted(wait: Mapping[str, Any]) -> str:

@@ -10,6 +10,10 @@ _FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
 _POINTER: Final = re.compile(r"[\s|~^-]*")
 _ERROR: Final = re.compile(r"(?i)error|fatal")
 _ERROR_LINES_MAX: Final = 6
+#: As pytest, unittest and Node.js, Jest, Go and Rust print it.
+_ASSERTION: Final = re.compile(
+    r"E {3,}\S|FAILED \S+ - |AssertionError\b|expect\(.*\)\.|\w+_test\.go:\d+: |assertion .*failed"
+)
 
 
 def telling_line(text: str) -> str:
@@ -19,6 +23,17 @@ def telling_line(text: str) -> str:
         return lines[-1]
     worded = [line for line in lines if not _POINTER.fullmatch(line)]
     return (list(filter(_ERROR.search, worded)) or worded or lines)[-1]
+
+
+def assertion_line(text: str) -> str | None:
+    """Return the first line of *text* in which a test runner says what it expected, if any."""
+    lines = (line.strip() for line in text.splitlines())
+    return next((line for line in lines if _ASSERTION.match(line)), None)
+
+
+def failure_line(text: str) -> str:
+    """Return the failed assertion in *text*, which a runner's summary follows, or else its end."""
+    return assertion_line(text) or telling_line(text)
 
 
 def last_lines(text: str, size: int) -> str:

@@ -8,7 +8,9 @@ The file `stopped` says why a worker gave up, until the next one starts.
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -18,6 +20,7 @@ FOLDER: Final = "workers"
 _ACTIVE: Final = ".active"
 _DRAINING: Final = ".draining"
 _STOPPED: Final = "stopped"
+_TIME_FORMAT: Final = "%Y-%m-%dT%H:%M:%SZ"
 
 
 class Registration(NamedTuple):
@@ -51,6 +54,20 @@ class Registration(NamedTuple):
         for suffix in (_ACTIVE, _DRAINING):
             with suppress(OSError):
                 self._path(suffix).unlink()
+
+
+def timed_reason(reason: str, resumes_at_s: float) -> str:
+    """Return the pause reason of a worker that knows when it resumes. Older nodes show it as is."""
+    return f"until {time.strftime(_TIME_FORMAT, time.gmtime(resumes_at_s))}: {reason}"
+
+
+def resumes_at_ms(reason: str) -> int | None:
+    """Return the time of a `timed_reason`; None for any other."""
+    try:
+        at = datetime.strptime(reason.partition(": ")[0], f"until {_TIME_FORMAT}")  # noqa: DTZ007
+    except ValueError:
+        return None
+    return 1_000 * int(at.replace(tzinfo=UTC).timestamp())
 
 
 def registrations(home: Path) -> list[Registration]:

@@ -22,14 +22,14 @@ from attrs import define, evolve, field
 from mesh.api.socket.client import RESPONSE_TIMEOUT_S
 from mesh.core.durations import span
 from mesh.core.errors import LocalError, MeshError, Unavailable
-from mesh.core.excerpts import telling_line
+from mesh.core.excerpts import failure_line, telling_line
 from mesh.core.sessions import of_process
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.limits import raise_open_files_limit
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.runs.breaker import Breaker
 from mesh.runs.outcomes import Fault, Outcome, Report, as_pairs
-from mesh.storage.worker_registry import Registration, clear_stop, record_stop
+from mesh.storage.worker_registry import Registration, clear_stop, record_stop, timed_reason
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
@@ -194,8 +194,7 @@ class Worker:
             if registration.is_draining():
                 self.connection.echo("draining: finishing the running tasks")
                 break
-            cause = self.breaker.cause or (self.reviewer.breaker.cause if self.reviewer else None)
-            reason = "" if cause is None else _last_line(cause.text) or "no reason given"
+            reason = self.pause_reason() or (self.reviewer.pause_reason() if self.reviewer else "")
             if reason != published:
                 with suppress(OSError):
                     registration.write(reason)
@@ -369,11 +368,25 @@ class Worker:
         # `mesh show` and `mesh report` prefer the running time that was recorded, too.
         usages = (call.arguments for call in report.records if call.operation == "usage_record")
         seconds = next((usage["seconds"] for usage in usages), self._clock.now() - began_s)
-        reason = _last_line(report.remark if report.outcome is Outcome.DONE else report.text, 80)
+        if report.outcome is Outcome.TASK_FAILED:
+            reason = _shortened(failure_line(report.text), 200)
+        else:
+            reason = _last_line(
+                report.remark if report.outcome is Outcome.DONE else report.text, 80
+            )
         line = (
             f"{label:<7} {task['short']}  {task['title'][:50]}  ({span(round(seconds))})  {reason}"
         )
         sender.connection.echo(line.rstrip())
+
+    def pause_reason(self) -> str:
+        """Return why this worker has paused, for the registry; empty if it has not."""
+        if (cause := self.breaker.cause) is None:
+            return ""
+        reason = _last_line(cause.text) or "no reason given"
+        if cause.reset_at_s is None:
+            return reason
+        return timed_reason(reason, min(cause.reset_at_s, self.breaker.resume_at_s))
 
     def _pause_notice(self, report: Report) -> str:
         resume_at = datetime.fromtimestamp(self.breaker.resume_at_s).astimezone()
@@ -432,5 +445,8 @@ class Worker:
 
 
 def _last_line(text: str, size: int = 200) -> str:
-    line = telling_line(text)
+    return _shortened(telling_line(text), size)
+
+
+def _shortened(line: str, size: int) -> str:
     return line if len(line) <= size else f"{line[: size - 1]}…"

@@ -161,7 +161,8 @@ async def _budgets(node: Node, _: str) -> list[Problem]:
 
 
 async def _workers(node: Node, _: str) -> list[Problem]:
-    return [*map(_problem, Waits(Context(node, is_running=True)).workers)]
+    paused = Waits(Context(node, is_running=True)).workers
+    return [_problem(found) for found in paused if found.wait["needs_person"]]
 
 
 async def _services(node: Node, _: str) -> list[Problem]:

@@ -36,6 +36,8 @@ class CheckResult(TypedDict):
 
     check: str
     ok: bool
+    #: Whether a warning of the response is about what this check covers.
+    has_warning: bool
     critical: bool
     took_ms: float
     problems: list[ProblemView]
@@ -59,6 +61,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
             {
                 "check": check.name,
                 "ok": not problems,
+                "has_warning": False,
                 "critical": check.is_critical,
                 "took_ms": round(1000 * (trio.current_time() - started_s), 1),
                 "problems": [
@@ -70,7 +73,11 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     if all(result["ok"] for result in results if result["critical"]):
         with suppress(MeshError):
             warn_of_pruning(context)
-            await warnings.add_warnings(context, expects_worker=True)
+            about_workers = await warnings.worker_warnings(context, expects_worker=True)
+            for text in (*about_workers, *await warnings.other_warnings(context)):
+                context.warn(text)
+            for result in results:
+                result["has_warning"] = result["check"] == "workers" and bool(about_workers)
     return results
 
 

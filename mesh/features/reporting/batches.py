@@ -17,7 +17,7 @@ from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import Where
 from mesh.features.index.tallies import Tally, cost_micros, scan_tallied
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import query_slices
 from mesh.worknode.batches import batch_of, cancelled_batches
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
@@ -25,6 +25,7 @@ from mesh.worknode.text import iso
 
 BATCHES_MAX: Final = 10
 _CAUSES_MAX: Final = 5
+_OVERDUE_NAMED_MAX: Final = 20
 #: The failures whose reasons are read.
 _READ_MAX: Final = 1_000
 _REASON_CHARACTERS_MAX: Final = 200
@@ -48,10 +49,16 @@ class Failures(TypedDict):
 
 
 class Overdue(TypedDict):
-    """The running task that has run longest, if that is far longer than the done ones took."""
+    """
+    The running tasks that have run far longer than the done ones took.
+
+    `task` has run longest, for `seconds`. `tasks` has the first of all `count`, in the same order.
+    """
 
     task: WorknodeRef
     seconds: int
+    count: int
+    tasks: list[WorknodeRef]
 
 
 class Progress(TypedDict):
@@ -103,8 +110,8 @@ class _Batch:
     failed: list[WorknodeId] = field(factory=list)
     retrying: list[WorknodeId] = field(factory=list)
     longest_done_ms: int = 0
-    #: The claim of the task that has been running longest.
-    oldest: tuple[int, WorknodeId] | None = None
+    #: The running tasks, each with the time of its claim.
+    running: list[tuple[int, WorknodeId]] = field(factory=list)
     ends_ms: list[int] = field(factory=list)
     micros: int | None = None
     ended_micros: int = 0
@@ -173,8 +180,7 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
         if stage is Stage.DONE and runs:
             batch.longest_done_ms = max(batch.longest_done_ms, runs[-1].used.duration_ms)
         elif stage is Stage.RUNNING and (row := node.tasks.row(task)) and row.holder:
-            claim = milliseconds(row.holder.hlc), task
-            batch.oldest = min(batch.oldest or claim, claim)
+            batch.running.append((milliseconds(row.holder.hlc), task))
 
     def count_tally(tally: Tally) -> bool:
         if batch := by_name.get((tally.parent, tally.batch)):
@@ -235,17 +241,22 @@ async def _view(context: Context, batch: _Batch) -> BatchView:
 
 
 def _overdue(context: Context, batch: _Batch) -> Overdue | None:
-    if batch.oldest is None or not batch.stages[Stage.DONE]:
+    now_ms = context.node.now().wall_ms
+    limit_ms = max(_OVERDUE_MS_MIN, _OVERDUE_FACTOR * batch.longest_done_ms)
+    claims = sorted(claim for claim in batch.running if now_ms - claim[0] >= limit_ms)
+    if not claims or not batch.stages[Stage.DONE]:
         return None
-    claimed_ms, task = batch.oldest
-    age_ms = context.node.now().wall_ms - claimed_ms
-    if age_ms < max(_OVERDUE_MS_MIN, _OVERDUE_FACTOR * batch.longest_done_ms):
-        return None
-    return {"task": reference(context.node.replica, task), "seconds": age_ms // 1_000}
+    tasks = [reference(context.node.replica, task) for _, task in claims[:_OVERDUE_NAMED_MAX]]
+    seconds = (now_ms - claims[0][0]) // 1_000
+    return {"task": tasks[0], "seconds": seconds, "count": len(claims), "tasks": tasks}
 
 
 async def _failures(context: Context, tasks: list[WorknodeId]) -> list[Failures]:
-    replica, slices, groups = context.node.replica, TimeSlices(context.node), dict[str, Failures]()
+    replica, slices, groups = (
+        context.node.replica,
+        query_slices(context.node),
+        dict[str, Failures](),
+    )
     for task in tasks[:_READ_MAX]:
         first_line = (standing_failure(replica, task) or "no reason was given").partition("\n")[0]
         reason = first_line[:_REASON_CHARACTERS_MAX]

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from capability.ids import WorknodeId
-from mesh.core.excerpts import telling_line
+from mesh.core.excerpts import failure_line
 from mesh.core.waits import Wait, new_wait
 from mesh.core.workers import TARGET_FAILING, environment_hint
 from mesh.features.agents.questions import is_question_alert
@@ -25,11 +25,12 @@ from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.slowed_workers import slowed_workers
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import HELD, KINDS, Found, Waits, target_subject
+from mesh.features.tasks.mapped_tasks import children_left_open
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.operations.timeslice import query_slices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.worknode.batches import batch_of, first_with_displaced
-from mesh.worknode.names import WorknodeRef, is_archived, reference
+from mesh.worknode.names import WorknodeRef, is_archived, reference, short_id
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, iso
 
@@ -53,11 +54,13 @@ _INCIDENTS: Final = {
     "late_answer": "an answer came too late: its run had gone on with a timeout or another answer",
     "discarded_yes": "two runs may have acted on a yes, as on both sides of a partition",
     "steps_mixed": "a resumed run may have repeated a step, or given its result to another call",
+    "stray_handler": "done with no change: a Python `serve` without `under` took a coding task",
 }
 _CHECK_EFFECTS: Final = "check its effects with mesh show TASK; then mesh comment TASK TEXT"
 _HINTS: Final = {
     "discarded_yes": _CHECK_EFFECTS,
     "steps_mixed": _CHECK_EFFECTS,
+    "stray_handler": "pass `under` to serve; then mesh reopen TASK, or mesh comment TASK TEXT",
     "left_out": "see mesh show TASK; then mesh reopen TASK to add it, or mesh comment TASK TEXT",
     "built_twice": "see mesh show TASK; then revert a subtask, or mesh comment TASK TEXT",
 }
@@ -109,7 +112,7 @@ async def causes(
     looked at, so that the cost is not O(open tasks). *for_alerts* also leaves out the deliveries of
     a moving queue, which can only have causes that raise no alert.
     """
-    node, slices = context.node, TimeSlices(context.node)
+    node, slices = context.node, query_slices(context.node)
     await refresh_backlog(node, slices)
     groups, is_inside = _Groups(), inside(node.replica.store, root)
     waits = survey.waits if survey else Waits(context)
@@ -139,6 +142,8 @@ async def causes(
         found = survey.found.get(task) if survey else waits.of(task)
         if found and found.wait["code"] not in _ROUTINE:
             groups.add(found, task)
+        if found and found.wait["code"] == "failed":
+            groups.add_children(context, task)
         await slices.next()
     found_causes = [
         cause
@@ -169,7 +174,7 @@ async def _name_tasks(
     context: Context, cause: Cause, members: dict[WorknodeId, str], survey: Survey | None
 ) -> None:
     """Fill in those of a cause's tasks that hold up most, in their order of urgency."""
-    held, slices = dict[WorknodeId, int](), TimeSlices(context.node)
+    held, slices = dict[WorknodeId, int](), query_slices(context.node)
     batches: dict[WorknodeId, str] = {}
     for task in members:
         if batch := batch_of(context.node.replica, task):
@@ -232,7 +237,7 @@ def _unpublished_commits(context: Context) -> Iterator[Found]:
 
 
 def _details(finding: Finding) -> str:
-    last_line = telling_line(finding["output"])[:200]
+    last_line = failure_line(finding["output"])[:200]
     return f" ({finding['command']})" + (f": {last_line}" if last_line else "")
 
 
@@ -246,6 +251,16 @@ class _Groups:
         for found in problems:
             self.add(found, None)
 
+    def add_children(self, context: Context, coordinator: WorknodeId) -> None:
+        """Add the children of `task.map` that go on, if their *coordinator* has failed."""
+        for child in children_left_open(context, coordinator):
+            short = short_id(context.node.replica, coordinator)
+            message = f"task {short} has failed, and the children that it waited for go on"
+            hint = f"to cancel them with it: mesh cancel {short}"
+            self.add(
+                Found(new_wait("open_children", message, hint, needs_person=False), short), child
+            )
+
     def add(self, found: Found, task: WorknodeId | None) -> None:
         wait, code = found.wait, found.wait["code"]
         if not wait["hint"] and not wait["needs_person"] and not found.subject:
@@ -257,7 +272,10 @@ class _Groups:
                 **wait, key=key, is_alert=False, count=0, holds_up=None, tasks=[]
             )
             if code in KINDS:
-                cause["message"], cause["hint"] = KINDS[code][0], KINDS[code][1].format(task="TASK")
+                cause["message"] = KINDS[code][0]
+                # The waits of one subject have a next step of their own, or need none.
+                if not found.subject:
+                    cause["hint"] = KINDS[code][1].format(task="TASK")
             cause["message"] = _shortened(cause["message"])
         cause["needs_person"] |= wait["needs_person"]
         cause["since"] = min(filter(None, (cause["since"], wait["since"])), default=None)

@@ -23,9 +23,10 @@ from mesh.features.landing.corrections import missed_corrections, missed_rejecti
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
 from mesh.features.tasks.rival_plans import built_twice
+from mesh.features.tasks.stray_handlers import empty_stray_results
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import query_slices
 from mesh.replica.replica import Replica
 from mesh.worknode import withdrawals
 from mesh.worknode.bookkeeping import RESPONSES
@@ -56,6 +57,7 @@ _CODES: Final = frozenset(
         "late_answer",
         "discarded_yes",
         "steps_mixed",
+        "stray_handler",
     }
 )
 _RECENT: Final = f"""
@@ -89,7 +91,7 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
     node = context.node
     # The monitor of an embedded node is no reason to build an index.
     index = await index_for(context) if context.operation or index_of(node).exists else None
-    known, slices = node.services.get(_Known), TimeSlices(node)
+    known, slices = node.services.get(_Known), query_slices(node)
 
     @cache
     def withdrawn(parent: WorknodeId) -> tuple[object, ...]:
@@ -99,16 +101,22 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
         notes = (withdrawals.note_stamps(store, item) for item in lineage(store, parent))
         return stopped, *notes, *withdrawals.archivings(store, parent).values()
 
-    @cache
     def message_count(item: WorknodeId) -> int:
         return len(task_messages(node.replica.store, item))
+
+    @cache
+    def inherited_count(parent: WorknodeId) -> int:
+        return sum(map(message_count, lineage(node.replica.store, parent)))
 
     if index is not None:
         known.forget_changed(node.replica.store)
         flags = {}
         for task, parent in await _recent(index):
-            messages = sum(map(message_count, (task, *lineage(node.replica.store, parent))))
-            key = task, messages, (*withdrawn(parent), *built_twice(node.replica.store, task))
+            store = node.replica.store
+            # Most tasks have no subtasks, and so need not be read from the disk.
+            rivals = built_twice(store, task) if store.tree.family(task) else ()
+            messages = message_count(task) + inherited_count(parent)
+            key = task, messages, (*withdrawn(parent), *rivals)
             flags[key] = known.flags[key] if key in known.flags else unhandled(node.replica, task)
             await slices.next()
             await node.settled()
@@ -125,7 +133,7 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
 
 async def _recent(index: Index) -> list[tuple[WorknodeId, WorknodeId]]:
     """Return the latest completed tasks with their parents, and those that batches displace."""
-    node, slices = index.node, TimeSlices(index.node)
+    node, slices = index.node, query_slices(index.node)
     since_ms = node.now().wall_ms - INCIDENT_MS
     latest = index.rows(_RECENT, since_ms)
     if len(latest) < LOOKED_AT_MAX:
@@ -177,6 +185,7 @@ def _events(replica: Replica, task: WorknodeId) -> list[int]:
     missed += [it.hlc for it in missed_rejections(replica, task)]
     missed += built_twice(store, task).values()
     missed += [hlc for hlc, _ in left_out_of(replica, task)]
+    missed += empty_stray_results(replica, task)
     missed += withdrawals.missed_archivings(store, task)
     missed += withdrawals.missed_cancellations(store, task)
     if history.completion is None or not (missed or history.landing):

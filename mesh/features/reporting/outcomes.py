@@ -25,6 +25,7 @@ from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.reruns import was_cut_off
 from mesh.features.tasks.rival_plans import built_twice
 from mesh.features.tasks.step_questions import discarded_yeses, late_answers
+from mesh.features.tasks.stray_handlers import empty_stray_results
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of
@@ -71,6 +72,7 @@ class Flag(TypedDict):
         "late_answer",
         "discarded_yes",
         "steps_mixed",
+        "stray_handler",
     ]
     message: str
 
@@ -251,6 +253,11 @@ def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
         yield {
             "code": "instructions_changed",
             "message": "instructions changed: its agent did not see a person's correction",
+        }
+    if empty_stray_results(replica, task_id):
+        yield {
+            "code": "stray_handler",
+            "message": "no change: a Python handler took this coding task, and committed nothing",
         }
     for _, text in left_out_of(replica, task_id):
         yield {"code": "left_out", "message": f"left out: {text}"}

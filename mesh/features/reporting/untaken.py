@@ -5,18 +5,16 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
 from mesh.features.agents.assignment import assignees
 from mesh.features.files.reach import out_of_reach
 from mesh.features.landing.waits import LASTING_MS
 from mesh.features.runs.takers import Takers
-from mesh.features.tasks.eligibility import REPOSITORY
+from mesh.features.tasks.stray_handlers import linked_project
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import checked_task, lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import WaitReason
-from mesh.worknode.reading import read_fields
 from mesh.worknode.view import kind_of
 
 #: By code: the heading of the list, and the next step.
@@ -79,5 +77,4 @@ def file_away(context: Context, item: WorknodeId) -> Untaken | None:
 
 
 def _is_linked(replica: Replica, item: WorknodeId) -> bool:
-    path = lineage(replica.store, item)
-    return any(read_fields(replica, above).register(NS_PLAIN, REPOSITORY) for above in path)
+    return linked_project(replica, item) is not None

@@ -19,6 +19,7 @@ from mesh.features.agents.claim_views import (
     standing_failure,
 )
 from mesh.features.agents.questions import questions_of
+from mesh.features.landing.presence import presences
 from mesh.features.landing.records import target_of
 from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
@@ -40,11 +41,13 @@ from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.hard_budgets import whole_limits
 from mesh.features.tasks.instructions import conflicting_fields
+from mesh.features.tasks.mapped_tasks import open_children_note
 from mesh.features.tasks.pacing import ReachedRates
 from mesh.features.tasks.precedence import work_ahead
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
 from mesh.operations.context import Context
+from mesh.storage.worker_registry import resumes_at_ms
 from mesh.worknode import stops
 from mesh.worknode.backlog import landing_obstacle
 from mesh.worknode.delivery import ATTESTED
@@ -52,10 +55,12 @@ from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_text, iso
+from mesh.worknode.text import id_bytes, id_text, iso
 
 #: A lander that has had a delivery this long probably hangs. A guess: above most checks' limits.
 STALLED_MS: Final = 3 * 3_600_000
+#: After its usage limit has reset, a worker counts as paused until a run has succeeded. A guess.
+_RESUMING_MS: Final = 3_600_000
 HELD: Final = "held"
 APART: Final = "apart"
 _BEFORE_A_RUN: Final = frozenset({Stage.WAITING, Stage.READY, Stage.RUNNING, Stage.REVIEW})
@@ -123,6 +128,28 @@ class Found(NamedTuple):
 
 def target_subject(repository: str | None, branch: str) -> str:
     return f"{branch} {repository or ''}"
+
+
+def _pauses(node_id: str, machine: str, reasons: list[str], now_ms: int) -> Iterator[Found]:
+    """Describe a machine's paused workers. Those that know when they resume need no person."""
+
+    def who(count: int) -> str:
+        return f"a worker on {machine} has" if count == 1 else f"{count} workers on {machine} have"
+
+    timed = [it for it in reasons if now_ms < (resumes_at_ms(it) or 0) + _RESUMING_MS]
+    if others := [it for it in reasons if it not in timed]:
+        message = f"{who(len(others))} paused: {'; '.join(dict.fromkeys(others))}"
+        hint = "fix its command, login or quota; it resumes by itself"
+        yield Found({**new_wait("worker_paused", message, hint), "by": machine}, node_id)
+    if timed:
+        message = f"{who(len(timed))} paused {'; '.join(dict.fromkeys(timed))}"
+        wait = new_wait("worker_paused", message, "", needs_person=False)
+        yield Found({**wait, "by": machine}, f"{node_id} limit")
+
+
+def _served(found: Found) -> Found:
+    """Drop the advice to start a worker, since a running one does the work or will do it."""
+    return Found({**found.wait, "hint": "", "needs_person": False}, "served")
 
 
 class Waits:
@@ -232,15 +259,12 @@ class Waits:
     @cached_property
     def workers(self) -> list[Found]:
         """The paused workers. Their errors may quote any task, so a subtree's token sees none."""
-        return list(self._workers()) if self._context.can_see(self._replica.store.root) else []
+        found = self._workers() if self._context.can_see(self._replica.store.root) else ()
+        return sorted(found, key=lambda it: not it.wait["needs_person"])
 
     def _workers(self) -> Iterator[Found]:
         for node_id, machine, reasons in paused_machines(self._context):
-            who = f"{len(reasons)} workers on {machine} have"
-            who = f"a worker on {machine} has" if len(reasons) == 1 else who
-            message = f"{who} paused: {'; '.join(dict.fromkeys(reasons))}"
-            hint = "fix its command, login or quota; it resumes by itself"
-            yield Found({**new_wait("worker_paused", message, hint), "by": machine}, node_id)
+            yield from _pauses(node_id, machine, reasons, self._context.node.now().wall_ms)
         for node_id, machine, reasons in machines_with_held_jobs(self._context):
             message = f"a worker on {machine} is stuck: {'; '.join(dict.fromkeys(reasons))}"
             hint = "restart its program, and give the handler's calls a timeout"
@@ -272,6 +296,8 @@ class Waits:
         away = filter(None, map(self._file_away, lineage(self._replica.store, task)))
         special = self._special(task)
         found = next(away, None) or untaken(self._context, self._takers, task)
+        if special and found is None and self._takers.has_taker(task):
+            return _served(special)
         if found is None or is_settling(self._context, task):
             return special
         # The wait of a goal or a revert already names the worker that it needs.
@@ -287,7 +313,18 @@ class Waits:
         code, why = "revert_returned", "it has come back, and no agent has taken it"
         if is_unprepared_revert(self._replica, task):
             code, why = "revert", "no lander has made its commit"
-        return self._own(code, task, why, needs_person=now_ms - row.since_ms > LASTING_MS)
+        is_lasting = now_ms - row.since_ms > LASTING_MS
+        found = self._own(code, task, why, needs_person=is_lasting)
+        # A lander that has not made the commit after all this time is failing.
+        is_landers_turn = code == "revert" and not is_lasting
+        return _served(found) if is_landers_turn and self._has_lander(task) else found
+
+    def _has_lander(self, task: WorknodeId) -> bool:
+        original = original_of(self._replica, task)
+        reverted = id_bytes(original["task"]) if original else None
+        target = target_of(self._replica, reverted) if reverted else None
+        landers = presences(self._context, task, target) if target else ()
+        return any(lander.is_running for lander in landers)
 
     def _unplanned(self, task: WorknodeId) -> Found | None:
         row = self._context.node.tasks.row(task)
@@ -311,7 +348,10 @@ class Waits:
             if goes_to_planner(self._context.node, task):
                 return self._own("replanning", task, failure or why, needs_person=False)
             is_expired = obstacle.reason is WaitReason.EXPIRED
-            return self._own("failed", task, why if is_expired or not failure else failure)
+            failed = self._own("failed", task, why if is_expired or not failure else failure)
+            if children := open_children_note(self._context, task):
+                failed.wait["hint"] += f"; {children}"
+            return failed
         if stage is Stage.PAUSED and (goal := proposing_goal(self._context, task)):
             short = short_id(self._replica, goal)
             why = f"the breakdown of {short} is not approved yet"
@@ -387,7 +427,10 @@ class Waits:
             code = "agent_review" if review_gates(context, task) else "validation"
             if is_idle and (unfunded := self._unfunded_check(task, code, iso(since_ms))):
                 return unfunded
-            return self._own(code, task, why, needs_person=is_stalled, since=iso(since_ms))
+            found = self._own(code, task, why, needs_person=is_stalled, since=iso(since_ms))
+            due = (check for check in checks if is_check_due(self._replica, check, task))
+            is_served = not is_idle or any(map(self._takers.has_reviewer, due))
+            return _served(found) if is_served else found
         if delivery.hold is not None and delivery.hold.missing:
             return self._own(HELD, task, delivery.hold.reason, since=iso(since_ms))
         why = f"delivered by {delivery.document.get('by')}, and not yet approved"
@@ -400,7 +443,8 @@ class Waits:
             if found is not None and found.wait["code"] in {"budget", "whole_budget"}:
                 short, wait = short_id(self._replica, check), found.wait
                 why = f"its review, task {short}, cannot run: {wait['message']}"
-                return Found(new_wait(code, why, wait["hint"], needs_person=False, since=since))
+                unfunded = new_wait(code, why, wait["hint"], needs_person=False, since=since)
+                return Found(unfunded, "unfunded")
         return None
 
     def _own(

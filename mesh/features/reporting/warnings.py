@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from itertools import islice
 from typing import Final
 
+from capability.ids import WorknodeId
 from mesh.core.workers import disputed_key
 from mesh.features.landing.pull_requests import record_of
 from mesh.features.reporting.setup_needed import WARNINGS, setup_needed
 from mesh.features.reporting.slowed_workers import slowed_workers
+from mesh.features.reporting.suspended_triggers import suspension_warnings
 from mesh.features.reporting.untaken import UNTAKEN
 from mesh.features.reporting.waits import Waits
 from mesh.operations.args import WarningsArgs
@@ -19,41 +22,54 @@ from mesh.worknode.stage import Stage
 
 #: The most urgent tasks of each stage that are looked at, since probes call this often.
 _LOOKED_AT_MAX: Final = 200
+_NAMED_MAX: Final = 5
 
 
 async def warn(context: Context, _: WarningsArgs) -> list[str]:
-    return await add_warnings(context, expects_worker=False)
+    texts = [*await worker_warnings(context, expects_worker=False), *await other_warnings(context)]
+    for text in texts:
+        context.warn(text)
+    return texts
 
 
-async def add_warnings(context: Context, *, expects_worker: bool) -> list[str]:
+async def worker_warnings(context: Context, *, expects_worker: bool) -> list[str]:
     """
-    Add a warning for each cause to the response, and return them.
+    Name the limits that hold workers back, and the ready tasks that no worker takes.
 
     With *expects_worker*, a missing one is named at once: the caller may be about to leave.
     """
     node = context.node
     await refresh_backlog(node, TimeSlices(node))
-    replica, waits = node.replica, Waits(context)
-    texts = [f"{it.wait['message']}; {it.wait['hint']}" for it in setup_needed(context, *WARNINGS)]
-    first: dict[str, str] = {}
+    waits = Waits(context)
+    texts = [it.wait["message"] for it in waits.workers if not it.wait["needs_person"]]
+    texts += (f"{it.wait['message']}; {it.wait['hint']}" for it in slowed_workers(context))
+    untaken: defaultdict[str, list[WorknodeId]] = defaultdict(list)
+    reasons: dict[str, str] = {}
     for task in list(islice(node.tasks.ready(node.now().wall_ms), _LOOKED_AT_MAX)):
         found = waits.of(task) if context.can_see(task) else None
         if found and (wait := found.wait)["code"] in UNTAKEN and wait["needs_person"]:
-            text = (
-                f"task {short_id(replica, task)} is ready, but {wait['message']}; see mesh report"
-            )
-            first.setdefault(wait["code"], text)
-        elif found and expects_worker and "no_worker" not in first and waits.lacks_worker(task):
-            first["no_worker"] = (
-                f"task {short_id(replica, task)} is ready, but no worker is running for its "
-                f"project; {UNTAKEN['no_worker'][1]}"
-            )
-    texts += first.values()
-    texts += (f"{it.wait['message']}; {it.wait['hint']}" for it in slowed_workers(context))
+            code, why = wait["code"], f"{wait['message']}; see mesh report"
+        elif found and expects_worker and waits.lacks_worker(task):
+            code = "no_worker"
+            why = f"no worker is running for its project; {UNTAKEN[code][1]}"
+        else:
+            continue
+        untaken[code].append(task)
+        reasons.setdefault(code, why)
+    for code, tasks in untaken.items():
+        first, *others = (short_id(node.replica, task) for task in tasks[:_NAMED_MAX])
+        more = " and more" if len(tasks) > _NAMED_MAX else ""
+        likewise = f" (like {', '.join(others)}{more})" if others else ""
+        texts.append(f"task {first} is ready{likewise}, but {reasons[code]}")
+    return texts
+
+
+async def other_warnings(context: Context) -> list[str]:
+    texts = [f"{it.wait['message']}; {it.wait['hint']}" for it in setup_needed(context, *WARNINGS)]
+    texts += await suspension_warnings(context)
+    node, replica = context.node, context.node.replica
     for task in filter(context.can_see, node.tasks.parked(Stage.LANDING)[:_LOOKED_AT_MAX]):
         pull = record_of(replica, task)
         if pull and pull["needs_person"] and disputed_key(pull["head"] or "") in pull["seen"]:
             texts.append(f"pull request {pull['url']} {pull['waits']}")
-    for text in texts:
-        context.warn(text)
     return texts

@@ -7,7 +7,7 @@ writes when a worker pauses or resumes, and seldom when only the reason changes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from capability.ids import NodeKey
@@ -20,7 +20,7 @@ from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.storage.loop_registry import loop_registrations
-from mesh.storage.worker_registry import Stop, last_stop, registrations
+from mesh.storage.worker_registry import Stop, last_stop, registrations, resumes_at_ms
 from mesh.worknode.node_profile import has_left, profile_id
 from mesh.worknode.reading import read_fields
 
@@ -73,8 +73,13 @@ async def _publish_reasons(node: Node, field: str) -> None:
         return
     profile = read_fields(replica, profile_id(replica.store.root, node.node_key))
     is_recent = node.now().wall_ms - milliseconds(profile.stamp(NS_SELF, field)) < REWORD_MS
-    if not (is_recent and isinstance(published, dict) and own.keys() == published.keys()):
+    if not (is_recent and isinstance(published, dict) and _ends(own) == _ends(published)):
         await node.submit(profile_writes(replica, field, own or None, node_name=node.name))
+
+
+def _ends(reasons: Mapping[str, object]) -> dict[str, int | None]:
+    """Return when each worker resumes, if that is known."""
+    return {worker: resumes_at_ms(str(reason)) for worker, reason in reasons.items()}
 
 
 def paused_count(node: Node, author: NodeKey) -> int:

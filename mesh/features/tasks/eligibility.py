@@ -305,13 +305,16 @@ class Eligibility:
         is_validator = only_checks or VALIDATE in (self._skills or ())
         if not is_validator:
             return Obstacle(WaitReason.ROLE, "is a validation task, for validators only")
-        if not permission_filter(context, APPROVE)(checked):
+        if not self._may_approve(checked):
             return Obstacle(WaitReason.ROLE, "is a validation task, and you lack APPROVE on it")
         if is_own_delivery(context, checked):
             return Obstacle(WaitReason.OWN_DELIVERY, "validates work that you submitted yourself")
         if not self.task_filter.runs_agent and review_gates(context, checked):
             return Obstacle(WaitReason.ROLE, "is a review, for `mesh work --checks --agent`")
         return None
+
+    def _may_approve(self, task_id: WorknodeId) -> bool:
+        return permission_filter(self.context, APPROVE)(task_id)
 
     def _repository(self, task_id: WorknodeId) -> Obstacle | None:
         replica, own = self.context.node.replica, self.task_filter.repository

@@ -18,11 +18,13 @@ from mesh.features.tasks.claim_outcomes import is_called_off
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.writer import REASON
 from mesh.worknode.made_tasks import has_mapped, mapped_tasks
+from mesh.worknode.names import short_id
 from mesh.worknode.reading import register
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.steps import era_of
 
 _PASSED_ON: Final = "the task that waited for it was cancelled"
+_NAMED_MAX: Final = 3
 
 
 def _stage(context: Context, task: WorknodeId) -> Stage | None:
@@ -60,3 +62,25 @@ def failed_children(context: Context, task: WorknodeId) -> list[WorknodeId]:
     record = replica.store.worknodes[task]
     children = mapped_tasks(record, era_of(replica, task)) if has_mapped(record) else []
     return [child for child in children if _stage(context, child) is Stage.FAILED]
+
+
+def children_left_open(context: Context, task: WorknodeId) -> list[WorknodeId]:
+    """Return the children that go on although *task* has failed, and will not be retried."""
+    record = context.node.replica.store.worknodes.get(task)
+    if record is None or not has_mapped(record) or _stage(context, task) is not Stage.FAILED:
+        return []
+    children = filter(context.can_see, mapped_tasks(record))
+    return [it for it in children if _stage(context, it) not in {None, *END_STAGES.values()}]
+
+
+def open_children_note(context: Context, task: WorknodeId) -> str | None:
+    """Name the children that a failed *task* has left open, and the command that cancels them."""
+    if not (children := children_left_open(context, task)):
+        return None
+    replica = context.node.replica
+    names = ", ".join(short_id(replica, child) for child in children[:_NAMED_MAX])
+    more = f" and {len(children) - _NAMED_MAX:,} more" if len(children) > _NAMED_MAX else ""
+    return (
+        f"its open children go on ({names}{more}); "
+        f"to cancel them with it: mesh cancel {short_id(replica, task)}"
+    )

@@ -11,6 +11,7 @@ from attrs import define, field
 
 from mesh.core.checks import OldCheck, OldTests
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable
+from mesh.core.excerpts import assertion_line
 from mesh.runs.outcomes import Call, as_pairs
 from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
@@ -486,7 +487,9 @@ class TurnRunner:
                     "failed_check": ending.failed_check or None,
                 }
                 client.call("landing_reject", {**self._task, "commit": delivered, **why})
-                client.echo(f"returned {self._name}  {reason.splitlines()[0].rstrip(':')}")
+                assertion = assertion_line(reason) if ending.failed_check else None
+                details = f": {assertion:.200}" if assertion else ""
+                client.echo(f"returned {self._name}  {reason.splitlines()[0].rstrip(':')}{details}")
                 return "returned"
             case _:
                 assert_never(ending)

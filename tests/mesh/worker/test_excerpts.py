@@ -2,7 +2,10 @@
 
 from random import Random
 
-from mesh.core.excerpts import last_lines, telling_line
+import pytest
+
+from cli.output.reporting import brief_message
+from mesh.core.excerpts import failure_line, last_lines, telling_line
 from mesh.runs.breaker import signature
 from mesh.worker.plain import REASON_CHARACTERS_MAX, OutputEnds
 
@@ -40,3 +43,21 @@ def test_the_telling_line_is_the_last_one_if_that_has_words():
         lines = random.choices(("error: x", "words", "^", "|^~", ""), k=random.randint(1, 12))
         line = telling_line("\n".join(lines))
         assert line == lines[-1] if lines[-1][:1].isalpha() else line in lines
+
+
+@pytest.mark.parametrize(
+    ("assertion", "summary"),
+    [
+        ("E       assert 3 == 4", "1 failed, 2 passed in 0.03s"),
+        ("FAILED tests/test_cart.py::test_total - assert 3 == 4", "make: *** [test] Error 1"),
+        ("AssertionError: 3 != 4", "FAILED (failures=1)"),
+        ("expect(received).toBe(expected)", "Time: 0.4 s"),
+        ("cart_test.go:12: got 3, want 4", "FAIL"),
+        ("assertion `left == right` failed", "error: test failed, to rerun pass `--lib`"),
+    ],
+)
+def test_a_failure_is_told_by_its_assertion_and_not_by_the_summary(assertion, summary):
+    output = f"`make test` exited with 1:\n{'collecting … ' * 30}\n    {assertion}\n{summary}"
+    assert failure_line(output) == assertion
+    assert brief_message(output).endswith(" ".join(assertion.split()))
+    assert failure_line(f"Errors follow\n{summary}") == summary

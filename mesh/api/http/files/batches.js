@@ -26,6 +26,8 @@ function batch(one) {
       failed > 0 && `, ${failed.toLocaleString()} failed`, one.retrying > 0 && `, ${one.retrying.toLocaleString()} being retried`, cancelled > 0 && `, ${cancelled.toLocaleString()} cancelled`),
     h('p.meta', {}, outlook(one)),
     one.overdue && h('p.failure', {}, taskLink(one.overdue.task), ` has run for ${duration(one.overdue.seconds)}, far longer than the others`),
+    one.overdue?.count > 1 && h('p.affected', {}, h('span.meta', {}, 'So have'), one.overdue.tasks.slice(1).map((task) => taskLink(task)),
+      one.overdue.count > one.overdue.tasks.length && h('span.meta', {}, `and ${(one.overdue.count - one.overdue.tasks.length).toLocaleString()} more`)),
     done + failed > 0 && progressChart(one),
     failures.map(({ count, reason, task }) => h('p.failure', {}, h('b', {}, `${count.toLocaleString()} × `), reason, ' ', taskLink(task))),
     unexplained > 0 && h('p.meta', {}, `and ${unexplained.toLocaleString()} more failed`));

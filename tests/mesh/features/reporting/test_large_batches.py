@@ -206,3 +206,17 @@ async def test_show_reads_the_children_of_a_large_parent_once(anna, monkeypatch,
     assert len({child for _, child in read}) <= 3
     await anna.do("archive", node=shown["files"][0]["id"])
     assert (await anna.do("show", node=parent))["files"] == []
+
+
+async def test_the_report_names_every_task_that_is_stranded(anna, monkeypatch):
+    monkeypatch.setattr(batches, "_OVERDUE_MS_MIN", 0)
+    monkeypatch.setattr(batches, "_OVERDUE_FACTOR", 0)
+    await run_batch(anna, 1)
+    stranded = [await anna.new("stranded", batch="reviews") for _ in range(3)]
+    for task in stranded:
+        await anna.do("claim", "bot", node=task)
+    report = await anna.do("report")
+    overdue = report["batches"][0]["overdue"]
+    assert (overdue["count"], {task["id"] for task in overdue["tasks"]}) == (3, set(stranded))
+    shorts = " ".join(task["short"] for task in overdue["tasks"])
+    assert f"mesh release --force {shorts}" in query.report(report)

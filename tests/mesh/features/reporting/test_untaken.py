@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from urllib.error import URLError
 
 import pytest
 
 from cli.daemon.worker_service import ServiceFiles
+from cli.output import monitoring
 from mesh.core.workers import job_session
 from mesh.features.files import reach
 from mesh.features.monitoring import channels
 from mesh.features.reporting import setup_needed
-from mesh.features.runs import claim_reaper, takers
+from mesh.features.runs import claim_reaper, paused_workers, takers
 from mesh.observe.processes import identity
-from mesh.storage.worker_registry import Registration
+from mesh.storage.worker_registry import Registration, timed_reason
 from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.reporting.deliveries import problems
 
 REPOSITORY = "a" * 40
 
@@ -163,3 +166,95 @@ async def test_a_stopped_agent_no_longer_counts_on_another_machine(tmp_path, mon
             await until(lambda: not beat().idle)
             await mesh.agree(anna, ben)
         assert await wait_of(anna, task) == ("no_worker", False)
+
+
+async def advice(member, code):
+    causes = [it for it in (await member.do("report"))["causes"] if it["code"] == code]
+    return [(cause["count"], cause["needs_person"], cause["hint"]) for cause in causes]
+
+
+async def test_no_machine_is_told_to_start_a_worker_that_is_running(tmp_path, monkeypatch):
+    monkeypatch.setattr(takers, "PUBLISH_AFTER_MS", 0)
+    async with mesh_of(tmp_path) as mesh:
+        anna, project = mesh.anna, await linked(mesh.anna)
+        ben, process = await mesh.join("ben"), identity(os.getpid())
+        wanted = {"under": project, "repository": REPOSITORY, "runs_agent": True}
+
+        async def start_job(**more):
+            # While the project is paused, a job asks for work and gets none, as if it were busy.
+            await anna.do("pause", node=project)
+            await anna.do("worker_claim", job_session(1, process, ""), **wanted, **more)
+            await anna.do("resume", node=project)
+            await takers.publish(anna.node)
+            await mesh.agree(anna, ben)
+
+        await anna.do("gate_add", name="tests", run="make test", on=project)
+        await anna.new("goal", under=project, breakdown=True)
+        task = await anna.new("cart", under=project)
+        await anna.do("claim", "agent", node=task)
+        await anna.do("done", "agent", node=task)
+        for code in ("goal", "validation"):
+            assert "mesh work" in (await advice(anna, code))[0][2]
+        await start_job()
+        for member in (anna, ben):
+            assert await advice(member, "goal") == [(1, False, "")]
+            assert "mesh work" in (await advice(member, "validation"))[0][2]
+        await start_job(checks=True)
+        for member in (anna, ben):
+            assert await advice(member, "validation") == [(1, False, "")]
+
+
+async def test_a_usage_limit_needs_a_person_only_if_its_reset_is_unknown_or_long_past(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        await anna.new("cart")
+        worker, now_s = Registration(anna.node.home.path, identity(os.getpid())), time.time()
+        for resumes_at_s, needs_person in ((None, True), (now_s + 60, False), (now_s - 9e3, True)):
+            reason = timed_reason("limit: hit", resumes_at_s) if resumes_at_s else "limit: hit"
+            worker.write(reason)
+            await paused_workers.publish(anna.node)
+            await mesh.agree(anna, ben)
+            for member in (anna, ben):
+                report = await member.do("report")
+                (cause,) = report["causes"]
+                assert (cause["needs_person"], bool(cause["hint"])) == (needs_person, needs_person)
+                assert reason in cause["message"]
+                assert bool(await problems(member, "workers")) == needs_person
+
+
+async def test_health_does_not_call_the_workers_ok_beside_a_warning_about_them(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        assert "ok   workers" in monitoring.health(await anna.do("health"))
+        project = await linked(anna)
+        tasks = [await anna.new(title, under=project) for title in ("cart", "total")]
+        checks = await anna.do("health")
+        assert "warn workers" in monitoring.health(checks) and all(it["ok"] for it in checks)
+        assert all(task[:8] in anna.context.warnings[-1] for task in tasks)
+
+
+async def test_a_handler_that_strays_into_a_coding_project_is_warned_and_flagged(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, project = mesh.anna, await linked(mesh.anna)
+
+        async def serve(title, end="done", *, where=project, batch=None, **wanted):
+            task = await anna.new(title, under=where, batch=batch)
+            anna.context.warnings.clear()
+            taken = await anna.do("loop_take", "bot", handler=True, **wanted)
+            assert [it["id"] for it in taken["tasks"]] == [task]
+            await anna.do(end, "bot", node=task)
+            return task, len(anna.context.warnings)
+
+        assert (await serve("Complaint", where=None))[1] == 0
+        assert (await serve("On purpose", under=project))[1] == 0
+        stray, warnings = await serve("Add an endpoint")
+        assert warnings == 1 and "under=" in anna.context.warnings[0]
+        assert (await serve("Mapped", batch="reviews"))[1] == 0
+        given_back, _ = await serve("Done by an agent", "release")
+        await anna.do("claim", "agent", node=given_back)
+        await anna.do("done", "agent", node=given_back)
+        (cause,) = (await anna.do("report"))["causes"]
+        assert (cause["code"], cause["needs_person"]) == ("stray_handler", True)
+        assert [task["id"] for task in cause["tasks"]] == [stray]
+        await anna.do("comment", node=stray, text="That is fine.")
+        assert (await anna.do("report"))["causes"] == []
