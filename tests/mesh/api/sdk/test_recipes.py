@@ -182,7 +182,7 @@ def test_the_readmes_agent_pays_after_its_approval(tmp_path):
     with python("-u", "-c", readme_program("refunds.py"), stdout=subprocess.PIPE) as agent:
         wait_until(has_asked, "the question")
         with mesh.connect(home=tmp_path / "desk") as m:
-            m.answer("/Complaint", "yes")
+            m.answer("/Refunds/Complaint", "yes")
         assert agent.stdout.readline() == "Refunded $30\n"
 
 
@@ -196,7 +196,8 @@ def test_the_agents_program_runs_as_the_guide_says(tmp_path, monkeypatch):
         with python("-c", program):
             wait_until(lambda: is_listening_at("desk"), "the node")
             with mesh.connect(home="desk", session="ana") as ana:
-                task = ana.create("Complaint", input="Order 17 has arrived broken")
+                swarm = ana.create("Support", kind="swarm", key="support")
+                task = ana.create("Complaint", under=swarm, input="Order 17 has arrived broken")
                 wait_until(ana.questions, "the question")
                 ana.answer(task, "no")
                 assert ana.result(task, timeout_s=120) == "Done: think 3"
