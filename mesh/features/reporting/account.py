@@ -163,8 +163,7 @@ async def account(
             flagged.append(_flagged(node.replica, task, outcome["flags"]))
         await slices.next()
     for _, task in rest:
-        runs = runs_of(node.replica, task)
-        if any(run.reported.is_overage and since_ms <= run.at_ms <= until_ms for run in runs):
+        if _has_overage(node.replica, task, since_ms, until_ms):
             flagged.append(_flagged(node.replica, task, [OVERAGE]))
         await slices.next()
     for _, task in (*rest, *done):
@@ -189,6 +188,11 @@ async def account(
         "are_landings_partial": has_unread or (is_partial and batches_land),
         "are_remarks_partial": has_unread or work.outside_batches > REMARKS_MAX,
     }
+
+
+def _has_overage(replica: Replica, task: WorknodeId, since_ms: int, until_ms: int) -> bool:
+    runs = runs_of(replica, task)
+    return any(run.reported.is_overage and since_ms <= run.at_ms <= until_ms for run in runs)
 
 
 async def _ended(
