@@ -90,6 +90,9 @@ def by_prefix(store: Store, text: str) -> list[WorknodeId]:
     """Return the existing items whose ids start with *text*."""
     if not _PREFIX.fullmatch(text):
         return []
+    # Programs name whole ids, which need no search.
+    if (whole := id_bytes(text)) is not None and whole in store.origins:
+        return [whole] if store.exists(whole) else []
     return [node for node in prefixed(store, text) if store.exists(node)]
 
 

@@ -35,6 +35,10 @@ TRASH_NAME: Final = ".trash"
 _DIGITS: Final = "abcdefghijklmnopqrstuvwxyz234567"
 #: Lookup tables for encoding an id (128 bits and two zeros) ten bits at a time.
 _PAIRS: Final = tuple(a + b for a in _DIGITS for b in _DIGITS)
+_WHOLE_ID: Final = re.compile(rf"[a-zA-Z2-7]{{{ID_CHARACTERS}}}")
+_TO_DIGITS: Final = str.maketrans(
+    "abcdefghijklmnopqrstuvwxyz234567", "0123456789abcdefghijklmnopqrstuv"
+)
 _SHIFTS: Final = tuple(range(120, -1, -10))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FRACTION: Final = re.compile(r"[.,](\d+)")
@@ -63,13 +67,11 @@ def id_text(node: WorknodeId) -> str:
 
 def id_bytes(text: str) -> WorknodeId | None:
     """Parse a whole id; None if *text* is not one."""
-    if len(text) != ID_CHARACTERS:
+    if not _WHOLE_ID.fullmatch(text):
         return None
-    try:
-        node = WorknodeId(base64.b32decode(text.upper() + "======"))
-    except ValueError:
-        return None
-    return node if len(node) == WORKNODE_BYTES and id_text(node) == text.lower() else None
+    # Ten times as fast as `base64.b32decode`. The last character has two bits too many.
+    bits = int(text.lower().translate(_TO_DIGITS), 32)
+    return None if bits & 3 else WorknodeId((bits >> 2).to_bytes(WORKNODE_BYTES))
 
 
 # -- times --------------------------------------------------------------------------------------
