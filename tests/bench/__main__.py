@@ -30,6 +30,7 @@ BENCHMARKS = (
     "task_cost",
     "tiny_tasks",
     "steps",
+    "model_calls",
     "transfer",
     "consensus",
     "months",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -52,6 +52,10 @@ class Rates(NamedTuple):
 #: For a model that the table lacks. A guess at the price of a leading model, since a limit must
 #: also hold for one that has just come out.
 UNKNOWN_RATES: Final = Rates(6.25, 0.5, 30.0, 6.25, 10.0)
+
+
+#: What `_rates_at` has cached, so that an estimate from it needs no thread.
+_looked_up: Final[set[tuple[object, ...]]] = set()
 
 
 def rates_of(tariff: Tariff) -> Rates | None:
@@ -143,4 +147,16 @@ async def estimate_micros(
     def total() -> int:
         return round(sum(micros(*part) for part in parts))
 
-    return await trio.to_thread.run_sync(total) if any(model for model, _ in parts) else total()
+    return await _with_prices(total, parts) if any(model for model, _ in parts) else total()
+
+
+async def _with_prices(total: Callable[[], int], parts: Sequence[tuple[str, Any]]) -> int:
+    """Call *total*, in a thread unless the prices of *parts* are cached."""
+    wanted = {(model, part["prompt_over"], part["fast"], _this_hour()) for model, part in parts}
+    if wanted <= _looked_up:
+        return total()
+    estimate = await trio.to_thread.run_sync(total)
+    if len(_looked_up) >= _TARIFFS_MAX // 2:
+        _looked_up.clear()
+    _looked_up.update(wanted)
+    return estimate

@@ -19,7 +19,7 @@ from typing import Final
 from attrs import evolve
 
 from capability.ids import WorknodeId
-from crdt.classes import define, frozen
+from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX
 from mesh.features.index.items import Item
 from mesh.features.index.service import Index, index_of
@@ -104,8 +104,15 @@ class Spending:
         return self.used.unpriced_runs - self.budget.is_hard * self.used.estimated_runs
 
 
-#: What the current `one_reading` block has read, by subtree.
-_READ: Final[ContextVar[dict[WorknodeId, Spending] | None]] = ContextVar("read", default=None)
+@define
+class _Reading:
+    """What a `one_reading` block has read, by subtree."""
+
+    budgets: dict[WorknodeId, Budget | None] = field(factory=dict)
+    spending: dict[WorknodeId, Spending] = field(factory=dict)
+
+
+_READ: Final[ContextVar[_Reading | None]] = ContextVar("read", default=None)
 
 
 @contextmanager
@@ -115,8 +122,7 @@ def one_reading() -> Iterator[None]:
 
     A reading of a hard budget costs O(machines), and each running task needs several.
     """
-    known = _READ.get()
-    token = _READ.set({} if known is None else known)
+    token = _READ.set(_READ.get() or _Reading())
     try:
         yield
     finally:
@@ -125,6 +131,14 @@ def one_reading() -> Iterator[None]:
 
 def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
     """Return the budget that is set on *subtree* itself, ignoring malformed values."""
+    if (reading := _READ.get()) is None:
+        return _stored_budget(store, subtree)
+    if subtree not in reading.budgets:
+        reading.budgets[subtree] = _stored_budget(store, subtree)
+    return reading.budgets[subtree]
+
+
+def _stored_budget(store: Store, subtree: WorknodeId) -> Budget | None:
     if (settings := settings_of(store, subtree)) is None:
         return None
     runs, tokens, cost_micros = map(settings.get, UNITS)
@@ -152,9 +166,8 @@ def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -
     With *may_lag*, the runs of the last few seconds may be missing, as for `lagging_index`.
     Cost: O(depth) if there are none.
     """
-    store, known = node.replica.store, _READ.get()
-    if known is None or may_lag:
-        known = {}
+    store, reading = node.replica.store, _READ.get()
+    known = {} if reading is None or may_lag else reading.spending
     subtrees = (worknode_id, *ancestors_of(store, worknode_id))
     for subtree in subtrees:
         if subtree not in known and (budget := budget_of(store, subtree)) is not None:

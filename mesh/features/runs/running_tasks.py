@@ -12,7 +12,7 @@ looks at each hard budget once for all of them (`look_at_budgets`). A waiting ru
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import closing, contextmanager
 from typing import Final, TypeAlias
@@ -59,12 +59,14 @@ class RunWatch(ItemWatch):
     Attributes:
         budgets: The items whose hard budgets cover, or have covered, any of the tasks.
         finished: The tasks whose worker has reported the end of its run meanwhile.
+        reporting: The tasks whose worker is making a report, the response to which has any news.
     """
 
     def __init__(self, node: Node, tasks: Sequence[WorknodeId]) -> None:
         super().__init__(node)
         self.budgets: set[WorknodeId] = set()
         self.finished: set[WorknodeId] = set()
+        self.reporting: set[WorknodeId] = set()
         self._tasks = frozenset(tasks)
         self._ancestors: set[WorknodeId] = set()
         self._follow(self._tasks)
@@ -78,11 +80,19 @@ class RunWatch(ItemWatch):
             if (budget := budget_of(store, item)) and budget.is_hard:
                 self.budgets.add(item)
 
+    def end_report(self, task: WorknodeId, *, has_no_news: bool) -> None:
+        self.reporting.discard(task)
+        if has_no_news:
+            self.dismiss(task)
+            self._follow({task})
+        else:
+            self.note(task)
+
     async def wait(self, deadline_s: float = math.inf) -> AbstractSet[WorknodeId]:
         """Return the tasks whose runs may have news; all of them at the deadline."""
         changed = await self.changes(deadline_s)
-        if changed and changed.isdisjoint(self._ancestors):
-            due = changed - self.finished
+        if changed.isdisjoint(self._ancestors) and trio.current_time() < deadline_s:
+            due = changed - self.finished - self.reporting
         else:
             # An ancestor that changes all the time would otherwise keep the node busy.
             await trio.sleep(len(self._tasks) / 1_000)
@@ -128,6 +138,25 @@ class RunningTasks:
             for watch in self._by_task.pop(task).watches:
                 watch.finished.add(task)
                 watch.note(task)
+
+    @contextmanager
+    def reporting(self, runs: Iterable[RunId]) -> Iterator[set[WorknodeId]]:
+        """
+        Spare the watches from reading *runs* again for what their own report writes.
+
+        At the end of the block, with no await, the caller adds the tasks that have no news.
+        """
+        tasks = [task for task, _ in filter(self.has, runs)]
+        watched = [(watch, task) for task in tasks for watch in self._by_task[task].watches]
+        for watch, task in watched:
+            watch.reporting.add(task)
+        without_news: set[WorknodeId] = set()
+        try:
+            yield without_news
+        finally:
+            for watch, task in watched:
+                if watch in self._watches:
+                    watch.end_report(task, has_no_news=task in without_news)
 
     def wake(self, task: WorknodeId) -> None:
         """Have the run of *task* read again, because of news that is no write."""

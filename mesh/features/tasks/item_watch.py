@@ -71,6 +71,11 @@ class ItemWatch:
         self._changed.add(item)
         self._sleep.cancel()
 
+    def dismiss(self, item: WorknodeId) -> None:
+        """Have `changes` leave out the changes of *item* so far."""
+        self._all.distribute(self._node.replica.store)
+        self._changed.discard(item)
+
     async def changes(self, deadline_s: float) -> set[WorknodeId]:
         """Wait for a durable change, and return the changed items; none at the deadline."""
         with trio.move_on_at(deadline_s) as self._sleep:

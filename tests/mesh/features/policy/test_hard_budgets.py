@@ -195,6 +195,11 @@ async def test_waiting_runs_are_read_only_when_they_change_or_their_budget_is_us
         await it.b.do("comment", node=tasks[0]["id"], text="Only this one is read again.")
         await trio.sleep(30)
         assert len(read) == 7
+        # The response to a report has the news of its run.
+        report = {"attempt": 1, "spent": [["", {"cost": 0.01}]]}
+        await it.a.do("loop_report", session="bot", runs=[[tasks[1]["id"], report]])
+        await trio.sleep(30)
+        assert len(read) == 8
         assert (of_loop, of_job) == ([], [{"state": "held"}])
         # A reading is no write, so nothing changes in the tree.
         await spender.spend(1_000)
