@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.mapping import Outcome
     from mesh.api.sdk.session import Session
+    from mesh.api.sdk.step_returns import JsonValue
     from mesh.api.sdk.work import BlockingTask, Task
     from mesh.core.errors import (
         BackPressure,
@@ -40,6 +41,7 @@ __all__ = [
     "Denied",
     "Event",
     "Fail",
+    "JsonValue",
     "MeshError",
     "Node",
     "NotFound",
@@ -72,6 +74,7 @@ _MODULES: Final = {
     "MeshError": "mesh.core.errors",
     "Node": "mesh.api.embedded",
     "NotFound": "mesh.core.errors",
+    "JsonValue": "mesh.api.sdk.step_returns",
     "Outcome": "mesh.api.sdk.mapping",
     "Precondition": "mesh.core.errors",
     "Pruned": "mesh.core.errors",

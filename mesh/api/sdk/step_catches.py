@@ -23,7 +23,7 @@ from typing import Final
 from crdt.classes import define
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported
 from mesh.api.sdk.failures import members
-from mesh.api.sdk.step_branches import are_together, next_tick
+from mesh.api.sdk.step_branches import Branch, are_together, next_tick
 from mesh.api.sdk.step_checks import Checks
 from mesh.api.sdk.step_digests import Fingerprint
 from mesh.api.sdk.step_errors import described, message_of
@@ -82,7 +82,7 @@ class Catches:
     def note_begun(self, call: Scope) -> None:
         self._reached[call.key] = call
         if stored := self._followers.get(call.key):
-            self._checks.check_follower(call, stored, self._as_follower(call))
+            self._check_follower(call, stored)
         failed = self._by_call.pop(_identity(call), None)
         if failed is not None and failed.tick < call.called_at.tick:
             failed.is_repeated = True
@@ -90,6 +90,18 @@ class Catches:
                 self._pending[call.parent].append(failed)
         if self._checks.policy.replay and call.handled is None:
             self._refuse_after_caught_snooze(call)
+
+    def _check_follower(self, call: Scope, stored: Follower) -> None:
+        """Check a call whose number was first used after an error that has been forgotten."""
+        current = self._as_follower(call)
+        # A `finally` is the same call whether the steps before it fail or succeed, although its
+        # closure may differ. Only the clean-up after another step's error is a different call.
+        is_clean_up = stored["handles"] is not None
+        is_same_clean_up = is_clean_up and current["handles"] in {None, stored["handles"]}
+        is_other_call = stored["digest"] != current["digest"] and not is_same_clean_up
+        is_early_question = "after" in stored and stored["after"] not in self._reached
+        if is_other_call or is_early_question:
+            self._checks.note_shifted(call)
 
     def _refuse_after_caught_snooze(self, call: Scope) -> None:
         for failed in self._pending.get(call.parent, ()):
@@ -201,7 +213,17 @@ class Catches:
             if call.parent is failed.call.parent and _is_followed_by(failed, call)
         ]
         stored_names = {call.given_name for call in later if call.key in self._line.results}
-        return {it.key: self._as_follower(it) for it in later if it.given_name in stored_names}
+        followers = {}
+        last_steps: dict[Branch, str] = {}
+        for call in later:
+            branch = call.called_at.branch
+            if call.given_name in stored_names:
+                followers[call.key] = self._as_follower(call)
+                if call.is_question and branch in last_steps:
+                    followers[call.key]["after"] = last_steps[branch]
+            if call.key in self._line.results and call.handled is None:
+                last_steps[branch] = call.key
+        return followers
 
     def _as_follower(self, call: Scope) -> Follower:
         handles = None

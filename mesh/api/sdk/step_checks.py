@@ -15,7 +15,7 @@ from typing import Final, NoReturn, Protocol
 from crdt.classes import define, field
 from mesh.api.sdk.errors import Fail, Unsupported, log_warning
 from mesh.api.sdk.step_branches import are_interleaved, are_together
-from mesh.api.sdk.step_line import Follower, Line
+from mesh.api.sdk.step_line import Line
 from mesh.api.sdk.step_scopes import Scope
 from mesh.core.errors import UsageError
 
@@ -183,22 +183,16 @@ class Checks:
             "tasks use its name"
         )
 
-    def check_follower(self, call: Scope, stored: Follower, current: Follower) -> None:
-        """Check a call whose number was first used after an error that has been forgotten."""
-        if not self.policy.replay or stored["digest"] == current["digest"]:
-            return
-        # A `finally` is the same call whether the steps before it fail or succeed, although its
-        # closure may differ. Only the clean-up after another step's error is a different call.
-        is_clean_up = stored["handles"] is not None
-        if is_clean_up and current["handles"] in {None, stored["handles"]}:
-            return
-        self.refuse(
-            Fail(
-                f"step {call.name!r} was called after an error in an earlier run, and seems to be "
-                "for another item now; put the item into its name and pass it as an argument; "
-                f"{_START_AFRESH}"
+    def note_shifted(self, call: Scope) -> None:
+        """Record that the retry of a failed step has moved *call* onto another call's number."""
+        if self.policy.replay:
+            self.refuse(
+                Fail(
+                    f"step {call.name!r} was called after an error in an earlier run, and seems to "
+                    "be for another item now; put the item into its name or text, and pass it as "
+                    f"an argument; {_START_AFRESH}"
+                )
             )
-        )
 
     def note_caught(self, failed: Scope) -> None:
         """Record that the handler has gone on after an error that is not kept."""

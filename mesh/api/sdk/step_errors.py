@@ -23,6 +23,7 @@ from crdt.classes import frozen
 _ERRORS_MAX: Final = 12
 _MESSAGE_CHARACTERS_MAX: Final = 20_000
 _ATTRIBUTES_CHARACTERS_MAX: Final = 20_000
+_DEPTH_MAX: Final = 10
 _CLASSES_CACHED_MAX: Final = 256
 #: The attributes in which clients keep a response's headers.
 _HEADERS: Final = frozenset({"headers", "hdrs", "litellm_response_headers"})
@@ -131,15 +132,17 @@ class _Describer:
                 kept[self._text(str(name))] = self._text(str(value))
         return kept
 
-    def _simple(self, value: Any) -> Any:
+    def _simple(self, value: Any, depth: int = 0) -> Any:
+        if depth > _DEPTH_MAX:
+            raise TypeError("it nests too deeply, or contains itself")
         if isinstance(value, str):
             return self._text(value)
         if isinstance(value, int | float | None):
             return value
         if isinstance(value, list | tuple):
-            return [self._simple(member) for member in value]
+            return [self._simple(member, depth + 1) for member in value]
         if isinstance(value, dict) and all(isinstance(key, str) for key in value):
-            return {self._text(key): self._simple(member) for key, member in value.items()}
+            return {self._text(key): self._simple(it, depth + 1) for key, it in value.items()}
         raise TypeError(f"a {type(value).__name__} is not simple")
 
     def _text(self, text: str) -> str:

@@ -20,11 +20,13 @@ class Follower(TypedDict):
     A call that came after an error which has since been forgotten.
 
     `handles` is set for a call in an `except` or `finally`. It is the key of the step whose error
-    was being handled, or "" for any other exception.
+    was being handled, or "" for any other exception. A question has no arguments to show its item,
+    so `after` has the key of the stored step that has led to it.
     """
 
     digest: str
     handles: str | None
+    after: NotRequired[str]
 
 
 class ErrorNote(TypedDict):
@@ -69,7 +71,7 @@ class Line:
     Attributes:
         results: Each step's result as JSON, by its key.
         characters: The size of those results.
-        arguments: The digest of each step's arguments, if it has one.
+        arguments: The digest of each step's arguments, if it has one; for an answer, its ticket.
         doubtful: The steps that were stored by a call whose number is in doubt.
         errors: The notes that earlier runs have left, by their steps' keys.
         tickets: The random value of each question, by its step's key.

@@ -51,7 +51,6 @@ class Questions:
             if (text := await steps.begin(scope)) is None:
                 given = await self._outcome(scope, timeout_s)
                 steps.checks.check_replay(scope, "", was_doubtful=False)
-                scope.arguments = steps.line.tickets.get(scope.key, "")
                 text = steps.storable_text(scope, given)
                 await steps.store(scope, text)
         answer: str | None = json.loads(text)

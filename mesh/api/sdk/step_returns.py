@@ -84,9 +84,9 @@ def _converter() -> Converter:
     from cattrs.preconf.json import make_converter  # noqa: PLC0415 - as above
 
     converter: Converter = make_converter()
-    converter.register_structure_hook_func(lambda kind: kind is bool, _as_bool)
-    converter.register_structure_hook_func(lambda kind: kind is int, _as_int)
-    converter.register_structure_hook_func(lambda kind: kind is str, _as_text)
+    converter.register_structure_hook(bool, _as_bool)
+    converter.register_structure_hook(int, _as_int)
+    converter.register_structure_hook(str, _as_text)
     converter.register_structure_hook(UUID, lambda value, _: UUID(value))
     converter.register_structure_hook(Decimal, lambda value, _: Decimal(str(value)))
     converter.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
@@ -100,16 +100,16 @@ def _as_bool(value: Any, _: type) -> bool:
     return bool(value)
 
 
-def _as_int(value: Any, _: type) -> int:
+def _as_int(value: Any, kind: type[int]) -> int:
     if isinstance(value, float) and not value.is_integer():
         raise _Lossy(f"{value} is no whole number")
-    return int(value)
+    return kind(value)
 
 
-def _as_text(value: Any, _: type) -> str:
+def _as_text(value: Any, kind: type[str]) -> str:
     if value is None:
         raise _Lossy("None is no text")
-    return str(value)
+    return kind(value)
 
 
 def _as_model(value: Any, model: Any) -> Any:
@@ -129,11 +129,9 @@ def _is_response_class(model: type) -> bool:
     Whether *model* belongs to a client that does not validate, such as OpenAI's or Anthropic's.
 
     Other providers send those clients values that their classes do not list. The clients share a
-    base class whose `construct` builds the nested models too.
+    base class with `to_dict`, whose `construct` builds the nested models too.
     """
-    return any(
-        base.__module__.endswith("._models") and "construct" in vars(base) for base in model.__mro__
-    )
+    return any({"construct", "to_dict"} <= vars(base).keys() for base in model.__mro__)
 
 
 def changed_part(computed: Any, value: Any, place: str = "") -> str | None:

@@ -20,6 +20,7 @@ from crdt.classes import define, field
 from mesh.api.sdk.step_branches import Moment, enter_step, moment_of_call
 from mesh.api.sdk.step_digests import Fingerprint
 
+QUESTION_KINDS: Final = frozenset({"confirm", "ask"})
 _NAME_CHARACTERS_MAX: Final = 200
 #: Threads may call steps at the same instant.
 _numbering: Final = threading.Lock()
@@ -92,6 +93,10 @@ class Scope:
     def called_at(self) -> Moment:
         assert self.moment is not None, "only a whole run has no call"
         return self.moment
+
+    @property
+    def is_question(self) -> bool:
+        return self.kind in QUESTION_KINDS
 
     def lineage(self) -> list[Scope]:
         """Return this scope and those around it, the run's last."""
