@@ -1,4 +1,4 @@
-"""The programs in `python/` hold on 0.6.0 too, so they check its behaviour and not just today's."""
+"""The programs in `python/` hold on their releases too, and so check released behaviour."""
 
 import os
 from pathlib import Path
@@ -12,7 +12,11 @@ PROGRAMS = Path(__file__).parent / "python"
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_programs_hold_on_their_release():
-    folder = (f"--rootdir={PROGRAMS}", f"--confcutdir={PROGRAMS}", PROGRAMS)
+@pytest.mark.parametrize(
+    ("version", "files", "summary"),
+    [("0.6.0", "", "2 xfailed"), ("0.7.0", "test_steps_page.py", " passed in")],
+)
+def test_the_programs_hold_on_their_release(version, files, summary):
+    folder = (f"--rootdir={PROGRAMS}", f"--confcutdir={PROGRAMS}", PROGRAMS / files)
     options = ("-c", os.devnull, "-p", "no:cacheprovider", "-W", "ignore", "--timeout=120")
-    assert "2 xfailed" in release_python("-m", "pytest", *options, *folder, release="0.6.0")
+    assert summary in release_python("-m", "pytest", *options, *folder, release=version)

@@ -1,5 +1,7 @@
 """The tasks of a Python swarm, in a real browser."""
 
+from contextlib import suppress
+
 import pytest
 
 import mesh
@@ -44,27 +46,31 @@ def test_a_tasks_page_has_its_input_result_and_log(driver, node):  # noqa: F811
 
 def support(task):
     task.step("look up", lambda: {"order": 17, "note": MARKUP})
-    return [task.confirm(f"Refund ${amount}?", timeout="1d") for amount in (30, 5)]
+    with suppress(ValueError):
+        task.step("parse", int, MARKUP)
+    return [task.confirm(f"Refund ${amount}?", timeout="1d") for amount in ("2*15*10", "_5_")]
 
 
 def test_a_confirmation_has_buttons_and_a_page_has_the_steps(driver, node):  # noqa: F811
     with mesh.connect(home=node.home) as m:
         task = m.create("A complaint")
-        m.serve(support, until_empty=True)
+        m.serve(support, until_empty=True, replay=True)
         page = Page(driver, call(node, "ui")["url"])
         page.go("overview")
-        page.one(".inbox", "Refund $30?")
+        page.one(".inbox", "Refund $2*15*10?")
         look(page, "python-confirm")
         page.one(".inbox button", "Yes").click()
         wait_until(lambda: not m.questions(), "the yes")
-        m.serve(support, until_empty=True)
+        m.serve(support, until_empty=True, replay=True)
         page.go(f"overview?task={task.id}")
-        page.one("dialog", "look up")
+        for text in ("look up", "ValueError: invalid literal", "$2*15*10?", "$_5_?"):
+            page.one("dialog", text)
+        assert not page.all("dialog em")
         assert not page.all("dialog img")
         look(page, "python-steps")
         page.one("dialog button", "No").click()
         wait_until(lambda: not m.questions(), "the no")
-        m.serve(support, until_empty=True)
+        m.serve(support, until_empty=True, replay=True)
         assert m.result(task, timeout_s=0) == [True, False]
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
+from contextlib import suppress
 from functools import partial
 from random import Random
 
@@ -28,6 +29,12 @@ ONCE = "without a death or partition, one yes causes one action"
 #: An agent that asks does so twice, with the same text.
 _CONFIRMATIONS = 2
 _TIMEOUT_S = 40
+#: How an agent acts after a yes. Only with `replay=True` may it turn to another step.
+_WAYS = ("directly", "retry", "nested", "fallback")
+
+
+class _Refused(Exception):
+    """The first try of each action fails, unless the agent acts directly."""
 
 
 @define(eq=False)
@@ -75,7 +82,34 @@ class Agent(Handler):
             self._is_asking = False
             if is_confirmed:
                 self._actions += 1
-                await self._step("action", self._act)
+                await self._act_somehow()
+
+    async def _act_somehow(self):
+        """Act in a step, perhaps after an error of its first try that the handler catches."""
+        way = self.night.ways[self.input.name]
+        if way == "nested":
+            await self._step("enclosing", self._act_with_a_retry)
+        elif way == "retry":
+            await self._act_with_a_retry()
+        elif way == "fallback":
+            try:
+                await self._step("action", partial(Agent._act_unless_refused, self))
+            except _Refused:
+                await self._step("other action", self._act)
+        else:
+            await self._step("action", self._act)
+
+    async def _act_with_a_retry(self):
+        while True:
+            with suppress(_Refused):
+                return await self._step("action", partial(Agent._act_unless_refused, self))
+
+    async def _act_unless_refused(self):
+        action = self.input.name, self._actions
+        if action not in self.night.refused:
+            self.night.refused.add(action)
+            raise _Refused
+        await self._act()
 
     async def _act(self):
         name, night = self.input.name, self.night
@@ -88,7 +122,9 @@ class Agent(Handler):
 
         async def compute():
             if not self.program.process.is_dead:
-                self.night.judge.before_step(self.call, kind, after, self._known)
+                # Its steps are judged themselves. It runs again until the last has been stored.
+                if kind != "enclosing":
+                    self.night.judge.before_step(self.call, kind, after, self._known)
                 computed.append(f"{kind} of {self.call} after {len(self.night.stored[name])}")
                 await work()
             return {"id": computed and computed[0], "after": after}
@@ -175,6 +211,11 @@ class AgentsNight(SwarmNight):
             return evolve(input_, quirk="asks") if asks else input_
 
         self.batches = [evolve(it, inputs=tuple(map(asking, it.inputs))) for it in self.batches]
+        self.replay = random.random() < 0.5
+        ways = _WAYS if self.replay else _WAYS[:-1]
+        self.ways = {it.name: random.choice(ways) for batch in self.batches for it in batch.inputs}
+        #: The actions whose first try has failed, by their input and number.
+        self.refused = set()
         self.people, self.judge = AgentsPeople(self), AgentsJudge(self)
         #: By the name of an input: its stored steps, a person's yeses, and the actions after them.
         self.stored, self.yeses, self.actions = defaultdict(list), Counter(), Counter()

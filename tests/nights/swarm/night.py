@@ -29,6 +29,8 @@ class SwarmNight(World):
     HANDLER = programs.Handler
     #: Those of the workers. With None, they take any task.
     SKILLS = None
+    #: Their option of that name.
+    replay = False
 
     def __init__(self, seed, folder, kinds=None):
         super().__init__(seed, folder)

@@ -156,7 +156,7 @@ async def work(night, program, session):
         return night.HANDLER(night, program, task).run_plainly()
 
     async def loop():
-        async for task in session.work(skills=night.SKILLS):
+        async for task in session.work(replay=night.replay, skills=night.SKILLS):
             async with task:
                 task.result = await handle(task)
 
@@ -166,7 +166,7 @@ async def work(night, program, session):
                 nursery.start_soon(loop)
     else:
         handler = handle if worker.kind == "async" else handle_plainly
-        await session.serve(handler, jobs=worker.jobs, skills=night.SKILLS)
+        await session.serve(handler, jobs=worker.jobs, skills=night.SKILLS, replay=night.replay)
 
 
 async def submit(night, program, session):

@@ -1,0 +1,98 @@
+"""What a seed draws: a handler that pays for three items, its provider's errors, and its cuts."""
+
+from random import Random
+
+from attrs import frozen
+
+ITEMS = "ABC"
+#: Where each item is handled.
+PLACES = ("loop", "nested", "in_turn", "parallel", "lost_pool", "context_pool")
+#: What the handler does about a payment's error.
+CONTROLS = (
+    *("plain", "retry", "retry_503", "retry_and_log", "other_args", "other_name", "skip"),
+    *("collect", "error_ask", "finally", "undo", "timeout"),
+)
+#: How the item reaches the step's function. A hidden one is in a global or a browser's page.
+PASSINGS = ("direct", "closure", "self", "hidden")
+EXTRAS = ("none", "own_text", "same_text", "ask_after", "second_step")
+#: Which tries of an item's payment fail.
+OUTAGES = (
+    {},
+    {"A": (1,)},
+    {"B": (1,)},
+    {"A": (1,), "B": (1,)},
+    {"A": (1,), "B": (1, 2)},
+    {"A": (1, 2, 3)},
+    {"A": (1, 3), "C": (1,)},
+)
+CUTS = ("kill", "stop", "late")
+#: A handler without questions passes about this many points.
+_POINTS = 24
+
+
+@frozen(kw_only=True)
+class Cut:
+    """An interruption at the *point*-th place, counted over all runs, where one can happen."""
+
+    kind: str
+    point: int
+
+
+@frozen(kw_only=True)
+class Case:
+    """
+    Attributes:
+        has_own_names: Each step's name has its item.
+        shrinks: The list of items leaves out those that are paid, as a query would.
+        report_fails: A step after the payments fails once, which causes a retry.
+    """
+
+    seed: int = 0
+    place: str = "loop"
+    control: str = "plain"
+    passing: str = "direct"
+    extra: str = "none"
+    has_own_names: bool = False
+    shrinks: bool = False
+    report_fails: bool = False
+    outages: dict
+    cuts: tuple = ()
+
+    @property
+    def has_item_in_calls(self):
+        has_own_texts = self.extra not in {"same_text", "ask_after"}
+        return (self.has_own_names or self.passing == "direct") and has_own_texts
+
+    @property
+    def shares_names_in_parallel(self):
+        has_same_texts = self.extra in {"same_text", "ask_after"} or self.control == "error_ask"
+        return self.place == "parallel" and (has_same_texts or not self.has_own_names)
+
+    @property
+    def may_change_its_order(self):
+        """Whether a later run may make other calls than the stored ones, through no fault."""
+        return self.shrinks or self.control in {"undo", "collect"}
+
+
+def draw(seed, *, is_plain):
+    random = Random(f"{seed} handler")
+    # Threads belong to plain code, and only async code can cancel a step.
+    places = PLACES if is_plain else PLACES[:4]
+    controls = CONTROLS[:-1] if is_plain else CONTROLS
+    place = random.choice(("loop", *places))
+    is_shared = place in {"parallel", "lost_pool", "context_pool"}
+    return Case(
+        seed=seed,
+        place=place,
+        control=random.choice(controls),
+        passing=random.choice(PASSINGS[:2] if is_shared else PASSINGS),
+        extra=random.choice(EXTRAS),
+        has_own_names=random.random() < 0.5,
+        shrinks=random.random() < 0.1,
+        report_fails=random.random() < 0.3,
+        outages=random.choice(OUTAGES),
+        cuts=tuple(
+            Cut(kind=random.choice(CUTS), point=random.randrange(1, _POINTS))
+            for _ in range(random.randrange(3))
+        ),
+    )

@@ -1,0 +1,61 @@
+"""What must hold for a generated handler, by its own ledger."""
+
+OWN = "with replay=True, no call gets another's result or yes"
+TOLD = "by default, no mix-up or second payment is silent"
+ONCE = "with replay=True, only a step that was under way repeats"
+YES = "a yes causes one action, or the task is flagged"
+SOUND = "a sound handler finishes, without a flag"
+
+
+def violations(ending, worker):
+    """Yield the invariants that a task has broken, each with a detail."""
+    ledger = ending.ledger
+    case = ledger.case
+    is_told = ending.end == "refused" or bool(ending.flags)
+    repeats = [] if _lines_may_compete(ending) else _repeats(ledger)
+    # Nothing can tell two calls apart whose order varies, if they show no item.
+    is_beyond_limits = case.may_change_its_order and not case.has_item_in_calls
+    if worker.replay and not is_beyond_limits:
+        # The first of two branches can get a value before the second shows that they share a name.
+        is_refused_late = case.shares_names_in_parallel and ending.end == "refused"
+        if ledger.mix_ups and not is_refused_late:
+            yield OWN, ledger.mix_ups
+        if repeats and not is_refused_late:
+            yield ONCE, repeats
+    # A list that shrinks causes only a warning.
+    if not worker.replay and not case.shrinks and (ledger.mix_ups or repeats) and not is_told:
+        yield TOLD, ledger.mix_ups or repeats
+    if not is_told and not ledger.mix_ups and (unapproved := _unapproved(ledger)):
+        yield YES, unapproved
+    if _is_sound(case, worker) and not ending.was_apart:
+        is_late_flag = ending.flags == ["discarded_yes"] and _lines_may_compete(ending)
+        if ending.end != "done" or (ending.flags and not is_late_flag):
+            yield SOUND, (ending.end, ending.reason, ending.flags)
+
+
+def _lines_may_compete(ending):
+    """Late steps of parallel branches can outnumber those of the run that has replaced theirs."""
+    is_late = any(run.late_records is not None for run in ending.ledger.runs)
+    return ending.was_apart or (is_late and ending.ledger.case.place == "parallel")
+
+
+def _repeats(ledger):
+    return [it for it, times in ledger.effects.items() if times > 1 + ledger.cut_off[it]]
+
+
+def _unapproved(ledger):
+    repeatable = ledger.cut_off.total()
+    return [it for it, times in ledger.actions.items() if times > ledger.yeses[it] + repeatable]
+
+
+def _is_sound(case, worker):
+    if case.shares_names_in_parallel or case.place == "lost_pool":
+        return False
+    # The same question after each payment moves to another item once a skipped payment succeeds.
+    if case.may_change_its_order and (not case.has_own_names or case.extra == "ask_after"):
+        return False
+    # By default, a step whose error was caught is called again, and flagged if it then succeeds.
+    is_repeated = case.control in {"retry", "retry_503", "timeout"} and case.outages != {
+        "A": (1, 2, 3)
+    }
+    return worker.replay or case.control == "plain" or is_repeated or not case.outages
