@@ -52,6 +52,7 @@ __all__ = [
     "Denied",
     "Event",
     "Fail",
+    "JsonValue",
     "MeshError",
     "Node",
     "NotFound",

@@ -146,7 +146,8 @@ def test_every_name_in_the_python_reference_exists() -> None:
         if not path.with_suffix(".py").exists() and not (path / "__init__.py").exists():
             source = ROOT.joinpath(*package.split(".")).with_suffix(".py").read_text()
             nodes = ast.parse(source).body
-            assert attribute in {getattr(node, "name", None) for node in nodes}, target
+            aliases = {ast.unparse(it.target) for it in nodes if isinstance(it, ast.AnnAssign)}
+            assert attribute in {getattr(node, "name", None) for node in nodes} | aliases, target
 
 
 def test_the_python_reference_has_exactly_the_public_names() -> None:

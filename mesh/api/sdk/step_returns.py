@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from cattrs import Converter
 
 #: What a step returns without `returns`.
-JsonValue: TypeAlias = "dict[str, JsonValue] | list[JsonValue] | str | int | float | bool | None"
+JsonValue: TypeAlias = dict[str, "JsonValue"] | list["JsonValue"] | str | int | float | bool | None
 #: In place of what a step's function has returned, if an earlier run has called it.
 NOT_COMPUTED: Final[Any] = object()
 
