@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from mesh.api.sdk.documents import Event, Worknode
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.mapping import Outcome
+    from mesh.api.sdk.step_returns import JsonValue
     from mesh.api.sdk.session import Session
     from mesh.api.sdk.work import BlockingTask, Task
     from mesh.core.errors import (
@@ -88,6 +89,7 @@ _SDK = {
     "MeshError": "core.errors",
     "Node": "api.embedded",
     "NotFound": "core.errors",
+    "JsonValue": "api.sdk.step_returns",
     "Outcome": "api.sdk.mapping",
     "Precondition": "core.errors",
     "Pruned": "core.errors",
