@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from mesh.api.sdk.documents import Event, Worknode
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.mapping import Outcome
-    from mesh.api.sdk.step_returns import JsonValue
     from mesh.api.sdk.session import Session
+    from mesh.api.sdk.step_returns import JsonValue
     from mesh.api.sdk.work import BlockingTask, Task
     from mesh.core.errors import (
         BackPressure,
