@@ -95,8 +95,16 @@ def test_failures_from_outside_make_a_row_however_they_are_worded():
 
 def test_inputs_that_are_each_invalid_in_their_own_way_make_no_row():
     pacer = new_pacer()
-    errors = [(f"ValueError: no {word}", Source.UNKNOWN) for word in "aabbccdefgh"]
-    assert not any(is_spared(pacer, task, 0, error) for task, error in enumerate(errors))
+    errors = [(f"ValueError: no {word}", Source.UNKNOWN) for word in "abcdefgh"]
+    for _ in range(4):
+        assert not any(is_spared(pacer, task, 0, error) for task, error in enumerate(errors))
+
+
+def test_bad_inputs_among_the_failures_of_an_outage_do_not_break_its_row():
+    pacer, bad = new_pacer(), ("ValueError: no text", Source.UNKNOWN)
+    errors = [BUG, BUG, bad, BUG, BUG]
+    spared = [is_spared(pacer, task, 0, error) for task, error in enumerate(errors)]
+    assert spared == [False, False, False, False, True]
 
 
 def test_a_success_breaks_a_row():
