@@ -77,6 +77,16 @@ def comparable(results):
     return results | {"kind_list": by_name(kinds), "roles": by_name(results["roles"])}
 
 
+def drop_displaced(released, causes):
+    """A cause now also names the tasks that those of batches displaced, one for each at most."""
+    for before, cause in zip(released, causes, strict=True):
+        named = {task["id"] for task in before["tasks"]}
+        gained = [task for task in cause["tasks"] if task["id"] not in named]
+        cause["tasks"] = [task for task in cause["tasks"] if task["id"] in named]
+        assert not any(task["batch"] for task in gained)
+        assert len(gained) <= sum(task["batch"] is not None for task in cause["tasks"])
+
+
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
     if release in SINCE_0_6:
@@ -121,6 +131,9 @@ def fields_of(result):
 def test_home_gives_the_released_results(tmp_path, facts, release):
     results = relocated(read_home(perform, tmp_path / "home", facts["ids"]), tmp_path)
     expected = corrected(release, recorded(release, "home"))
+    if release in SINCE_0_7:
+        report = "report 2020-01-01T00:00:00Z"
+        drop_displaced(expected[report]["causes"], results[report]["causes"])
     found = differences(comparable(expected), comparable(results))
     assert not found, "\n".join(found)
 

@@ -44,6 +44,7 @@ class Tally:
         runs: The usage by kind of run. A key is a run without its times and usage.
         completions: The done tasks by who completed them. A key has no times.
         took_s: Their durations, by the same keys.
+        first_places: The `place` of the first of them among its siblings, by the same keys.
         began_ms: The creation of the first task.
         latest: The creation timestamp and id of the last task.
         changed_ms: The latest change of any of the tasks.
@@ -63,6 +64,7 @@ class Tally:
     runs: defaultdict[RunFacts, UsageSum] = field(factory=lambda: defaultdict(UsageSum))
     completions: Counter[Completion] = field(factory=Counter)
     took_s: Counter[Completion] = field(factory=Counter)
+    first_places: dict[Completion, bytes] = field(factory=dict)
     began_ms: int = INT_MAX
     latest: tuple[int, WorknodeId] = (0, WorknodeId(b""))
     changed_ms: int = 0
@@ -86,7 +88,7 @@ class Tally:
         self.latest = max(self.latest, (created_hlc, task))
         self.changed_ms = max(self.changed_ms, milliseconds(changed_hlc))
 
-    def add(self, state: int, ended_ms: int, facts: Facts) -> None:
+    def add(self, state: int, place: bytes, ended_ms: int, facts: Facts) -> None:
         self.statuses[facts.status] += 1
         times_ms = [facts.since_ms, ended_ms]
         for run in facts.runs:
@@ -107,6 +109,7 @@ class Tally:
                 times_ms.append(completion.at_ms)
                 by = completion._replace(at_ms=0, took_s=None)
                 self.completions[by] += 1
+                self.first_places[by] = min(place, self.first_places.get(by, place))
                 self.took_s[by] += completion.took_s or 0
         self.first_ms = min(self.first_ms, *times_ms)
         self.last_ms = max(self.last_ms, *times_ms)
@@ -153,14 +156,14 @@ def _count_page(index: Index, keys: tuple[int, int]) -> Iterator[Tally]:
     )
     for parent, batch in index.rows(groups, *keys):
         tally = Tally(parent, batch, keys)
-        rows = tally.rows(index, "id, state, created_hlc, changed_hlc, ended_ms, facts")
-        for task, state, created_hlc, changed_hlc, ended_ms, data in rows:
+        rows = tally.rows(index, "id, state, place, created_hlc, changed_hlc, ended_ms, facts")
+        for task, state, place, created_hlc, changed_hlc, ended_ms, data in rows:
             facts = index.facts(data)
             if facts.amount is not None or facts.estimate is not None or facts.is_check:
                 # A tally has no place for these, which `map` does not set.
                 break
             tally.note_stamps(task, created_hlc, changed_hlc)
-            tally.add(state, ended_ms, facts)
+            tally.add(state, place, ended_ms, facts)
         else:
             yield tally
 

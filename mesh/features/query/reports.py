@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import cache
-from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypedDict, TypeVar
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -113,6 +113,8 @@ class _Task(NamedTuple):
     batch: str | None
 
 
+#: Gives the sort key of an item in the tree, from its parent and its `place`.
+_Position: TypeAlias = Callable[[WorknodeId | None, bytes], list[bytes]]
 _COLUMNS: Final = "state, facts, id, parent, place, batch"
 _ROOT: Final = f"SELECT {_COLUMNS} FROM item WHERE id = ?"  # noqa: S608 - constants only
 
@@ -126,6 +128,7 @@ class _Totals:
     since_ms: int
     until_ms: int
     work: WorkTotals
+    position: _Position
     statuses: Counter[str] = field(factory=Counter)
     stages: Counter[str | None] = field(factory=Counter)
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
@@ -137,6 +140,8 @@ class _Totals:
     #: The tallies within the period, whose tasks are not in `latest` yet.
     tallies: list[Tally] = field(factory=list)
     by: dict[tuple[str, bool], Contribution] = field(factory=dict)
+    #: Where each contributor's first task is in the tree, which orders equal contributions.
+    first_positions: dict[tuple[str, bool], list[bytes]] = field(factory=dict)
     estimate_s: int = 0
     took_s: int = 0
     _names: dict[tuple[int, bool], str] = field(factory=dict)
@@ -165,7 +170,7 @@ class _Totals:
         done, is_in_batch = facts.completion, task.batch is not None
         if state == State.DONE and done and self._is_in_period(done.at_ms):
             self.latest.add((done.at_ms, task, done), is_in_batch=is_in_batch)
-            self._add_finished(done, 1, done.took_s or 0)
+            self._add_finished(done, 1, done.took_s or 0, self.position(task.parent, task.place))
             if done.took_s is not None and facts.estimate:
                 self.estimate_s += facts.estimate
                 self.took_s += done.took_s
@@ -187,7 +192,8 @@ class _Totals:
             for run, usage in tally.runs.items():
                 self._add_runs(run, usage)
             for by, count in tally.completions.items():
-                self._add_finished(by, count, tally.took_s[by])
+                first = self.position(tally.parent, tally.first_places[by])
+                self._add_finished(by, count, tally.took_s[by], first)
                 self.work.add_finished(by, count, tally.took_s[by], is_in_batch=True)
         return True
 
@@ -206,13 +212,19 @@ class _Totals:
             self.usage.merge(usage)
             self.work.add_runs(run, usage)
 
-    def _add_finished(self, by: Completion, count: int, took_s: int) -> None:
+    def _add_finished(self, by: Completion, count: int, took_s: int, first: list[bytes]) -> None:
         self.finished += count
         who = self.name(by)
         empty = Contribution(who=who, is_agent=by.is_agent, finished=0, took_s=0)
         contribution = self.by.setdefault((who, by.is_agent), empty)
         contribution["finished"] += count
         contribution["took_s"] += took_s
+        earlier = self.first_positions.get((who, by.is_agent), first)
+        self.first_positions[who, by.is_agent] = min(first, earlier)
+
+    def contributions(self) -> list[Contribution]:
+        order = sorted(self.by, key=lambda it: (-self.by[it]["finished"], self.first_positions[it]))
+        return [self.by[key] for key in order]
 
     def name(self, done: Completion) -> str:
         """Return the name of the agent, person or node that completed a task."""
@@ -243,7 +255,7 @@ async def report(
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
     index, slices = await current_index(node), query_slices(node)
     await refresh_backlog(node, slices)
-    totals = _Totals(context, index, since, until, work)
+    totals = _Totals(context, index, since, until, work, _tree_order(node.replica.store))
     for row in index.rows(_ROOT, root):
         totals.add(*row)
     counted = TASKS | Where(MAY_HAVE_AMOUNT)
@@ -251,14 +263,14 @@ async def report(
     await totals.add_latest_of_tallies()
     last = await _last(context, totals, describe)
     failed: list[FailedTask] = []
-    for task in _first(node.replica.store, totals.failed):
+    for task in _first(totals.position, totals.failed):
         reason = standing_failure(node.replica, task.id)
         failed.append({**reference(node.replica, task.id), "reason": reason})
         await slices.next()
     await node.settled()
     duplicated: list[DuplicatedTask] = [
         {**reference(node.replica, task.id), "why": totals.duplicated[task], "batch": task.batch}
-        for task in _first(node.replica.store, totals.duplicated)
+        for task in _first(totals.position, totals.duplicated)
     ]
     not_cancelled = totals.statuses.total() - totals.statuses["cancelled"]
     return {
@@ -274,7 +286,7 @@ async def report(
         "duplicates": len(totals.duplicated),
         "duplicated": duplicated,
         "finished": totals.finished,
-        "by": sorted(totals.by.values(), key=lambda row: (-row["finished"], row["who"])),
+        "by": totals.contributions(),
         "estimate_s": totals.estimate_s,
         "took_s": totals.took_s,
         "sums": dict(totals.sums),
@@ -289,8 +301,8 @@ async def _last(
     context: Context, totals: _Totals, describe: Callable[[FinishedTask], _Finished]
 ) -> list[_Finished]:
     node, slices = context.node, query_slices(context.node)
-    position = _tree_order(node.replica.store)
-    entries = sorted(totals.latest.entries(), key=lambda it: (-it[0], position(it[1])))
+    entries = totals.latest.entries()
+    entries.sort(key=lambda it: (-it[0], totals.position(it[1].parent, it[1].place)))
     last: list[_Finished] = []
     for at_ms, task, done in entries:
         finished = FinishedTask(
@@ -306,7 +318,7 @@ async def _last(
     return last
 
 
-def _tree_order(store: Store) -> Callable[[_Task], list[bytes]]:
+def _tree_order(store: Store) -> _Position:
     """Return a sort key for the depth-first order of the tree."""
 
     @cache
@@ -314,12 +326,12 @@ def _tree_order(store: Store) -> Callable[[_Task], list[bytes]]:
         items = () if item is None else (item, *ancestors_of(store, item))
         return [sibling_key(store, step) for step in reversed(items)]
 
-    return lambda task: [*path(task.parent), task.place]
+    return lambda parent, place: [*path(parent), place]
 
 
-def _first(store: Store, tasks: Iterable[_Task]) -> list[_Task]:
+def _first(position: _Position, tasks: Iterable[_Task]) -> list[_Task]:
     """Return the tasks that a report names, in the order of the tree."""
-    ordered = sorted(tasks, key=_tree_order(store))
+    ordered = sorted(tasks, key=lambda task: position(task.parent, task.place))
     return first_with_displaced(ordered, NAMED_MAX, lambda task: task.batch is not None)
 
 
