@@ -66,6 +66,25 @@ def wait_lines(wait: Mapping[str, Any] | None, said: str | None) -> list[str]:
     ]
 
 
+def takeover_lines(task: Mapping[str, Any]) -> list[str]:
+    """Say when the task of a silent machine will be offered again. Older nodes do not tell."""
+    if not (takeover := task.get("takeover")):
+        return []
+    lasted = "" if takeover["silent_s"] is None else f" for {elapsed(takeover['silent_s'])}"
+    if takeover["at"] is None:
+        outlook = "its claim does not expire within a day"
+    else:
+        from datetime import UTC, datetime  # noqa: PLC0415 - few commands need it
+
+        left_s = (datetime.fromisoformat(takeover["at"]) - datetime.now(UTC)).total_seconds()
+        when = f"in about {elapsed(left_s)}" if left_s >= 1 else "now"
+        outlook = f"another machine may take the task over {when}"
+    return [
+        f"{one_line(takeover['machine'])} has been silent{lasted}; {outlook}",
+        f"→ if that machine is dead, you need not wait: mesh release --force {task['short']}",
+    ]
+
+
 def batches_last(tasks: Iterable[Task]) -> list[Task]:
     """Order a list that will be cut, so that the many tasks of a batch displace no other."""
     return sorted(tasks, key=lambda task: task.get("batch") is not None)

@@ -17,7 +17,7 @@ from cli.output.render import (
     table,
     truncate,
 )
-from cli.output.reporting import stale_lines, wait_lines
+from cli.output.reporting import stale_lines, takeover_lines, wait_lines
 from mesh.core.report_texts import by_machine, counted
 
 _COMMIT_CHARACTERS: Final = 10
@@ -371,6 +371,7 @@ def why(causes: list[dict[str, Any]]) -> str:
         )
         # Older nodes do not send `wait`.
         lines += [f"{indent}    {line}" for line in wait_lines(item.get("wait"), item["why"])]
+        lines += [f"{indent}    {line}" for line in takeover_lines(item)]
     return "\n".join(lines)
 
 

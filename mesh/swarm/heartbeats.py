@@ -14,9 +14,10 @@ throughout it and heard from some other node; otherwise this node may have been 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from copy import copy
 from typing import Final
 
-from attrs import evolve
+from attrs import evolve, fields
 
 from capability.entry import LANE_DATA, Entry
 from capability.ids import DOMAIN_BEAT, NodeKey
@@ -145,6 +146,37 @@ class Beats:
         """Return the known peers that have shown no sign of life in the last *for_ms* ms."""
         since_ms = now.mono_ms - for_ms
         return {author for author, known in self.heard.items() if known.heard_ms < since_ms}
+
+    def is_silent(self, author: NodeKey, now: Now) -> bool:
+        """Whether another node has lost its link, or its heartbeat is overdue."""
+        if (known := self.heard.get(author)) is None:
+            return True
+        beat_ms = known.beat.beat_ms if known.beat is not None else self.beat_ms
+        return known.is_cut_off or now.mono_ms - known.heard_ms > beat_ms * 3 // 2
+
+    def lease_left_ms(
+        self, author: NodeKey, now: Now, *, lease_ms: int, takeovers: int
+    ) -> int | None:
+        """
+        Predict when `is_lease_expired` will be true, if the nodes that are silent stay so.
+
+        Return None if that is never, or further away than `_PREDICTED_PERIODS_MAX`.
+        """
+        if lease_ms == 0 or self.period_start is None:
+            return None
+        heard = {key for key in self.heard if not self.is_silent(key, now)}
+        # The coming periods are ended on a copy, so that the rule stands in one place.
+        future = copy(self)
+        for attribute in fields(Beats):
+            if isinstance(value := getattr(self, attribute.name), dict | set):
+                setattr(future, attribute.name, copy(value))
+        future.heard = {key: copy(known) for key, known in self.heard.items()}
+        for periods in range(_PREDICTED_PERIODS_MAX):
+            if future.is_lease_expired(author, lease_ms=lease_ms, takeovers=takeovers):
+                return max(0, self.period_start.mono_ms + periods * self.beat_ms - now.mono_ms)
+            future.heard_this_period |= heard
+            future._end_period(now, now)  # noqa: SLF001 - a copy of this object
+        return None
 
     def alive(self, now: Now) -> dict[NodeKey, str]:
         """Return the regions of the other nodes that missed fewer than `MISSED_MIN` heartbeats."""
@@ -349,6 +381,8 @@ class Beats:
 
 
 _NEVER: Final = _Liveness()
+#: A day, at the usual heartbeat.
+_PREDICTED_PERIODS_MAX: Final = 6_000
 
 
 def _doubled(least_ms: int, takeovers: int) -> int:

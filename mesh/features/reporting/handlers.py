@@ -38,6 +38,7 @@ from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.staleness import Staleness, staleness
 from mesh.features.reporting.step_views import StepDetails, step_details
 from mesh.features.reporting.survey import Survey
+from mesh.features.reporting.takeovers import Takeover, takeover_of
 from mesh.features.reporting.waits import Waits
 from mesh.features.reporting.work import Work, work
 from mesh.features.tasks import shortcuts
@@ -88,6 +89,7 @@ class Explanation(shortcuts.Cause):
     """A line of `mesh why`."""
 
     wait: Wait | None
+    takeover: Takeover | None
     stale: Staleness | None
 
 
@@ -178,7 +180,12 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
 async def why(context: Context, args: WhyArgs) -> list[Explanation]:
     waits, stale = Waits(context), staleness(context)
     return [
-        {**line, "wait": _wait(waits, _id(line)), "stale": stale}
+        {
+            **line,
+            "wait": _wait(waits, _id(line)),
+            "takeover": takeover_of(context, _id(line)),
+            "stale": stale,
+        }
         for line in await shortcuts.why(context, args)
     ]
 
