@@ -295,6 +295,17 @@ def expires_live_leases() -> Iterator[None]:
         yield
 
 
+def takes_silence_for_an_answer(original: Callable[..., Any]) -> object:
+    """Seeded bug: treat the peer of every closed link as gone."""
+
+    def closed(beats: Any, link: int) -> None:
+        if link in beats.links:
+            beats.on_gone(beats.links[link])
+        original(beats, link)
+
+    return closed
+
+
 def finishes_without_catching_up(original: Callable[..., Any]) -> object:
     def finish(rewrite: Any) -> Any:
         rewrite._copied = rewrite.old.table.last  # noqa: SLF001 - what is patched is private

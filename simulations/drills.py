@@ -38,6 +38,9 @@ _WITH_AGENTS: Final = evolve(
     _CALM, load=Load(0.03, 0.05, {"create": 1}, {"append": 1}, intruders=0, agents=3, work_s=10.0)
 )
 
+#: Two hosts with heartbeats.
+_PAIR: Final = evolve(_WITH_AGENTS, nodes=2, minutes=2.5)
+
 #: Hosts fetch files while links are reset.
 _FETCHING: Final = evolve(
     _KILLS,
@@ -485,6 +488,18 @@ DRILLS: Final[dict[str, Drill]] = {
             load=evolve(_HELPING.load, work_s=60.0),
         ),
         ("no idle agents",),
+    ),
+    "silence taken for an answer": Drill(
+        "every closed link counts as a hang-up (`mesh.swarm.heartbeats`)",
+        plant("mesh.swarm.heartbeats:Beats", "closed", bugs.takes_silence_for_an_answer),
+        evolve(_PAIR, strikes=(Strike(20 * SECOND_US, 100 * SECOND_US, "power_loss", (1,)),)),
+        ("timely takeovers",),
+    ),
+    "hang-up ignored": Drill(
+        "a hang-up counts as silence (`mesh.swarm.heartbeats`)",
+        plant("mesh.swarm.heartbeats:Beats", "on_gone", always_return(None)),
+        evolve(_PAIR, strikes=(Strike(20 * SECOND_US, 100 * SECOND_US, "kill", (1,)),)),
+        ("timely takeovers",),
     ),
     "hash of the old state": Drill(
         "the state hash outlives a swap (`mesh.replica.replica`)",

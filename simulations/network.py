@@ -16,6 +16,7 @@ from attrs import define, field
 from capability.ids import NodeKey
 from mesh.core.inputs import (
     Address,
+    Congested,
     DialFailed,
     LinkClosed,
     LinkOpened,
@@ -24,7 +25,7 @@ from mesh.core.inputs import (
     OutboxFull,
     Received,
 )
-from mesh.core.limits import HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS
+from mesh.core.limits import CONGESTION_REPORT_MS, HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS
 from simulations.conditions import NetworkConditions
 from simulations.pipe import RTO_US, End
 
@@ -40,6 +41,7 @@ DIAL_TRIPS: Final = 5
 #: `mesh.node.link.FIRST_MESSAGE_S_MAX`.
 FIRST_MESSAGE_US_MAX: Final = 15_000_000
 RESET: Final = "connection reset"
+_REPORT_US: Final = 1_000 * CONGESTION_REPORT_MS
 
 
 @define(eq=False)
@@ -163,11 +165,19 @@ class Network:
                 end.is_transmitting = True
                 leaves_us = int(len(end.waiting[0]) * 1_000_000 / bandwidth)
                 self.world.after(leaves_us, self._transmitted, end, end.generation)
+                for after_us in range(_REPORT_US, leaves_us, _REPORT_US):
+                    self.world.after(after_us, self._report_congestion, end, end.generation)
                 return
             self._carry(end, end.take())
         if end.has_drained and not end.is_closed:
             end.was_refused = False
             self._notify(end, OutboxDrained(end.link))
+
+    def _report_congestion(self, end: End, generation: int) -> None:
+        """Tell both hosts that a message is still on its way."""
+        if generation == end.generation and not end.is_closed and self._is_receiving(end.peer):
+            self._notify(end, Congested(end.link, is_receiving=False))
+            self._notify(end.peer, Congested(end.peer.link, is_receiving=True))
 
     def _transmitted(self, end: End, generation: int) -> None:
         if generation != end.generation or end.is_closed:
@@ -247,7 +257,7 @@ class Network:
         self._close(end, RESET)
         self._start_timeout(peer)
 
-    def _notify(self, end: End, item: OutboxFull | OutboxDrained) -> None:
+    def _notify(self, end: End, item: OutboxFull | OutboxDrained | Congested) -> None:
         if not end.is_closed:
             self.world.hosts[end.host].put(item)
 
@@ -285,7 +295,7 @@ class Network:
             self._forget(end)
             host = self.world.hosts[end.host]
             if host.incarnation == end.incarnation:
-                host.put(LinkClosed(end.link, reason))
+                host.put(LinkClosed(end.link, reason, has_hung_up=reason == RESET))
 
     def _forget(self, end: End) -> None:
         end.is_closed = True
@@ -349,7 +359,7 @@ class Network:
         if end.is_closed or end.timeout_generation != timeout_generation or host.is_paused:
             return
         self._close(end, "silent")
-        self._close_later(end.peer, RESET)
+        self._close_later(end.peer, "closed by the peer: silent")
 
     def _flow(self, end: End) -> None:
         """Resume sending a connection's buffer after a partition, at TCP's next retry."""

@@ -182,7 +182,7 @@ def join(
         mdns: As for `open_node`.
         beat_s: As for `open_node`.
         timeout_s: The longest wait for admission, for the sync, and for the hand-over. The
-            download of a large mesh's state may take ten minutes while the member keeps answering.
+            download of a large mesh's state goes on for as long as its parts arrive.
 
     Raises:
         UsageError: The ticket is mistyped, or an argument is invalid.

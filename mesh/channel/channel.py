@@ -160,6 +160,11 @@ class Channel:
         """Whether any bytes, including replies to pings, are waiting to be sent to the peer."""
         return bool(self._output or self._pongs)
 
+    @property
+    def partial_bytes(self) -> int:
+        """How much of an incomplete frame or message has arrived."""
+        return len(self._input) + len(self._assembler)
+
     def receive(self, data: bytes) -> list[ChannelEvent]:
         """
         Decrypt bytes received from the peer, which may be split anywhere, into events.

@@ -163,6 +163,9 @@ class MessageAssembler:
         """Whether some chunks of a message have arrived, but not yet its last one."""
         return bool(self._parts)
 
+    def __len__(self) -> int:
+        return len(self._parts)
+
     def add(self, flag: Flag, chunk: bytes) -> bytes | None:
         """
         Add a received chunk to the message that is being reassembled.

@@ -45,10 +45,16 @@ class LinkOpened:
 
 @frozen
 class LinkClosed:
-    """A connection to a peer was closed by either side."""
+    """
+    A connection to a peer was closed by either side.
+
+    *has_hung_up* means that the peer has said that it stops, or that its machine has ended a direct
+    connection without a word from the node, as it does when the process dies.
+    """
 
     link: int
     reason: str
+    has_hung_up: bool = False
 
 
 @frozen
@@ -65,6 +71,18 @@ class Measured:
 
     link: int
     rtt_ms: float
+
+
+@frozen
+class Congested:
+    """
+    Requests or responses on a link wait behind a large transfer. It is repeated while that lasts.
+
+    *is_receiving* means that a message from the peer is arriving, and otherwise this node sends.
+    """
+
+    link: int
+    is_receiving: bool
 
 
 @frozen
@@ -87,12 +105,14 @@ class DialFailed:
     Connecting to the peer at *address* failed, in TCP or in the encryption handshake.
 
     *is_other* means that an unexpected node answered, and *is_own* that this node itself did.
+    *is_absent* means that a relay has just answered that the peer is not connected to it.
     """
 
     address: Address
     reason: str
     is_other: bool = False
     is_own: bool = False
+    is_absent: bool = False
 
 
 @frozen
@@ -397,6 +417,7 @@ Input = (
     | LinkClosed
     | Received
     | Measured
+    | Congested
     | OutboxFull
     | OutboxDrained
     | DialFailed

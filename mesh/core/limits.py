@@ -66,6 +66,11 @@ REPAIR_TIMEOUT_MS: Final = 20_000
 #: Source: a TCP connection resumes 12 s late after a silent 15 s outage; a new one takes 1 ms.
 HEARTBEAT_MS: Final = 1_000
 KEEPALIVE_TIMEOUT_MS: Final = 4_000
+#: How often a congested link says so to the engine, in ms.
+CONGESTION_REPORT_MS: Final = 1_000
+#: Congestion prolongs the wait for a response up to this total, in ms: a full send buffer takes
+#: six minutes at 100 kbit/s.
+CONGESTED_MS_MAX: Final = 600_000
 #: Send buffer of one link, in bytes. When it is full, anti-entropy pauses and pushes are dropped
 #: (they are announced later).
 OUTBOX_BYTES_MAX: Final = 4 * 1024 * 1024

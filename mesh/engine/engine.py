@@ -22,6 +22,7 @@ from mesh.core.effects import Disconnect, Effect, Log, Persist, Reply, Send
 from mesh.core.errors import LocalError, ProtocolViolation
 from mesh.core.inputs import (
     Adopt,
+    Congested,
     DialFailed,
     FetchKept,
     Forget,
@@ -150,16 +151,16 @@ class Engine:
             case LinkOpened():
                 return self._opened(item, now)
             case LinkClosed():
-                self._forget(item.link)
-                effects = self.membership.handle(item, now)
-                return effects + self.reconcile.link_closed(item.link, now)
+                return self._closed(item, now)
+            case DialFailed():
+                return self._dial_failed(item, now)
             case Received(link, data):
                 return self._received(link, data, now)
             case Measured(link, rtt_ms):
                 return self._measured(link, rtt_ms, now)
-            case OutboxFull() | OutboxDrained():
-                return self._outbox(item, now)
-            case DialFailed() | Found() | Forget():
+            case Congested() | OutboxFull() | OutboxDrained():
+                return self._flow(item, now)
+            case Found() | Forget():
                 return self.membership.handle(item, now)
             case Tick():
                 return self._tick(now)
@@ -293,13 +294,37 @@ class Engine:
         )
         return [*effects, Send(item.link, encode_message(hello))]
 
-    def _outbox(self, item: OutboxFull | OutboxDrained, now: Now) -> list[Effect]:
+    def _closed(self, item: LinkClosed, now: Now) -> list[Effect]:
+        peer = self.machines.beats.links.get(item.link)
+        if item.has_hung_up and peer is not None:
+            self.machines.beats.on_gone(peer)
+        self._forget(item.link)
+        effects = self.membership.handle(item, now)
+        return effects + self.reconcile.link_closed(item.link, now)
+
+    def _dial_failed(self, item: DialFailed, now: Now) -> list[Effect]:
+        peer = self.membership.peer_dialled_at(item.address)
+        if item.is_absent and peer is not None:
+            self.machines.beats.on_gone(peer)
+        return self.membership.handle(item, now)
+
+    def _flow(self, item: Congested | OutboxFull | OutboxDrained, now: Now) -> list[Effect]:
+        if isinstance(item, Congested):
+            return self._congested(item, now)
         if isinstance(item, OutboxFull):
             self.broadcast.blocked(item.link)
             self.reconcile.blocked(item.link)
             return []
         self.broadcast.drained(item.link, now)
         return self.reconcile.drained(item.link, now)
+
+    def _congested(self, item: Congested, now: Now) -> list[Effect]:
+        """Give the responses that are awaited on a congested link more time."""
+        state = self.links.get(item.link)
+        if state is not None and state.hello is not None:
+            self.reconcile.congested(item, now)
+            self.machines.congested(item, state.peer, now)
+        return []
 
     def _forget(self, link: int) -> None:
         """Drop the state of a closing link, so that its further messages are ignored."""

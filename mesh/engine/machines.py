@@ -23,6 +23,7 @@ from mesh.consensus.voting import Voting
 from mesh.core.effects import Effect
 from mesh.core.inputs import (
     Confirm,
+    Congested,
     Decide,
     DecideValue,
     FileInput,
@@ -164,6 +165,13 @@ class Machines:
         """Tell every peer protocol that a connection closed, even if it did so mid-handshake."""
         for machine in self.all:
             machine.closed(link)
+
+    def congested(self, item: Congested, peer: NodeKey, now: Now) -> None:
+        """Tell the protocols that wait for *peer* that its link is busy, not silent."""
+        self.files.client.congested(peer, now)
+        self.prunings.congested(item.link, now)
+        if item.is_receiving:
+            self.beats.on_arriving(peer, now)
 
     def unequal_peers(self, now: Now) -> frozenset[NodeKey]:
         """Return the peers that may have this node's frontier, but do not store the same log."""

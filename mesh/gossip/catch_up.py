@@ -16,7 +16,13 @@ from typing import Final
 
 from capability.ids import NodeKey
 from crdt.classes import define, field
-from mesh.core.limits import LINKS_MAX, REDIAL_MS_MAX, REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
+from mesh.core.limits import (
+    CONGESTED_MS_MAX,
+    LINKS_MAX,
+    REDIAL_MS_MAX,
+    REPAIR_INTERVAL_MS,
+    REPAIR_TIMEOUT_MS,
+)
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.ranges import LaneKey
 
@@ -32,6 +38,8 @@ class CatchUp:
 
     #: When claims stop waiting, unless a missed entry arrives.
     stalls_ms: int = 0
+    #: When the peer first connected, or last delivered a missed entry.
+    advanced_ms: int = 0
     closed_ms: int | None = None
     #: This node had no lasting link, so it presumes that it is behind until it has the peer's rows.
     was_away: bool = True
@@ -65,9 +73,10 @@ class CatchUps:
     def opened(self, link: int, peer: NodeKey, now_ms: int) -> CatchUp:
         """Begin or continue catching up with a peer that has connected."""
         self._forget_departed(now_ms)
-        catch_up = CatchUp(stalls_ms=now_ms + STALL_MS)
+        catch_up = CatchUp(stalls_ms=now_ms + STALL_MS, advanced_ms=now_ms)
         if (earlier := self._unfinished.get(peer)) is not None:
             catch_up.stalls_ms, catch_up.targets = earlier.stalls_ms, earlier.targets
+            catch_up.advanced_ms = earlier.advanced_ms
         self._unfinished[peer] = catch_up
         self._opened_ms[link] = now_ms
         catch_up.was_away = now_ms < min(self._opened_ms.values()) + REPAIR_INTERVAL_MS
@@ -83,10 +92,16 @@ class CatchUps:
         """Renew the wait if a response had missed entries, given as (author, lane, seq)."""
         if not any(seq <= catch_up.targets.get((lane, author), 0) for author, lane, seq in stored):
             return
+        catch_up.advanced_ms = now_ms
         for other in self._unfinished.values():
             # Links take turns at a lane, so the others have had no chance to deliver.
             if other is catch_up or (other.targets and other.holds_claims(now_ms)):
                 other.stalls_ms = now_ms + STALL_MS
+
+    def arriving(self, catch_up: CatchUp, now_ms: int) -> None:
+        """Renew a wait while a message arrives slowly, since the missed entries cannot pass it."""
+        if catch_up.holds_claims(now_ms) and now_ms < catch_up.advanced_ms + CONGESTED_MS_MAX:
+            catch_up.stalls_ms = now_ms + STALL_MS
 
     def awaited(self, now_ms: int) -> list[NodeKey]:
         """Return the peers for which claims must wait. Amortized cost: O(unfinished catch-ups)."""

@@ -105,6 +105,9 @@ COMMON_ROOTS_MAX: Final = 1024
 #: A lane requested on one link is not requested on another for this long, in ms. An estimate: a
 #: window takes 2 s at 1 Mbit/s.
 IN_FLIGHT_MS_MAX: Final = 10_000
+#: While data arrives on the first link, that time is renewed for this long, in ms. A window takes
+#: 21 s at 100 kbit/s.
+SLOW_WINDOW_MS_MAX: Final = 30_000
 #: Roots are compared this long after the last change, ahead of the regular interval, so that "in
 #: sync" is current when users check. A burst costs one comparison.
 SETTLE_MS: Final = 500

@@ -213,6 +213,14 @@ class Membership:
         """Whether link *link* is in use: not closed or rejected as a duplicate."""
         return link in self._links
 
+    def peer_dialled_at(self, address: Address) -> NodeKey | None:
+        """Return the peer without a link that is being dialled at *address*, if it is known."""
+        key, _ = self._dials.get(address, (address, 0))
+        target = self.targets.get(key)
+        if target is None or target.link is not None:
+            return None
+        return target.node or None
+
     def link_of(self, node: NodeKey) -> int | None:
         """Return the link to a peer, if any."""
         return self._by_peer.get(node)

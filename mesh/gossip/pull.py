@@ -15,7 +15,7 @@ from mesh.core.limits import REPAIR_INTERVAL_MS, WINDOW_BYTES
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.bisect import Bisection, ForkFound, SearchFailed
 from mesh.gossip.branch import BranchFetch
-from mesh.gossip.limits import IN_FLIGHT_MS_MAX
+from mesh.gossip.limits import IN_FLIGHT_MS_MAX, SLOW_WINDOW_MS_MAX
 from mesh.gossip.messages import Entries, Get, GetById, GetHeaders, Headers, Message, Range
 from mesh.gossip.ranges import InFlight, LaneKey
 from mesh.gossip.serve import PullRequest, respond
@@ -123,6 +123,16 @@ class Pull:
                 session.wants.stall(key)
         self.release(session)
         return True
+
+    def keep_lanes(self, session: Session, now: Now) -> None:
+        """Renew the reservations of a window that may be arriving, so that it comes only once."""
+        window = session.window
+        if window is None or now.mono_ms >= window.since_ms + SLOW_WINDOW_MS_MAX:
+            return
+        for item in window.ranges:
+            key = item.lane, item.author
+            if self._in_flight.is_available(key, session.link, now.mono_ms):
+                self._in_flight.reserve(key, session.link, now.mono_ms)
 
     def release(self, session: Session) -> None:
         """Drop the outstanding request to a peer, so that others can be asked for the same logs."""

@@ -18,6 +18,7 @@ The engine drives it as follows. Each method returns effects or a `Reconciled`.
   predecessor differs from the local one, and `proof_stored` if the replica itself saw a fork.
 - `frontier_changed` after a step that changed a frontier row.
 - `blocked` and `drained` as the link's send buffer fills and empties.
+- `congested` while the link is busy with a large transfer.
 - `tick` at `deadline`.
 
 False rows cost a bounded number of requests. A peer that does not deliver what it advertises is
@@ -35,7 +36,7 @@ from capability.frontier import proof_digest
 from capability.ids import NodeKey
 from crdt.classes import frozen
 from mesh.core.effects import Effect, Send
-from mesh.core.inputs import Now
+from mesh.core.inputs import Congested, Now
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.bisect import ForkFound
 from mesh.gossip.catch_up import CatchUps
@@ -173,6 +174,16 @@ class Reconcile:
         for request in waiting.values():
             effects += self._pull.serve(session, request, now)
         return effects + self._resume(session, now)
+
+    def congested(self, item: Congested, now: Now) -> None:
+        """Restart the waits for a peer's responses, which queue behind a large transfer."""
+        session = self._session(item.link)
+        if session is None:
+            return
+        session.congested_ms = now.mono_ms
+        if item.is_receiving:
+            self._pull.keep_lanes(session, now)
+            self.catch_ups.arriving(session.catch_up, now.mono_ms)
 
     # Messages
 

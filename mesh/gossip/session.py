@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
-from mesh.core.limits import REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
+from mesh.core.limits import CONGESTED_MS_MAX, REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
 from mesh.gossip.bisect import Bisection
 from mesh.gossip.branch import BranchFetch
 from mesh.gossip.catch_up import CatchUp
@@ -103,6 +103,8 @@ class Session:
     gained: bool = False
     #: When the session last made progress.
     progress_ms: int = 0
+    #: When the link was last reported as congested.
+    congested_ms: int = 0
     #: Do not initiate an exchange before this time.
     exchange_ms: int = 0
     #: Send no requests before this time: the peer did not deliver what it advertised.
@@ -228,7 +230,12 @@ class Session:
         since = (
             self.progress_ms if self.window is None else min(self.progress_ms, self.window.since_ms)
         )
-        return since + REPAIR_TIMEOUT_MS
+        return self._response_due_ms(since)
+
+    def _response_due_ms(self, asked_ms: int) -> int:
+        """Return when a response is overdue. Time behind a large transfer does not count."""
+        congested_ms = min(self.congested_ms, asked_ms + CONGESTED_MS_MAX)
+        return max(asked_ms, congested_ms) + REPAIR_TIMEOUT_MS
 
     @property
     def deadline(self) -> int:
@@ -242,7 +249,7 @@ class Session:
             waits = self.window is None and self.wants.free_ms and not self.blocked
             return min(due, self.wants.free_ms) if waits else due
         if self.roots_request is not None:
-            return self.roots_request.since_ms + REPAIR_TIMEOUT_MS
+            return self._response_due_ms(self.roots_request.since_ms)
         return self.compare_ms if self.settle_ms is None else min(self.compare_ms, self.settle_ms)
 
     def status(self, version: int) -> LinkSync:

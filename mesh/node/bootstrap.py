@@ -20,6 +20,7 @@ from math import inf
 from typing import Any, BinaryIO, Final
 
 import trio
+from attrs import evolve
 
 from capability.entry import Entry
 from capability.errors import FormError
@@ -27,6 +28,7 @@ from capability.keys import SeedSigner
 from capability.pruned_log import signed_pruning
 from crdt.classes import define, field, frozen
 from mesh.channel import Channel, ChannelError, ChannelEvent, Closed, HandshakeFailed, Message
+from mesh.channel.frames import PING_TOKEN_BYTES
 from mesh.core.chunks import PRUNING, read_chunks
 from mesh.core.errors import MeshError
 from mesh.core.inputs import Address
@@ -38,6 +40,7 @@ from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.messages import Hello
 from mesh.node.clock import system_now
 from mesh.node.handshake import ChannelKeys, greet
+from mesh.node.link import PING_INTERVAL_S
 from mesh.node.setup import read_chain
 from mesh.node.tunnels import with_stored_ticket
 from mesh.replica.bootstrap.backfill import backfill_record
@@ -59,7 +62,7 @@ from mesh.transport.routes import Routes
 
 #: How long to wait for a member's hello before falling back to anti-entropy. An estimate.
 HELLO_S_MAX: Final = 10.0
-#: The timeout of the whole transfer, enough for a gigabyte over a slow connection.
+#: The longest time without progress, also in the sender's queue.
 TRANSFER_S_MAX: Final = 600.0
 #: The timeout of one chunk. Before the first, the sender saves its state, which takes seconds for a
 #: million entries and longer on a busy machine.
@@ -97,12 +100,22 @@ class Bootstrap:
         Returns:
             The number of log entries that the download covers, or 0 if nothing changed.
         """
-        with suppress(*_TRANSFER_ERRORS), trio.move_on_after(TRANSFER_S_MAX):
+        limit, reported_bytes = trio.move_on_after(TRANSFER_S_MAX), 0
+
+        def on_progress(size: int) -> None:
+            nonlocal reported_bytes
+            if size > reported_bytes:
+                limit.deadline = trio.current_time() + TRANSFER_S_MAX
+            reported_bytes = size
+            self.on_progress(size)
+
+        with suppress(*_TRANSFER_ERRORS), limit:
             if not _is_new(store):
                 return 0
             routes = with_stored_ticket(routes, store)
             addresses = dict.fromkeys((*routes.first_addresses(), *peers))
-            return await _transfer(home, store, tuple(addresses), self, routes)
+            options = evolve(self, on_progress=on_progress)
+            return await _transfer(home, store, tuple(addresses), options, routes)
         return 0
 
 
@@ -190,13 +203,22 @@ class _PeerConnection:
     caller: RemotePeer
     silence_s_max: float
     received: deque[ChannelEvent] = field(factory=deque)
+    #: When a ping was last sent or answered, on trio's clock.
+    _pinged_s: float = 0.0
 
     async def send(self, data: bytes) -> None:
         self.channel.send(data)
         await self.stream.send_all(self.channel.take_output())
 
-    async def receive(self, kinds: type | tuple[type, ...]) -> object:
-        """Return the peer's next message that is of one of these types, discarding all others."""
+    async def receive(
+        self, kinds: type | tuple[type, ...], on_partial: Callable[[int], None] = lambda _: None
+    ) -> object:
+        """
+        Return the peer's next message that is of one of these types, discarding all others.
+
+        While a message arrives slowly, *on_partial* is told how many of its bytes have arrived.
+        """
+        report_s = trio.current_time() + PING_INTERVAL_S
         while True:
             while self.received:
                 event = self.received.popleft()
@@ -211,9 +233,19 @@ class _PeerConnection:
             if not data:
                 raise HandshakeFailed("the peer disconnected during the initial download")
             self.received.extend(self.channel.receive(bytes(data)))
-            # This also answers the peer's keepalive pings.
-            if answer := self.channel.take_output():
-                await self.stream.send_all(answer)
+            await self._keep_alive()
+            if self.channel.partial_bytes and trio.current_time() >= report_s:
+                report_s = trio.current_time() + PING_INTERVAL_S
+                on_partial(self.channel.partial_bytes)
+
+    async def _keep_alive(self) -> None:
+        """Answer the peer's pings. If they wait behind a large part, ping it instead."""
+        now_s = trio.current_time()
+        if self.channel.can_send and now_s >= self._pinged_s + PING_INTERVAL_S:
+            self.channel.ping(bytes(PING_TOKEN_BYTES))
+        if output := self.channel.take_output():
+            self._pinged_s = now_s
+            await self.stream.send_all(output)
 
     async def close(self) -> None:
         with trio.CancelScope(shield=True), trio.move_on_after(1), suppress(*_TRANSFER_ERRORS):
@@ -299,7 +331,9 @@ class _ChunkReader(RawIOBase):
         return len(data)
 
     async def _next(self) -> None:
-        part = await self._connection.receive(BootstrapData)
+        part = await self._connection.receive(
+            BootstrapData, lambda size: self._on_progress(self._size + size)
+        )
         assert isinstance(part, BootstrapData)
         self._is_done = part.done
         if not part.done:

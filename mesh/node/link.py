@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias, assert_never
 
 import trio
+from attrs import Factory
 
 from capability.ids import NodeKey
 from crdt.classes import define, field
@@ -31,14 +32,17 @@ from mesh.channel import (
 from mesh.core.errors import LocalError
 from mesh.core.inputs import Input, Measured, OutboxDrained, Received
 from mesh.core.limits import HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX
-from mesh.core.status_texts import CLOSED_BY_PEER
+from mesh.core.status_texts import CLOSED_BY_PEER, NODE_STOPS
+from mesh.node.congestion import Congestion
 from mesh.transport.routes import DIRECT
 
 #: Close a link whose peer reads nothing for this long, even if it still sends pings. An estimate:
-#: longer than a slow disk's worst pause, and shorter than a person will wait.
-STALL_S_MAX: Final = 10.0
+#: longer than a slow disk's worst pause, and than a relay's buffers take to empty at 100 kbit/s.
+STALL_S_MAX: Final = 30.0
 #: The timeout of a graceful close.
 CLOSE_S_MAX: Final = 2.0
+#: The timeout of telling an unresponsive peer why its link closes. A socket takes that at once.
+LAST_WORD_S_MAX: Final = 0.05
 #: Close a link whose peer has authenticated but sends no message for this long. An estimate: longer
 #: than an honest engine is ever busy, since it sends its hello first.
 FIRST_MESSAGE_S_MAX: Final = 15.0
@@ -48,7 +52,8 @@ READ_BYTES: Final = 64 * 1024
 #: The dialling side's ping interval, which fits twice into the silence timeout. Pinging every
 #: second would raise an idle node's cost by half.
 PING_INTERVAL_S: Final = 2.0
-#: The accepting side pings only when it has received no ping for this long.
+#: The accepting side pings only when it has answered no ping for this long. Other data does not
+#: count: the dialler's pings may wait behind it, and the dialler then hears nothing.
 PING_WAIT_S_MAX: Final = 2.25
 #: The approximate interval between each side's round-trip measurements. An estimate.
 MEASURE_S: Final = 10.0
@@ -61,6 +66,7 @@ Put: TypeAlias = Callable[[Input], Awaitable[None]]
 
 _HEARTBEAT_S: Final = HEARTBEAT_MS / 1000
 _SILENCE_S: Final = KEEPALIVE_TIMEOUT_MS / 1000
+_SILENT: Final = f"no message for {_SILENCE_S:g} s"
 
 
 @define(eq=False)
@@ -73,6 +79,7 @@ class Link:
         rtt_ms: The last measured round-trip time, or None before the first.
         has_received_message: Whether the peer has sent a message. Anyone can generate a key and
             connect, so connections without one are the first to be closed.
+        has_hung_up: Whether the connection's end shows that the peer is gone; see `LinkClosed`.
     """
 
     number: int
@@ -88,6 +95,7 @@ class Link:
     dropped: int = 0
     rtt_ms: float | None = None
     has_received_message: bool = False
+    has_hung_up: bool = False
     _outbox: deque[bytes] = field(factory=deque, repr=False)
     _outbox_bytes: int = 0
     _overfull: bool = False
@@ -98,11 +106,16 @@ class Link:
     _drained: trio.Event = field(factory=trio.Event, repr=False)
     _ping_wanted: bool = False
     _pings_sent: int = 0
-    _pings: dict[bytes, float] = field(factory=dict, repr=False)
-    #: On trio's clock: the last data received, ping sent and report to the engine.
+    #: For each unanswered ping: when it was sent, and how many bytes were written before it.
+    _pings: dict[bytes, tuple[float, int]] = field(factory=dict, repr=False)
+    _congestion: Congestion = field(
+        default=Factory(lambda self: Congestion(self.number), takes_self=True), repr=False
+    )
+    #: On trio's clock: the last data received, ping sent, ping answered and report to the engine.
     received_s: float = 0.0
     _opened_s: float = 0.0
     _pinged_s: float = 0.0
+    _answered_s: float = 0.0
     _reported_s: float = -MEASURE_S
     _waits_for_engine: bool = False
     _closing: str | None = None
@@ -178,7 +191,7 @@ class Link:
         Returns:
             The reason for closing, from whichever side closed, truncated for display.
         """
-        self.received_s = self._opened_s = trio.current_time()
+        self.received_s = self._answered_s = self._opened_s = trio.current_time()
         self._request_ping(self.received_s)
         try:
             async with trio.open_nursery() as nursery:
@@ -188,11 +201,26 @@ class Link:
                 nursery.start_soon(self._guarded, self._report_drained)
                 nursery.start_soon(self._guarded, self._write)
                 await self._guarded(lambda: self._read(early))
+            await self._say_last_word()
         finally:
             self._nursery = None
             self._outbox.clear()
             await trio.aclose_forcefully(self._stream)
         return self._closing or self._reason or "ended"
+
+    async def _say_last_word(self) -> None:
+        """Tell a peer that may still hear this node that it lives, although it drops the link."""
+        if self._reason != _SILENT or self._is_writing or self._unsent:
+            return
+        broken = ChannelError, trio.BrokenResourceError, trio.ClosedResourceError, OSError
+        with trio.move_on_after(LAST_WORD_S_MAX), contextlib.suppress(*broken):
+            self._channel.close(_SILENT)
+            await self._stream.send_all(self._channel.take_output())
+
+    def _note_cut(self) -> None:
+        """Note that the other end has cut the connection. In a tunnel, that may be the tunnel."""
+        if self.route == DIRECT and self._reason is None and self._closing is None:
+            self.has_hung_up = True
 
     async def _guarded(self, task: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -200,6 +228,8 @@ class Link:
         except ChannelError as error:
             self.abort(str(error))
         except (trio.BrokenResourceError, trio.ClosedResourceError, OSError) as error:
+            if isinstance(error.__cause__, ConnectionResetError | BrokenPipeError):
+                self._note_cut()
             self.abort(f"connection lost: {error.__cause__ or error}")
         except Exception as error:  # noqa: BLE001 - even a bug closes only this link
             self.abort(f"internal error: {type(error).__name__}: {error}")
@@ -222,6 +252,7 @@ class Link:
             data = await self._stream.receive_some(READ_BYTES)
             self.received_s = trio.current_time()
             if not data:
+                self._note_cut()
                 self._channel.end_of_stream()
                 self.abort("closed")
                 return
@@ -232,11 +263,20 @@ class Link:
                 await self._deliver(error.events)
                 raise
             if self._channel.has_output:
+                self._answered_s = self.received_s
                 if _measurement_round(self.received_s) > _measurement_round(self._pinged_s):
                     # A single message both answers the ping and measures the round trip.
                     self._request_ping(self.received_s)
                 self._wake.set()
             await self._deliver(events)
+            await self._report_congestion(len(data))
+
+    async def _report_congestion(self, received_bytes: int) -> None:
+        report = self._congestion.on_data(
+            received_bytes, self.received_s, is_inside_message=self._channel.partial_bytes > 0
+        )
+        if report is not None:
+            await self._put_waiting(report)
 
     async def _deliver(self, events: Sequence[ChannelEvent]) -> None:
         for event in events:
@@ -247,6 +287,7 @@ class Link:
                 case Pong(token):
                     await self._on_pong(token)
                 case Closed(reason):
+                    self.has_hung_up = reason == NODE_STOPS
                     self.abort(f"{CLOSED_BY_PEER}{reason}")
                 case HandshakeDone():
                     raise AssertionError(
@@ -265,9 +306,9 @@ class Link:
             self.received_s = trio.current_time()
 
     async def _on_pong(self, token: bytes) -> None:
-        sent_s = self._pings.pop(token, None)
-        if sent_s is None:
+        if token not in self._pings:
             return
+        sent_s, self._congestion.confirmed = self._pings.pop(token)
         self.rtt_ms = (trio.current_time() - sent_s) * 1000
         if _measurement_round(sent_s) > _measurement_round(self._reported_s):
             self._reported_s = sent_s
@@ -293,7 +334,7 @@ class Link:
             self._ping_wanted = False
             self._pings_sent += 1
             token = self._pings_sent.to_bytes(8, "big")
-            self._pings[token] = trio.current_time()
+            self._pings[token] = trio.current_time(), self._congestion.written
             if len(self._pings) > PINGS_MAX:
                 del self._pings[next(iter(self._pings))]
             self._channel.ping(token)
@@ -308,7 +349,9 @@ class Link:
         if self._closing is not None and not self._outbox and not self._close_queued:
             self._close_queued = True
             self._channel.close(_truncate(self._closing))
-        return self._channel.take_output()
+        output = self._channel.take_output()
+        self._congestion.written += len(output)
+        return output
 
     async def _write_all(self, output: bytes) -> None:
         view = memoryview(output)
@@ -342,7 +385,7 @@ class Link:
         if self._waits_for_engine:
             self.received_s = now_s
         elif now_s >= self.received_s + _SILENCE_S:
-            self.abort(f"no message for {_SILENCE_S:g} s")
+            self.abort(_SILENT)
         speak_s = math.inf if self.has_received_message else self._opened_s + FIRST_MESSAGE_S_MAX
         if now_s >= speak_s:
             self.abort(f"no message within {FIRST_MESSAGE_S_MAX:g} s")
@@ -351,7 +394,7 @@ class Link:
         every_s = PING_INTERVAL_S if self.outbound else _HEARTBEAT_S
         # A busy node cannot answer pings, so it sends its own to show that it is alive.
         is_due = (
-            self.outbound or self._waits_for_engine or now_s >= self.received_s + PING_WAIT_S_MAX
+            self.outbound or self._waits_for_engine or now_s >= self._answered_s + PING_WAIT_S_MAX
         )
         if is_due and now_s // every_s > self._pinged_s // every_s:
             self._request_ping(now_s)

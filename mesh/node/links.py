@@ -267,7 +267,8 @@ class Links:
             except DIAL_ERRORS as error:
                 reason = str(error) or type(error).__name__
                 is_other, is_own = isinstance(error, OtherNode), isinstance(error, OwnNode)
-                await self.put(DialFailed(address, reason, is_other, is_own))
+                is_absent = isinstance(error, DialError) and error.is_absent
+                await self.put(DialFailed(address, reason, is_other, is_own, is_absent))
                 return
             except Exception as error:  # noqa: BLE001 - see `serve_stream`
                 reason = f"{type(error).__name__}: {error}"
@@ -342,7 +343,7 @@ class Links:
         if link.dropped:
             reason = f"{reason} ({link.dropped} messages were dropped)"
         self.log(Log("info", "link.closed", (*log_fields, ("reason", reason))))
-        await self.put(LinkClosed(number, reason))
+        await self.put(LinkClosed(number, reason, link.has_hung_up))
 
     async def _refuse(self, stream: trio.abc.Stream, link: Link) -> None:
         if self._refusals >= REFUSALS_AT_ONCE_MAX:

@@ -9,6 +9,8 @@ and no replicated state depends on them.
 
 Time is counted in periods of `beat_ms`. A period is counted as missed only if this node ran
 throughout it and heard from some other node; otherwise this node may have been the one cut off.
+That doubt ends with a *definite answer* about a node: its machine has hung up, or a relay says that
+it is not there. The periods since the answer then count against that node.
 """
 
 from __future__ import annotations
@@ -103,6 +105,8 @@ class Beats:
     #: Total time of the periods in which any node was heard, and the time since then.
     counted_ms: int = 0
     isolated_ms: int = 0
+    #: The time counted since the definite answer about each node; at most `PEERS_MAX`.
+    gone_ms: dict[NodeKey, int] = field(factory=dict)
     period_start: Now | None = None
     own_beat: Beat | None = None
     #: When `own_beat` was sent, in monotonic ms.
@@ -110,6 +114,10 @@ class Beats:
     #: Whether an agent has stopped since then.
     has_agent_stopped: bool = False
     relays: Relays = field(factory=Relays)
+    #: Unverified heartbeats that arrived before their authors' grants; at most `PEERS_MAX`.
+    _unplaced: dict[NodeKey, Beat] = field(factory=dict)
+    #: The times of those that have since been verified.
+    _placed_ms: dict[NodeKey, int] = field(factory=dict)
 
     message_types: tuple[type, ...] = (Beat, Relay)
 
@@ -131,9 +139,10 @@ class Beats:
         known = self.heard.get(author, _NEVER)
         beat_ms = max(self.beat_ms, known.beat.beat_ms if known.beat is not None else 0)
         missed_ms = 0 if author in self.heard_this_period else self.counted_ms - known.counted_ms
-        return missed_ms >= _doubled(
-            max(lease_ms, MISSED_MIN * beat_ms), takeovers
-        ) or self.isolated_ms >= _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), takeovers)
+        missed_ms = max(missed_ms, self.gone_ms.get(author, 0))
+        missed_ms_max = _doubled(max(lease_ms, MISSED_MIN * beat_ms), takeovers)
+        isolated_ms_max = _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), takeovers)
+        return missed_ms >= missed_ms_max or self.isolated_ms >= isolated_ms_max
 
     def last_heard_s(self, author: NodeKey, now: Now) -> float | None:
         """Return the seconds since a node was last known to be alive; None if never since start."""
@@ -193,6 +202,18 @@ class Beats:
             return self.own_beat
         return self.heard.get(author, _NEVER).beat
 
+    def last_beat_ms(self, author: NodeKey) -> int:
+        """
+        Return the time of a member's latest known heartbeat by its own clock; 0 if there is none.
+
+        A new member is sent heartbeats before it knows who is a member. Those count too.
+        """
+        unplaced = self._unplaced.pop(author, None)
+        if unplaced is not None and self._is_signed(unplaced):
+            self._placed_ms[author] = unplaced.wall_ms
+        beat = self.last_beat(author)
+        return max(beat.wall_ms if beat else 0, self._placed_ms.get(author, 0))
+
     def delay_ms(self, author: NodeKey) -> int:
         """Return how long a node's latest entry or heartbeat took to arrive, by the two clocks."""
         # Timestamps are rounded down.
@@ -235,6 +256,11 @@ class Beats:
             self.heard[peer].is_cut_off = True
         self.relays.closed(link)
 
+    def on_gone(self, peer: NodeKey) -> None:
+        """Record a definite answer that *peer* is not there. It holds until the peer is heard."""
+        if peer in self.gone_ms or len(self.gone_ms) < PEERS_MAX:
+            self.gone_ms.setdefault(peer, 0)
+
     def handle(self, link: int, message: Beat | Relay, now: Now) -> list[Effect]:
         """
         Handle a heartbeat, relaying it if it is new and a member's, or a relay request.
@@ -259,13 +285,13 @@ class Beats:
             return []
         ahead_ms = message.wall_ms - now.wall_ms
         # A timestamp far in the future would make its author's later heartbeats look stale.
-        if (
-            author == self.signer.public
-            or ahead_ms > SKEW_MS_MAX
-            or not self.is_member(author, now)
-        ):
+        if author == self.signer.public or ahead_ms > SKEW_MS_MAX:
             return []
-        if not self.verify(author, message.signed_bytes(self.mesh_id), message.signature):
+        if not self.is_member(author, now):
+            if len(self._unplaced) < PEERS_MAX:
+                self._unplaced[author] = message
+            return []
+        if not self._is_signed(message):
             raise ProtocolViolation("the peer sent a heartbeat with an invalid signature")
         known = self._mark_alive(author, now, ago_ms=-ahead_ms)
         known.beat, known.beat_heard_ms = message, now.mono_ms
@@ -273,6 +299,9 @@ class Beats:
         self.relays.on_first_arrival(link, author)
         skipped = {link, *(n for n, key in self.links.items() if key == author)}
         return self._send(known.data, author, skipped)
+
+    def _is_signed(self, beat: Beat) -> bool:
+        return self.verify(beat.author, beat.signed_bytes(self.mesh_id), beat.signature)
 
     def set_idle(self, item: Idle) -> list[Effect]:
         """Record how many agents are idle. The first, or the last to stop, causes an early beat."""
@@ -291,6 +320,10 @@ class Beats:
                 known = self._mark_alive(header.author, now, now.wall_ms - written_ms)
             known.entry_heard_ms, known.delay_ms = now.mono_ms, abs(now.wall_ms - written_ms)
 
+    def on_arriving(self, peer: NodeKey, now: Now) -> None:
+        """Treat a message that arrives slowly as a sign of life: heartbeats wait behind it."""
+        self._mark_alive(peer, now)
+
     def _mark_alive(self, author: NodeKey, now: Now, ago_ms: int = 0) -> _Liveness:
         # Entries from a new link may be hours old, but small differences may be clock skew.
         alive_ms = now.mono_ms - (ago_ms if ago_ms > SKEW_MS_MAX else 0)
@@ -304,6 +337,7 @@ class Beats:
             known = self.heard[author] = _Liveness(alive_ms)
         known.heard_ms = max(known.heard_ms, alive_ms)
         known.is_cut_off = False
+        self.gone_ms.pop(author, None)
         self.heard_this_period.add(author)
         self.isolated_ms = 0
         return known
@@ -360,6 +394,9 @@ class Beats:
                 self.counted_ms += self.beat_ms
             else:
                 self.isolated_ms += self.beat_ms
+            for author in self.gone_ms:
+                if author not in self.heard_this_period:
+                    self.gone_ms[author] += self.beat_ms
         for author in self.heard_this_period:
             self.heard[author].counted_ms = self.counted_ms
         self.heard_this_period.clear()

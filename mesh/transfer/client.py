@@ -19,6 +19,7 @@ from crdt.classes import define, field
 from mesh.core.effects import Effect, Log, Reply, StoreRange
 from mesh.core.errors import BackPressure, MeshError, StorageError, Unavailable
 from mesh.core.inputs import FetchFile, Now, RangeStored, ReadRemote
+from mesh.core.limits import CONGESTED_MS_MAX
 from mesh.transfer.messages import CHUNK_BYTES, HOPS_MAX, Chunk, Locate, Read, Route
 from mesh.transfer.neighbours import Neighbours
 
@@ -26,8 +27,10 @@ from mesh.transfer.neighbours import Neighbours
 TRANSFERS_MAX: Final = 16
 #: The rounds of one search: how many links it travels, and how long an answer is awaited in ms.
 SEARCH_ROUNDS: Final = ((1, 1_000), (HOPS_MAX, 2_000), (HOPS_MAX, 4_000))
-#: How long a chunk is awaited. A guess: it allows links down to 17 KiB/s.
+#: How long a chunk is awaited from a neighbour whose link is not congested. A guess.
 READ_MS_MAX: Final = 15_000
+#: The same from a holder beyond it, whose links this node cannot see: three chunks at 100 kbit/s.
+FAR_READ_MS_MAX: Final = 70_000
 #: Failed reads in a row, and complete downloads with a wrong hash, after which a transfer fails.
 FAILURES_MAX: Final = 5
 MISMATCHES_MAX: Final = 5
@@ -51,6 +54,7 @@ class Transfer:
 
     Attributes:
         awaited: The ids of the requests, or of the disk job, whose response it waits for.
+        asked_ms: When the current search or read began.
         suppliers: The peers that sent the stored bytes. None means an earlier download.
         corrupt: Peers whose copy is known to be wrong.
     """
@@ -60,6 +64,7 @@ class Transfer:
     offset: int = 0
     phase: Phase = Phase.STORING
     awaited: set[int] = field(factory=set)
+    asked_ms: int = 0
     due_ms: int | None = None
     route: Route = ()
     round: int = 0
@@ -115,6 +120,20 @@ class Client:
         for transfer in self.transfers:
             if transfer.phase is Phase.READING and not self.neighbours.has(transfer.route[1]):
                 transfer.due_ms = 0
+
+    def congested(self, peer: NodeKey, now: Now) -> None:
+        """Give more time to the requests whose response may wait on the link to *peer*."""
+        for transfer in self.transfers:
+            if not transfer.due_ms or now.mono_ms >= transfer.asked_ms + CONGESTED_MS_MAX:
+                continue
+            if transfer.phase is Phase.READING:
+                is_delayed = transfer.route[1] == peer
+            else:
+                is_last_round = transfer.round == len(SEARCH_ROUNDS) - 1
+                may_answer = peer in transfer.spec.holders or len(self.neighbours.links) == 1
+                is_delayed = is_last_round and may_answer
+            if is_delayed:
+                transfer.due_ms = max(transfer.due_ms, now.mono_ms + READ_MS_MAX)
 
     def tick(self, now: Now) -> list[Effect]:
         effects: list[Effect] = []
@@ -210,6 +229,7 @@ class Client:
             number = max(number, 1)
             effects += [effect for key in holders[:DIALS_MAX] for effect in self.dial(key, now)]
         transfer.phase, transfer.round = Phase.LOCATING, number
+        transfer.asked_ms = now.mono_ms
         transfer.due_ms = now.mono_ms + SEARCH_ROUNDS[number][1]
         transfer.awaited.add(self.neighbours.next_number(now))
         return effects + self.neighbours.flood(self._query(transfer))
@@ -224,7 +244,9 @@ class Client:
             return self._search(transfer, 0, now)
         query = self.neighbours.next_number(now)
         transfer.phase, transfer.awaited = Phase.READING, {query}
-        transfer.due_ms = now.mono_ms + READ_MS_MAX
+        is_neighbour = route[1] == route[-1]
+        transfer.asked_ms = now.mono_ms
+        transfer.due_ms = now.mono_ms + (READ_MS_MAX if is_neighbour else FAR_READ_MS_MAX)
         read = Read(route, query, transfer.spec.subject, transfer.offset, _length(transfer))
         return self.neighbours.send(route[1], read)
 

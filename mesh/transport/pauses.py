@@ -38,6 +38,8 @@ class Pauses:
         """Enclose a dial of *address*. Raises its last DialError during a pause."""
         last = self._pauses.get(address)
         if last is not None and trio.current_time() < last.until_s:
+            # The peer may have returned since the relay answered.
+            last.error.is_absent = False
             raise last.error.with_traceback(None)
         try:
             yield

@@ -61,6 +61,9 @@ class AddressUnusable(UsageError):
 class DialError(Exception):
     """A TCP connection to a peer could not be opened. The message gives the cause."""
 
+    #: Whether a relay has just answered that the peer is not connected to it.
+    is_absent: bool = False
+
 
 class Obstacle(DialError):
     """

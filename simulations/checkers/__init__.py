@@ -23,6 +23,7 @@ from simulations.checkers.push import Pushed
 from simulations.checkers.read_your_writes import ReadYourWrites
 from simulations.checkers.stale_claims import NoStaleClaims
 from simulations.checkers.synced import InSync
+from simulations.checkers.takeovers import TimelyTakeovers
 from simulations.checkers.task_state import CLASSES as OF_TASKS
 from simulations.checkers.tree import Tree
 from simulations.checkers.writes import Acknowledged, ExactlyOnce
@@ -48,6 +49,7 @@ _CLASSES: Final = (
     Bounds,
     *OF_TASKS,
     NoStaleClaims,
+    TimelyTakeovers,
 )
 CHECKERS: Final[dict[str, Callable[[World], Checker]]] = {cls.NAME: cls for cls in _CLASSES}
 

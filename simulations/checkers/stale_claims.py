@@ -14,7 +14,7 @@ from attrs import define, field
 
 from capability.frontier import FrontierRow
 from mesh.core.effects import Log, Send
-from mesh.core.inputs import LinkClosed, Received
+from mesh.core.inputs import Congested, LinkClosed, Received
 from mesh.engine.wire import TAGS
 from mesh.gossip.catch_up import RESUME_MS, STALL_MS
 from mesh.gossip.exchange import all_rows
@@ -55,7 +55,7 @@ class _Observed:
     #: The links that have not caught up, and when such a link to each peer last closed.
     peers: dict[int, bytes] = field(factory=dict)
     parted_ms: dict[bytes, int] = field(factory=dict)
-    #: When the last hello or requested entries arrived.
+    #: When the last hello, requested entries or part of a slow message arrived.
     news_ms: int = 0
 
 
@@ -95,6 +95,8 @@ class NoStaleClaims(Checker):
             if tag == TAGS[Hello]:
                 self._connected(host, seen, link)
         for item in inputs:
+            if type(item) is Congested and item.is_receiving:
+                seen.news_ms = now_ms
             if type(item) is LinkClosed and item.link in seen.peers:
                 seen.parted_ms[seen.peers.pop(item.link)] = now_ms
         for sync in host.running.reconcile.status() if seen.peers else ():

@@ -27,7 +27,7 @@ BROKEN: Final = (10, 1_000)
 #: The median of the heavy-tailed latency, in µs.
 TAIL_US: Final = (500, 200_000)
 #: Bytes per second: from a pager to a poor radio link. A 64 KiB message still arrives within the
-#: write timeout (`mesh.node.link.STALL_S_MAX`, 10 s).
+#: write timeout (`mesh.node.link.STALL_S_MAX`).
 BANDWIDTH: Final = (8_000, 500_000)
 
 

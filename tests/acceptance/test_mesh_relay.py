@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -94,6 +95,30 @@ def pair(internet):
     found(laptop)
     assert join(desk, laptop.mesh("invite", "--relay", url, "--role", "coordinator")["ticket"]).data
     return relay, url, laptop, desk
+
+
+def test_the_relays_answer_shortens_a_takeover_and_its_own_death_does_not(internet):
+    laptop, desk = internet.add("laptop"), internet.add("desk")
+    relay, url = start_relay(internet)
+    laptop.mesh("init")
+    laptop.up("--no-mdns", "--beat", "2")
+    desk.mesh("join", laptop.mesh("invite", "--relay", url)["ticket"], "--no-mdns", "--beat", "2")
+    task = desk.call("create", title="Long")["id"]
+    desk.mesh("claim", task, "--session", "agent")
+    wait_equal([laptop, desk], within_s=60)
+
+    def is_offered():
+        return task in str(laptop.call("ready"))
+
+    relay.kill()
+    silent_s = time.monotonic() + 6 * 2
+    wait_until("six heartbeats", lambda: is_offered() or time.monotonic() > silent_s, within_s=60)
+    assert not is_offered()
+    start_relay(internet)
+    arrives(laptop, desk)
+    desk.kill()
+    # Silence would take 24 heartbeats.
+    wait_until("the task is offered", is_offered, within_s=20 * 2)
 
 
 def test_two_nats_and_a_python_agent_behind_a_proxy(internet):

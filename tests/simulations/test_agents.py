@@ -67,3 +67,17 @@ def test_a_host_heard_by_one_neighbour_is_alive_to_all() -> None:
     beat = first.running.machines.beats.last_beat(last.signer.public)
     assert beat is not None
     assert beat.author == last.signer.public
+
+
+def test_last_of_two_nodes_waits_only_three_heartbeats_for_a_killed_process() -> None:
+    world = world_with_heartbeats(2)
+    world.hosts[1].die()
+    assert 30 <= detected_after_s(world, world.hosts[1], within_s=61) <= 61
+
+
+def test_a_reset_is_forgotten_once_the_peer_is_heard_again() -> None:
+    world = world_with_heartbeats(2)
+    world.network.reset(world.network.links(world.hosts[0])[0])
+    world.run(until_s=world.now_s + 5)
+    world.hosts[1].die(is_power_loss=True)
+    assert detected_after_s(world, world.hosts[1], within_s=400) >= 6 * MINUTE_S

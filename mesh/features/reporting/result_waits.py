@@ -160,6 +160,8 @@ class _Explainer:
         is_own = holder is None or node.replica.author_of(holder.at) == node.node_key
         if is_own or beats.isolated_ms < MISSED_MIN * beats.beat_ms:
             return _cause(f"{short} is running")
+        if holder is not None and node.replica.author_of(holder.at) in beats.gone_ms:
+            return _cause(f"{short} is claimed on a machine that has gone, and will be taken over")
         text = (
             f"{short} is claimed on another machine, and this node hears none; it takes such tasks "
             f"over after {span(ISOLATED_PERIODS_MIN * beats.beat_ms // 1_000)} of that"

@@ -22,7 +22,7 @@ from mesh.core.compression import inflate
 from mesh.core.effects import Effect, Reply, Send
 from mesh.core.errors import MeshError, NotHereYet, ProtocolViolation, Unavailable
 from mesh.core.inputs import FetchKept, Now, Wanted
-from mesh.core.limits import MESSAGE_BYTES_MAX
+from mesh.core.limits import CONGESTED_MS_MAX, MESSAGE_BYTES_MAX
 from mesh.core.ports import Peer
 from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.replica.replica import Replica
@@ -131,6 +131,7 @@ class Prunings:
     _attempt: Attempt | None = None
     #: The link and the number of the request in flight.
     _asked: tuple[int, int] | None = None
+    _asked_ms: int = 0
     #: The encoded manifest, while a peer is downloading it.
     _manifest: bytes = b""
 
@@ -200,8 +201,15 @@ class Prunings:
             return [*effects, Reply(item.request, error=_unanswered())]
         link = links[(self._attempt.failures if self._attempt else 0) % len(links)]
         self._asked, self.deadline = (link, item.request), now.mono_ms + ANSWER_MS
+        self._asked_ms = now.mono_ms
         question = Send(link, self.encode(GetKept(item.request, item.wanted)))
         return [*effects, *self.pin_link(self.peers[link], now), question]
+
+    def congested(self, link: int, now: Now) -> None:
+        """Restart the wait for an answer on a link that is busy with a large transfer."""
+        is_awaited = self._asked is not None and self._asked[0] == link
+        if is_awaited and now.mono_ms < self._asked_ms + CONGESTED_MS_MAX:
+            self.deadline = now.mono_ms + ANSWER_MS
 
     def handle(self, link: int, message: PruningMessage, now: Now) -> list[Effect]:
         match message:

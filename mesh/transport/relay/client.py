@@ -163,7 +163,9 @@ class RelayClient:
         code = dict(answer.headers).get(protocol.REFUSAL_HEADER, b"").decode(errors="replace")
         if code not in _CAUSES:
             raise self._unreachable(f"another server answered, with HTTP {answer.status_code}")
-        raise Obstacle(*_CAUSES[Refusal(code)], is_refusal=code == Refusal.TOKEN)
+        obstacle = Obstacle(*_CAUSES[Refusal(code)], is_refusal=code == Refusal.TOKEN)
+        obstacle.is_absent = code == Refusal.ABSENT
+        raise obstacle
 
 
 async def _until_called(socket: WebSocket) -> None:

@@ -2,7 +2,8 @@
 
 import pytest
 
-from mesh.core.limits import REDIAL_MS_MAX, REPAIR_INTERVAL_MS, WINDOW_BYTES
+from mesh.core.inputs import Congested, Now
+from mesh.core.limits import CONGESTED_MS_MAX, REDIAL_MS_MAX, REPAIR_INTERVAL_MS, WINDOW_BYTES
 from mesh.gossip.catch_up import RESUME_MS, STALL_MS
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
 
@@ -105,3 +106,29 @@ def test_a_silent_newcomer_does_not_delay_a_connected_node(world):
     world.run(for_ms=REPAIR_INTERVAL_MS)
     world.connect(world.away, "c")
     assert not world.waits()
+
+
+def congest(world, duration_ms):
+    """Deliver nothing, while the link of the returning node reports an arriving message."""
+    reconcile = world.node.reconcile
+    (sync,) = reconcile.status()
+    for _ in range(duration_ms // 1_000):
+        world.now_ms += 1_000
+        reconcile.congested(Congested(sync.link, is_receiving=True), Now(world.now_ms, 0))
+
+
+def test_a_window_may_arrive_for_longer_than_the_timeout(world):
+    world.next_window()
+    congest(world, 4 * STALL_MS)
+    assert world.waits()
+    assert world.node.reconcile.tick(Now(world.now_ms, 0)) == []
+    world.next_window()
+
+
+def test_congestion_without_entries_does_not_hold_claims_for_ever(world):
+    world.next_window()
+    congest(world, CONGESTED_MS_MAX + STALL_MS + 1_000)
+    assert not world.waits()
+    assert [it.event for it in world.node.reconcile.tick(Now(world.now_ms, 0))] == [
+        "repair.timeout"
+    ]

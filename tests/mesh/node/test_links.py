@@ -11,6 +11,7 @@ import trio.testing
 
 from mesh.channel import HandshakeFailed
 from mesh.core.inputs import (
+    Congested,
     DialFailed,
     LinkClosed,
     LinkOpened,
@@ -18,6 +19,7 @@ from mesh.core.inputs import (
     Received,
 )
 from mesh.core.limits import MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, REDIAL_MS_MIN
+from mesh.core.status_texts import NODE_STOPS
 from mesh.node import links as links_module
 from mesh.node.handshake import HANDSHAKE_MESSAGE_S_MAX, HANDSHAKE_S_MAX, run_handshake
 from mesh.node.link import CLOSE_S_MAX, FIRST_MESSAGE_S_MAX, STALL_S_MAX
@@ -194,8 +196,8 @@ class Wire:
         self.a, self.b = Endpoint.of(1), Endpoint.of(2)
         self.near, self.far = trio.testing.memory_stream_pair()
 
-    def cut(self) -> None:
-        for stream in (self.near, self.far):
+    def cut(self, *only: trio.abc.Stream) -> None:
+        for stream in only or (self.near, self.far):
 
             async def lose(data: object) -> None:
                 await trio.lowlevel.checkpoint()
@@ -366,3 +368,65 @@ def test_static_keys_are_fresh_and_not_shown() -> None:
     first, second = keys(1), keys(1)
     assert first.payload != second.payload
     assert "static_key" not in repr(first)
+
+
+def throttle(stream, bytes_per_s: int = 12_500) -> None:
+    send_all = stream.send_all
+
+    async def slowly(data) -> None:
+        for start in range(0, len(data), 1_250):
+            packet = data[start : start + 1_250]
+            await trio.sleep(len(packet) / bytes_per_s)
+            await send_all(packet)
+
+    stream.send_all = slowly
+
+
+@pytest.mark.parametrize("dialler_sends", [True, False])
+async def test_a_link_stays_open_while_a_message_crawls_over_it(
+    autojump_clock: object, dialler_sends: bool
+) -> None:
+    async with wired() as wire:
+        wire.greet()
+        sender, receiver = (wire.a, wire.b) if dialler_sends else (wire.b, wire.a)
+        throttle(wire.near if dialler_sends else wire.far)
+        sender.say(sender.all(LinkOpened)[0].link, bytes(MESSAGE_BYTES_MAX))
+        await trio.sleep(100)
+        assert len(receiver.all(Received)[-1].data) == MESSAGE_BYTES_MAX
+        assert not sender.all(LinkClosed) + receiver.all(LinkClosed)
+        assert {it.is_receiving for it in receiver.all(Congested)} == {True}
+        assert {it.is_receiving for it in sender.all(Congested)} == {False}
+        reports = len(sender.all(Congested)), len(receiver.all(Congested))
+        assert min(reports) > 30
+        await trio.sleep(60)
+        assert (len(sender.all(Congested)), len(receiver.all(Congested))) == reports
+
+
+@pytest.mark.parametrize(("route", "has_hung_up"), [("direct", True), ("http://relay", False)])
+async def test_a_cut_connection_is_a_hang_up_only_if_it_is_direct(
+    autojump_clock: object, route: str, has_hung_up: bool
+) -> None:
+    async with wired() as wire:
+        wire.a.links.open[wire.a.all(LinkOpened)[0].link].route = route
+        await wire.far.aclose()
+        assert (await wire.a.first(LinkClosed)).has_hung_up == has_hung_up
+
+
+@pytest.mark.parametrize(("reason", "has_hung_up"), [(NODE_STOPS, True), ("duplicate link", False)])
+async def test_of_all_goodbyes_only_a_stop_is_a_hang_up(
+    autojump_clock: object, reason: str, has_hung_up: bool
+) -> None:
+    async with wired() as wire:
+        wire.b.links.disconnect(wire.b.all(LinkOpened)[0].link, reason)
+        assert (await wire.a.first(LinkClosed)).has_hung_up == has_hung_up
+        assert not (await wire.b.first(LinkClosed)).has_hung_up
+
+
+async def test_a_cut_in_one_direction_is_no_hang_up(autojump_clock: object) -> None:
+    async with wired() as wire:
+        wire.greet()
+        await trio.sleep(1)
+        wire.cut(wire.near)
+        await trio.sleep(10)
+        (heard,), (deaf,) = wire.a.all(LinkClosed), wire.b.all(LinkClosed)
+        assert not heard.has_hung_up and not deaf.has_hung_up

@@ -282,3 +282,38 @@ def test_heartbeat_is_early_when_the_last_idle_agent_stops_but_not_when_it_claim
     (early,) = said(beats.tick(at(1_000))).values()
     assert isinstance(early, Beat) and early.idle == 0
     assert beats.deadline == BEAT_MS
+
+
+def test_a_definite_answer_counts_from_its_arrival() -> None:
+    """A relay that has just restarted says that all are gone, however long they were silent."""
+    beats = linked(BOB)
+    beats.tick(at(0))
+    pass_periods(beats, 10)
+    beats.on_gone(BOB.public)
+    pass_periods(beats, 2)
+    beats.on_gone(BOB.public)
+    assert not is_silent(beats)
+    pass_periods(beats, 1)
+    assert is_silent(beats)
+    assert not is_silent(beats, takeovers=1)
+    assert not beats.is_lease_expired(CEC.public, lease_ms=LEASE_MS), "it says nothing of others"
+    pass_periods(beats, 1, BOB)
+    pass_periods(beats, 10)
+    assert not is_silent(beats)
+
+
+def test_a_message_that_arrives_slowly_keeps_its_senders_lease() -> None:
+    beats = linked(BOB, CEC)
+    beats.tick(at(0))
+    for period in range(8):
+        beats.on_arriving(BOB.public, at(period * BEAT_MS))
+        pass_periods(beats, 1, CEC)
+    assert not is_silent(beats)
+
+
+@pytest.mark.parametrize(("mesh", "expected_ms"), [(MESH, TODAY_MS), (b"X" * 32, 0)])
+def test_a_heartbeat_that_precedes_its_authors_grant_still_dates_it(mesh, expected_ms) -> None:
+    beats = linked(BOB)
+    assert beats.handle(1, signed(EVE, TODAY_MS, mesh), at(5)) == []
+    assert beats.last_heard_s(EVE.public, at(5)) is None
+    assert [beats.last_beat_ms(EVE.public) for _ in range(2)] == [expected_ms] * 2

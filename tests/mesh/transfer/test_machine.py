@@ -15,9 +15,10 @@ from crdt.codec import encode
 from mesh.core.effects import Effect, ReadRange, Reply, Send, StoreRange
 from mesh.core.errors import BackPressure, ProtocolViolation, StorageError
 from mesh.core.inputs import FetchFile, Now, RangeRead, RangeStored, ReadRemote
+from mesh.core.limits import CONGESTED_MS_MAX
 from mesh.core.ports import Peer
 from mesh.engine.wire import decode_message, encode_message
-from mesh.transfer.client import READ_MS_MAX, SEARCH_ROUNDS, TRANSFERS_MAX
+from mesh.transfer.client import FAR_READ_MS_MAX, READ_MS_MAX, SEARCH_ROUNDS, TRANSFERS_MAX
 from mesh.transfer.machine import FileTransfer
 from mesh.transfer.messages import (
     CHUNK_BYTES,
@@ -106,6 +107,30 @@ def test_a_lost_link_or_a_silent_holder_starts_a_new_search() -> None:
     files.closed(LINKS[A])
     assert files.deadline == 0
     assert isinstance(sent(files.tick(NOW))[LINKS[B]], Locate)
+
+
+def test_a_read_waits_while_its_link_is_congested_but_not_for_ever() -> None:
+    files = machine()
+    answer(files, A, searching(files), 10)
+    files.client.congested(B, Now(9_000, 0))
+    assert files.deadline == READ_MS_MAX
+    for now_ms in range(0, 2 * CONGESTED_MS_MAX, 1_000):
+        files.client.congested(A, Now(now_ms, 0))
+    assert files.deadline == CONGESTED_MS_MAX - 1_000 + READ_MS_MAX
+
+
+def test_a_read_through_a_neighbour_allows_for_a_slow_link_beyond() -> None:
+    files = machine()
+    files.handle(LINKS[A], Chunk((OWN, A, FAR), searching(files).query, 10, b""), NOW)
+    assert files.deadline == FAR_READ_MS_MAX > 1_000 * CHUNK_BYTES / 12_500
+
+
+def test_a_search_outlasts_the_congestion_of_a_holders_link() -> None:
+    files = machine()
+    searching(files)
+    for now_ms in range(0, 60_000, 1_000):
+        files.client.congested(A, Now(now_ms, 0))
+        assert not any(isinstance(it, Reply) for it in files.tick(Now(now_ms, 0)))
 
 
 def test_a_search_widens_and_then_fails() -> None:

@@ -1,0 +1,46 @@
+"""
+Congestion: whether the messages on a link wait behind a large transfer.
+
+A link delivers in order. At 100 kbit/s one message can take over a minute, and no response or
+heartbeat passes it. The engine sees only whole messages, so it would take that for silence.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from crdt.classes import define
+from mesh.core.inputs import Congested
+from mesh.core.limits import CONGESTION_REPORT_MS
+
+#: A message that arrives more slowly than this counts as stalled. A sixth of 100 kbit/s.
+BYTES_PER_S_MIN: Final = 2_000
+#: What a link may have on its way without delaying others: about a second at 100 kbit/s.
+UNREAD_BYTES_MAX: Final = 16 * 1024
+
+_REPORT_S: Final = CONGESTION_REPORT_MS / 1000
+
+
+@define(eq=False)
+class Congestion:
+    """The byte counts of one link, in both directions."""
+
+    link: int
+    #: All bytes that were handed to the connection.
+    written: int = 0
+    #: How many of them the peer has read, as its answers to pings show.
+    confirmed: int = 0
+    _received: int = 0
+    _judged_s: float = 0.0
+
+    def on_data(self, size: int, now_s: float, *, is_inside_message: bool) -> Congested | None:
+        """Count bytes from the peer. Return a report if one is due and the link is congested."""
+        self._received += size
+        took_s = now_s - self._judged_s
+        if took_s < _REPORT_S:
+            return None
+        is_receiving = is_inside_message and self._received >= BYTES_PER_S_MIN * took_s
+        is_sending = self.written - self.confirmed > UNREAD_BYTES_MAX
+        self._received = 0
+        self._judged_s = now_s
+        return Congested(self.link, is_receiving) if is_receiving or is_sending else None
