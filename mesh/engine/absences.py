@@ -19,6 +19,8 @@ from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from attrs import evolve
+
 from capability.entry import LANE_DATA
 from capability.ids import NodeKey, WorknodeId
 from crdt.cells import dot_entry
@@ -83,6 +85,8 @@ class Why(Enum):
     CUT_OFF = auto()
     #: It is in the share of a member that has no link, and is expected to be heard again.
     QUIET = auto()
+    #: This node could start it, but the workers are on members that have joined since the cut.
+    UNCLEAR = auto()
 
 
 class Reserved(NamedTuple):
@@ -98,6 +102,10 @@ class _Absent(NamedTuple):
     subtrees: frozenset[WorknodeId]
     #: It cannot know a task that was created after this wall time.
     horizon_ms: int
+    #: The same for a member that has joined since, and knows only its last sign of life.
+    late_horizon_ms: int
+    #: It has shut down while linked to this node, so no cut lies between them.
+    has_stopped: bool = False
 
 
 @frozen
@@ -107,6 +115,9 @@ class Absences:
     present: frozenset[NodeKey]
     absent: Mapping[NodeKey, _Absent]
     is_alone: bool
+    #: The shares on this side, and this node.
+    shares: Collection[Share] = ()
+    own: NodeKey | None = None
 
     def reserved(self, backlog: Backlog, task: WorknodeId) -> Reserved | None:
         """Return to whom a free or abandoned task is left, if to anyone. Cost: O(members)."""
@@ -130,9 +141,32 @@ class Absences:
         if rivals:
             return self._divided(task, created_ms, above, rivals)
         # Nobody beyond the cut had a worker, but one may have been started there since.
-        others = [key for key, it in informed.items() if set_ms <= it.horizon_ms]
+        # One that has stopped knows that it is the one that left, and waits if it starts alone.
+        others = [
+            key for key, it in informed.items() if set_ms <= it.horizon_ms and not it.has_stopped
+        ]
         if others and self.is_alone and not any(self._known_to(it, above) for it in others):
             return self._for(Why.CUT_OFF, max(others, key=lambda it: informed[it].horizon_ms))
+        return None
+
+    def reserved_by_newcomers(self, backlog: Backlog, task: WorknodeId) -> Reserved | None:
+        """
+        Return to whom a task is left by the workers on this side, if all of them came after a cut.
+
+        They cannot date the cut as well as this node, for which the task may be free.
+        """
+        creation = backlog.store.creation(task) if self.absent else None
+        if creation is None:
+            return None
+        above = {*ancestors_of(backlog.store, task)}
+        workers = {share.member for share in self.shares if share.subtree in above}
+        if not workers or self.own in workers or backlog.shared_since_ms(above) is None:
+            return None
+        for member, absent in self.absent.items():
+            may_know_task = milliseconds(creation[1].hlc) <= absent.late_horizon_ms
+            is_rival = not absent.subtrees.isdisjoint(above)
+            if may_know_task and is_rival and not self._known_to(member, above):
+                return self._for(Why.UNCLEAR, member)
         return None
 
     def _divided(
@@ -181,9 +215,17 @@ class Contacts:
     _read_at: tuple[bytes, int] | None = None
     #: When each absent member was first heard again, in monotonic ms.
     _returning: dict[NodeKey, int] = field(factory=dict)
+    #: The members that this node has never reached.
+    _estimated: set[NodeKey] = field(factory=set)
 
-    def observe(self, replica: Replica, beats: Beats, now: Now) -> Absences:
-        """Update the notes. Cost: O(members × shares)."""
+    def observe(
+        self, replica: Replica, beats: Beats, now: Now, stops: Mapping[NodeKey, int] | None = None
+    ) -> Absences:
+        """
+        Update the notes. Cost: O(members × shares).
+
+        *stops* has the wall time at which each peer's last link ended with its shutdown, if it did.
+        """
         self._read(replica, now)
         # A node that hangs may keep its link open.
         linked = {key for key in beats.links.values() if not _is_silent(beats, key, now)}
@@ -200,19 +242,21 @@ class Contacts:
                 if member in linked or now.wall_ms < contact.heard_ms + KEEPALIVE_TIMEOUT_MS:
                     present.add(member)
                 else:
-                    absent[member] = _Absent(contact, self._subtrees(member), clock_ms)
+                    absent[member] = _Absent(contact, self._subtrees(member), clock_ms, clock_ms)
             else:
                 contact = self._missed(replica, beats, member, now, clock_ms)
                 assert contact.absent_ms is not None
                 is_forgotten = marks.get(member, 0) > contact.heard_ms
                 if not is_forgotten and now.wall_ms < contact.absent_ms + FREED_MS:
-                    absent[member] = self._absent(replica, beats, member, contact)
+                    stop_ms = (stops or {}).get(member)
+                    absent[member] = self._absent(replica, beats, member, contact, stop_ms)
             contacts[member] = contact
             if not before or (before.known, before.absent_ms) != (contact.known, contact.absent_ms):
                 self.has_changed = True
         self.by_member = contacts
         is_alone = all(contact.absent_ms is not None for contact in contacts.values())
-        return Absences(frozenset(present), absent, is_alone)
+        shares = [share for share in self._shares if share.member in present]
+        return Absences(frozenset(present), absent, is_alone, shares, replica.author)
 
     def _read(self, replica: Replica, now: Now) -> None:
         if self._read_at != replica.log_version:
@@ -248,6 +292,7 @@ class Contacts:
     ) -> Contact:
         heard_ms = beats.heard[member].heard_ms
         self._returning.setdefault(member, heard_ms)
+        self._estimated.discard(member)
         # A silent link would have closed.
         sure_ms = max(heard_ms, now.mono_ms - KEEPALIVE_TIMEOUT_MS) if is_linked else heard_ms
         before = self.by_member.get(member)
@@ -263,7 +308,12 @@ class Contacts:
     ) -> Contact:
         before = self.by_member.get(member)
         if before is None:
+            self._estimated.add(member)
             return self._never_reached(replica, beats, member, now, clock_ms)
+        if before.absent_ms is not None and member in self._estimated:
+            # Its last sign may arrive only with the rest of the log.
+            absent_ms = min(now.wall_ms, _latest_sign_ms(replica, beats, member))
+            return evolve(before, absent_ms=max(before.absent_ms, absent_ms))
         if before.absent_ms is not None:
             return before
         # This node may have slept or been off, some time after it had stored the note.
@@ -282,15 +332,22 @@ class Contacts:
             if workers_published_ms(replica.store, share.member) + _SPREAD_MS <= heard_ms
         )
         if self._subtrees(member):
-            return Contact(known, heard_ms, clock_ms, now.wall_ms)
+            # It may have stayed until its next heartbeat was due, but no longer.
+            until_ms = heard_ms + _silence_ms_max(beats, member)
+            return Contact(known, heard_ms, min(clock_ms, until_ms), min(now.wall_ms, until_ms))
         return Contact(known, heard_ms, heard_ms, heard_ms)
 
-    def _absent(self, replica: Replica, beats: Beats, member: NodeKey, contact: Contact) -> _Absent:
+    def _absent(
+        self, replica: Replica, beats: Beats, member: NodeKey, contact: Contact, stop_ms: int | None
+    ) -> _Absent:
         horizon_ms, latest_ms = contact.reachable_ms, _latest_sign_ms(replica, beats, member)
+        late_horizon_ms = latest_ms + _silence_ms_max(beats, member)
         if latest_ms > horizon_ms:
             # Someone has met it since, and may have stayed until its next heartbeat was due.
-            horizon_ms = latest_ms + _silence_ms_max(beats, member)
-        return _Absent(contact, self._subtrees(member), horizon_ms)
+            horizon_ms = late_horizon_ms
+        last_ms = max(latest_ms, contact.heard_ms)
+        has_stopped = stop_ms is not None and last_ms <= stop_ms + _SPREAD_MS
+        return _Absent(contact, self._subtrees(member), horizon_ms, late_horizon_ms, has_stopped)
 
     def _subtrees(self, member: NodeKey) -> frozenset[WorknodeId]:
         return frozenset(share.subtree for share in self._shares if share.member == member)
@@ -309,8 +366,7 @@ def _silence_ms_max(beats: Beats, member: NodeKey) -> int:
 
 def _latest_sign_ms(replica: Replica, beats: Beats, member: NodeKey) -> int:
     """Return the time of a member's latest known entry or heartbeat, by its own clock."""
-    beat = beats.last_beat(member)
-    return max(_latest_entry_ms(replica, member), beat.wall_ms if beat else 0)
+    return max(_latest_entry_ms(replica, member), beats.last_beat_ms(member))
 
 
 def _latest_entry_ms(replica: Replica, member: NodeKey) -> int:

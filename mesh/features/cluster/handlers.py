@@ -27,6 +27,7 @@ from mesh.features.access.reusable_tickets import (
 from mesh.features.access.rights import ExpiringGrant, expiring_grants
 from mesh.features.agents.principals import member_refs
 from mesh.features.agents.registry import local_agent
+from mesh.features.cluster.parting import leave_shared_swarms
 from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
@@ -366,5 +367,6 @@ async def down(context: Context, _: DownArgs) -> DownResult:
             f"agents are still running on this machine, on {running} of its tasks; only those "
             "with a hard budget stop without the node. To stop all: mesh up; mesh pause / --now"
         )
+    await leave_shared_swarms(context)
     context.stop()
     return {"node_id": context.node.node_key.hex(), "was_running": True}

@@ -8,15 +8,19 @@ knew at the last contact.
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, assert_never
 
 from capability.ids import NodeKey, WorknodeId
+from capability.permissions import ADMIN, WRITE
 from crdt.classes import define
+from mesh.core.status_texts import CLOSED_BY_PEER, NODE_STOPS
 from mesh.core.writes import SetRegister, Write
 from mesh.engine.absences import (
+    FREED_MS,
     NOBODY_ABSENT,
     SAVE_MS,
     Absences,
@@ -26,11 +30,15 @@ from mesh.engine.absences import (
     Share,
     Why,
 )
+from mesh.features.agents.authority import permission_filter
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.task import SHARE, WHEN_APART
+from mesh.worknode.text import iso
 
 _FILE: Final = "contacts.json"
 #: A burst of searches looks at the members once in this time.
@@ -98,13 +106,40 @@ def absences(node: Node) -> Absences:
     moment = node.replica.log_version, now.mono_ms // _FRESH_MS, len(node.beats.links)
     if notes.observed_at != moment:
         notes.observed_at = moment
-        notes.absences = notes.contacts.observe(node.replica, node.beats, now)
+        stops = {
+            view.node: view.last_seen_ms
+            for view in node.known_peers()
+            if view.parting == CLOSED_BY_PEER + NODE_STOPS
+        }
+        notes.absences = notes.contacts.observe(node.replica, node.beats, now, stops)
         notes.save_if_due(now.mono_ms)
     return notes.absences
 
 
 def member_name(context: Context, member: NodeKey) -> str:
     return context.labels()(member) or member.hex()[:8]
+
+
+def remedy(context: Context, reserved: Reserved, parent: WorknodeId) -> str:
+    """Return how the caller can free the tasks in *parent* that are left to an absent member."""
+    assert reserved.absent_ms is not None
+    replica, name = context.node.replica, member_name(context, reserved.member)
+    namesakes = [key for key in current_members(replica, ()) if member_name(context, key) == name]
+    word = reserved.member.hex()[:8] if len(namesakes) > 1 else shlex.quote(name)
+    forget = f"mesh forget {word} --everywhere"
+    backlog = context.node.tasks
+    swarms = [it for it in lineage(replica.store, parent) if backlog.shared_since_ms([it])]
+    if permission_filter(context, ADMIN)(replica.store.root):
+        step = f"free its share: {forget}"
+    elif all(map(permission_filter(context, WRITE), swarms)):
+        updates = (
+            f"mesh update {short_id(replica, it)} --set when_apart=continue" for it in swarms
+        )
+        step = f"stop waiting: {' && '.join(updates)}, or have an admin run: {forget}"
+    else:
+        step = f"have an admin free its share: {forget}"
+    freed = iso(reserved.absent_ms + FREED_MS)
+    return f"reconnect {name}; or, if it is gone, {step}; otherwise its share is freed at {freed}"
 
 
 def apart_obstacle(context: Context, reserved: Reserved) -> Obstacle:
@@ -116,6 +151,8 @@ def apart_obstacle(context: Context, reserved: Reserved) -> Obstacle:
             why = f"is claimed by {name}"
         case Why.CREATED_THERE:
             why = f"was created on the side of {name}"
+        case Why.UNCLEAR:
+            why = f"waits, since the workers have joined too late to tell if it is known to {name}"
         case Why.CUT_OFF:
             why = f"waits, since this machine has no share and is cut off from {name}"
             return Obstacle(WaitReason.APART, f"{why} (when_apart=share)")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 from functools import cache, cached_property, partial
 from typing import Final, NamedTuple
@@ -10,7 +9,6 @@ from typing import Final, NamedTuple
 from capability.ids import WorknodeId
 from crdt.hlc import milliseconds
 from mesh.core.waits import Wait, began_before, new_wait
-from mesh.engine.absences import FREED_MS
 from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
@@ -27,7 +25,7 @@ from mesh.features.policy.budgets import reported_fraction, share_view, warning_
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
-from mesh.features.policy.when_apart import absences, apart_obstacle, member_name
+from mesh.features.policy.when_apart import absences, apart_obstacle, remedy
 from mesh.features.reporting.late_writes import LATE, stub_wait
 from mesh.features.reporting.untaken import UNTAKEN, file_away, untaken
 from mesh.features.runs.paused_workers import (
@@ -159,6 +157,7 @@ class Waits:
         self._context, self._replica = context, context.node.replica
         self._takers, self._file_away = Takers(context), cache(partial(file_away, context))
         self._rates, self._absences = ReachedRates(context), absences(context.node)
+        self._remedy = cache(partial(remedy, context))
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
 
     def of(self, task: WorknodeId) -> Found | None:
@@ -199,6 +198,7 @@ class Waits:
         """Explain a ready or claimed task that is left to a member that is out of reach."""
         node = self._context.node
         reserved = self._absences.reserved(node.tasks, task)
+        reserved = reserved or self._absences.reserved_by_newcomers(node.tasks, task)
         if reserved is None:
             return None
         if node.tasks.current_claim(task) and not is_lease_expired(self._context, task):
@@ -206,15 +206,10 @@ class Waits:
         why = f"it {apart_obstacle(self._context, reserved).why}"
         if reserved.absent_ms is None:
             return Found(new_wait(APART, why, "", needs_person=False))
-        name = member_name(self._context, reserved.member)
-        hint = (
-            f"reconnect {name}; or, if it is gone, free its share: mesh forget {shlex.quote(name)} "
-            f"--everywhere; otherwise that happens at {iso(reserved.absent_ms + FREED_MS)}"
-        )
         wait = new_wait(
             APART,
             why,
-            hint,
+            self._remedy(reserved, node.tasks.parent(task) or task),
             needs_person=node.now().wall_ms - reserved.absent_ms > LASTING_MS,
             since=iso(reserved.absent_ms),
         )

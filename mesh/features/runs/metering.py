@@ -98,6 +98,12 @@ async def leave(context: Context, _: WorkerLeaveArgs) -> None:
     await _publish_workers(context.node)
 
 
+async def give_back_shares(node: Node) -> None:
+    """Give back all shares of this machine. A worker that outlasts the node gets its own again."""
+    _workers(node).clear()
+    await _publish_workers(node)
+
+
 async def _publish_workers(node: Node) -> None:
     workers = _workers(node)
     ended = [text for text in workers if not ((it := read_process(text)) and is_running(it))]
