@@ -8,6 +8,7 @@ from typing import Any, Final
 from mesh.core.addresses import is_private, ssh_hosts_in
 from mesh.core.relays import WEB
 from mesh.core.status_texts import NOT_AT_RELAY
+from mesh.core.tunnel_problems import explain_tunnel
 
 #: For a machine that reaches no member.
 NAT_REMEDY: Final = (
@@ -46,16 +47,7 @@ def ticket_warnings(status: dict[str, Any], addresses: Sequence[str]) -> Iterato
 
 def tunnel_problems(status: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the cause and the remedy for each relay or SSH host that this node cannot use."""
-    for tunnel in status.get("tunnels") or ():
-        host, problem = tunnel["host"], tunnel["problem"]
-        if problem and host.startswith(WEB):
-            restart = ", then: mesh down; mesh up" if tunnel["needs_restart"] else ""
-            yield f"{host}: {problem}", f"{tunnel['remedy'] or 'wait'}{restart}"
-        elif problem and "forbids" in problem:
-            yield f"{host}: {problem}", "allow TCP forwarding for this account, or use another host"
-        elif problem:
-            remedy = f"check that `ssh {host}` logs in with no prompt, then: mesh down; mesh up"
-            yield f"{host}: {problem}", remedy
+    return map(explain_tunnel, (row for row in status.get("tunnels") or () if row["problem"]))
 
 
 def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:

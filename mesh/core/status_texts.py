@@ -23,5 +23,7 @@ TICKET_REUSED_REMEDY: Final = (
 )
 #: The goodbye reason of a clean shutdown. Peers of every release recognise it by this text.
 NODE_STOPS: Final = "the node stops"
+#: The goodbye reason of a new member, before it starts its node.
+DOWNLOAD_ENDED: Final = "borrowed"
 #: Why a call through a `mesh relay` has failed.
 NOT_AT_RELAY: Final = "the relay works, but that member is not connected to it"

@@ -34,6 +34,7 @@ from mesh.core.errors import MeshError
 from mesh.core.inputs import Address
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.records import PutMeta, PutPruning, Record
+from mesh.core.status_texts import DOWNLOAD_ENDED
 from mesh.engine import hello as hellos
 from mesh.engine.hello import EngineConfig, Refused, RemotePeer
 from mesh.engine.wire import decode_message, encode_message
@@ -249,7 +250,7 @@ class _PeerConnection:
 
     async def close(self) -> None:
         with trio.CancelScope(shield=True), trio.move_on_after(1), suppress(*_TRANSFER_ERRORS):
-            self.channel.close("borrowed")
+            self.channel.close(DOWNLOAD_ENDED)
             await self.stream.send_all(self.channel.take_output())
         await trio.aclose_forcefully(self.stream)
 

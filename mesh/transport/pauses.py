@@ -53,5 +53,9 @@ class Pauses:
             raise
         self._pauses.pop(address, None)
 
+    def errors(self) -> list[DialError]:
+        """Return the last failure of each address whose last dial has failed."""
+        return [pause.error for pause in self._pauses.values()]
+
     def clear(self) -> None:
         self._pauses.clear()

@@ -152,7 +152,7 @@ async def start_tls(stream: trio.abc.Stream, host: str) -> trio.abc.Stream:
             raise Obstacle(
                 f"the certificate of {host} is not trusted: {cause.verify_message}",
                 "have it renewed, or if a private authority has issued it, set "
-                "SSL_CERT_FILE to that authority's certificate",
+                "SSL_CERT_FILE to a file with the system's certificates and that authority's",
                 needs_restart=True,
             ) from None
         raise Obstacle(

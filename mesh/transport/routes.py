@@ -29,7 +29,7 @@ from mesh.transport import tcp
 from mesh.transport.pauses import Pauses
 from mesh.transport.program import NothingThere, Program
 from mesh.transport.ssh import PORTS_PER_NODE, RELAY_PORTS, Login
-from mesh.transport.tcp import DialError
+from mesh.transport.tcp import DialError, Obstacle
 
 if TYPE_CHECKING:
     from mesh.transport.relay.client import RelayClient
@@ -107,6 +107,11 @@ class Routes:
         except DialError as error:
             raise DialError(f"{failure}; {error}") from None
         raise failure
+
+    def proxy_obstacle(self) -> Obstacle | None:
+        """Return what is wrong with the proxy, if it has kept this node from dialling a member."""
+        errors = self._proxy_pauses.errors()
+        return next((error for error in errors if isinstance(error, Obstacle)), None)
 
     def _client_for(self, address: Address) -> tuple[RelayClient, str]:
         url, room = split_address(address)

@@ -97,6 +97,11 @@ def pair(internet):
     return relay, url, laptop, desk
 
 
+def network_problem(host):
+    (check,) = (it for it in host.call("health") if it["check"] == "network")
+    return str(check["problems"])
+
+
 def test_the_relays_answer_shortens_a_takeover_and_its_own_death_does_not(internet):
     laptop, desk = internet.add("laptop"), internet.add("desk")
     relay, url = start_relay(internet)
@@ -114,6 +119,7 @@ def test_the_relays_answer_shortens_a_takeover_and_its_own_death_does_not(intern
     silent_s = time.monotonic() + 6 * 2
     wait_until("six heartbeats", lambda: is_offered() or time.monotonic() > silent_s, within_s=60)
     assert not is_offered()
+    assert "cannot use the relay" in network_problem(laptop)
     start_relay(internet)
     arrives(laptop, desk)
     desk.kill()
@@ -300,6 +306,7 @@ def test_each_obstacle_is_named_and_its_remedy_works(internet, kind):
     assert (
         "refused the token" in invited.err and "refused the token" in laptop.attempt("doctor").out
     )
+    assert "refused the token" in network_problem(laptop)
     assert "refused the token" in failure(six, invited.data["ticket"])
     assert not laptop.attempt("up", "--relay", url).err
     assert join(six, invited.data["ticket"], "--relay", url).data

@@ -22,6 +22,7 @@ from mesh.features.reporting.causes import SEPARATE, causes, headline
 from mesh.features.reporting.setup_needed import SERVICE_FAILING, WARNINGS, setup_needed
 from mesh.features.reporting.waits import Found, Waits
 from mesh.node.node import Node
+from mesh.node.route_problems import route_problems
 from mesh.observe.processes import own_memory
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
@@ -192,6 +193,10 @@ async def _pruning(node: Node, _: str) -> list[Problem]:
     return [Problem(**problem) for problem in pruning.problems(node)]
 
 
+async def _network(node: Node, _: str) -> list[Problem]:
+    return [Problem(it.route, it.cause, it.remedy) for it in route_problems(node)]
+
+
 async def _peers(node: Node, _: str) -> list[Problem]:
     await node.settled()
     return list(down_peers(node))
@@ -210,5 +215,6 @@ CHECKS: Final = (
     Check("landing", _landing, 10, 10, False, "high", cool_down_s=600, is_shared=True),
     Check("services", _services, 30, 5, False, "high", after_s=30, is_shared=True, is_warning=True),
     Check("pruning", _pruning, 10, 5, False, "high", is_warning=True),
+    Check("network", _network, 5, 1, False, "high", after_s=30, cool_down_s=600),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
 )

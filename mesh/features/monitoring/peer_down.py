@@ -14,12 +14,13 @@ from typing import Final
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId, digest, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.hlc import milliseconds
-from mesh.core.status_texts import NODE_STOPS
+from mesh.core.status_texts import DOWNLOAD_ENDED, NODE_STOPS
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.monitoring.alerts import Problem
 from mesh.gossip.targets import PeerView
 from mesh.node.node import Node
 from mesh.node.polling import poll
+from mesh.node.route_problems import route_problems
 from mesh.replica.replica import Replica
 from mesh.replica.transient import forgotten, is_ephemeral, permanent_members
 from mesh.swarm.heartbeats import MISSED_MIN
@@ -59,7 +60,10 @@ def down_peers(node: Node) -> Iterator[Problem]:
         is_last_word = 1_000 * ((silent_s or 0) + DOWN_S) > now.wall_ms - view.last_seen_ms
         has_stopped = view.parting.endswith(_SHUTDOWN_REASON) and is_last_word
         is_unexpected = view.state != "connected" and not has_stopped
-        is_unexpected = is_unexpected and not has_new_key(view, views)
+        # A new member sends no heartbeat while it downloads the state, and then starts its node.
+        is_recent = now.wall_ms - view.last_seen_ms < 1_000 * DOWN_S
+        is_starting = view.parting.endswith(DOWNLOAD_ENDED) and is_recent
+        is_unexpected = is_unexpected and not is_starting and not has_new_key(view, views)
         if silent_s is not None and silent_s >= DOWN_S and is_unexpected:
             unresponsive[view.node] = silent_s
     if not unresponsive:
@@ -73,11 +77,17 @@ def down_peers(node: Node) -> Iterator[Problem]:
         if reporter == node.node_key or (
             reporter is None and silent_s >= DOWN_S + rank * RANK_DELAY_S
         ):
-            name = f"{names.get(key, '')} ({key.hex()[:8]})".strip()
-            remedy = (
-                f"check that machine; if it is gone: mesh forget {key.hex()[:8]} [--everywhere]"
-            )
-            yield Problem(key.hex(), f"the node {name} is down: no heartbeat for a minute", remedy)
+            yield _silence_of(node, key, names.get(key, ""))
+
+
+def _silence_of(node: Node, member: NodeKey, name: str) -> Problem:
+    short = member.hex()[:8]
+    label = f"{name} ({short})".strip()
+    if broken := route_problems(node):
+        found = f"the node {label} is out of reach, and may be working: {broken[0].cause}"
+        return Problem(member.hex(), found, broken[0].remedy)
+    remedy = f"check that machine; if it is gone: mesh forget {short} [--everywhere]"
+    return Problem(member.hex(), f"the node {label} is down: no heartbeat for a minute", remedy)
 
 
 def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:

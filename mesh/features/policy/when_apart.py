@@ -32,6 +32,7 @@ from mesh.engine.absences import (
 )
 from mesh.features.agents.authority import permission_filter
 from mesh.node.node import Node
+from mesh.node.route_problems import route_problems
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
 from mesh.worknode.gates import lineage
@@ -123,6 +124,8 @@ def member_name(context: Context, member: NodeKey) -> str:
 def remedy(context: Context, reserved: Reserved, parent: WorknodeId) -> str:
     """Return how the caller can free the tasks in *parent* that are left to an absent member."""
     assert reserved.absent_ms is not None
+    if broken := route_problems(context.node):
+        return f"{broken[0].cause}; {broken[0].remedy}"
     replica, name = context.node.replica, member_name(context, reserved.member)
     namesakes = [key for key in current_members(replica, ()) if member_name(context, key) == name]
     word = reserved.member.hex()[:8] if len(namesakes) > 1 else shlex.quote(name)
