@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
@@ -14,7 +15,7 @@ import trio
 from mesh.api.embedded import Node
 from mesh.api.sdk.connection import Connection, Request, SocketSession
 from mesh.api.sdk.helpers import BackgroundTasks
-from mesh.core.errors import Unavailable
+from mesh.core.errors import Precondition, Unavailable
 
 _T = TypeVar("_T")
 
@@ -29,6 +30,11 @@ class NodeThread:
     """
 
     def __init__(self, opening: AbstractAsyncContextManager[Node]) -> None:
+        if not (hasattr(select, "epoll") or hasattr(select, "kqueue")):
+            raise Precondition(
+                "a node cannot run in this program, since gevent or the like has patched `select`",
+                hint="run the node with `mesh up`, and open a session with mesh.connect()",
+            )
         self.started: Future[Node] = Future()
         self.ended: Future[None] = Future()
         self.is_stopping = False

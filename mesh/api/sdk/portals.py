@@ -1,0 +1,54 @@
+"""The event loop behind a synchronous session: its own, or under gevent a shared one."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import cache
+
+from anyio.from_thread import BlockingPortal, start_blocking_portal
+
+
+def has_green_threads() -> bool:
+    """Whether gevent has turned this program's threads into greenlets."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def open_portal() -> AbstractContextManager[BlockingPortal]:
+    """Return a portal to an event loop. Stopping it cancels the calls of no other session."""
+    return _shared_loop(os.getpid()).portal() if has_green_threads() else start_blocking_portal()
+
+
+class _SharedLoop:
+    """One loop for all open sessions. Greenlets share a real thread, which can run only one."""
+
+    def __init__(self) -> None:
+        self._changing = threading.Lock()
+        self._running = ExitStack()
+        self._users = 0
+        self._loop: BlockingPortal
+
+    @contextmanager
+    def portal(self) -> Iterator[BlockingPortal]:
+        with self._changing:
+            if not self._users:
+                self._loop = self._running.enter_context(start_blocking_portal())
+            self._users += 1
+        try:
+            own = self._loop.call(BlockingPortal)
+            with self._loop.wrap_async_context_manager(own):
+                yield own
+        finally:
+            with self._changing:
+                self._users -= 1
+                if not self._users:
+                    self._running.close()
+
+
+@cache
+def _shared_loop(_pid: int) -> _SharedLoop:
+    return _SharedLoop()
