@@ -11,6 +11,7 @@ import click
 from cli.app import App
 from cli.parsing.options import command
 from mesh.core.errors import MeshError
+from mesh.observe import process_locks
 from mesh.observe.processes import is_running
 from mesh.storage.loop_registry import LoopRegistration, loop_registrations
 from mesh.storage.worker_registry import Registration, registrations
@@ -31,6 +32,7 @@ def drain(app: App, *, wait: bool, with_loops: bool) -> int:
     Workers that are started later are not affected. The node need not be running.
     """
     home = app.home.open(app.home.path).path
+    click.get_current_context().with_resource(process_locks.watching(home))
     workers = [worker for worker in registrations(home) if is_running(worker.process)]
     loops = [loop for loop in loop_registrations(home) if is_running(loop.process)]
     nothing = "no `mesh work` is running" if loops else "no worker is running"

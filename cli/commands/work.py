@@ -30,6 +30,7 @@ from cli.worker.setting_options import SectionedCommand, section, setting_option
 from cli.worker.shown_settings import settings_text, shown_settings
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
+from mesh.observe.process_locks import showing_alive
 from mesh.observe.processes import identity
 from mesh.runs.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from mesh.worker.clock import SYSTEM
@@ -192,6 +193,7 @@ def connect(app: App, name: str = "worker") -> Connection:
         note=printer(app.note),
         clock=SYSTEM,
     )
+    click.get_current_context().with_resource(showing_alive(app.home.path, process))
     try:
         connection.call_once("status", {})
     except NodeDown as error:

@@ -58,6 +58,7 @@ from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
 from mesh.node.subscriptions import Subscription
 from mesh.node.tunnels import tunnel_rows, with_stored_ticket
+from mesh.observe import process_locks
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
@@ -526,6 +527,7 @@ def _beat_ms(beat_s: float) -> int:
 def _open_home(path: Path, stack: ExitStack) -> tuple[Home, SqliteStore, Callable[[Log], None]]:
     home = Home.open(path)
     stack.enter_context(home.lock())
+    stack.enter_context(process_locks.watching(home.path))
     store = stack.enter_context(SqliteStore(home.database_path))
     mesh_id = store.meta(META_MESH) or b""
     ids = {"mesh": mesh_id, "node": SeedSigner(home.seed()).public}

@@ -79,9 +79,17 @@ def identity(pid: int) -> Process:
 
 
 def is_running(process: Process) -> bool:
-    """Whether *process* is still running, as opposed to a zombie or a later one with its id."""
+    """
+    Whether *process* is still running, as opposed to a zombie or a later one with its id.
+
+    A worker in another container is known by its lock; see `mesh.observe.process_locks`.
+    """
     info = inspect_process(process.pid)
-    return info is not None and info.process == process and not info.is_over
+    if info is not None and info.process == process and not info.is_over:
+        return True
+    from mesh.observe.process_locks import is_locked  # noqa: PLC0415 - few commands get here
+
+    return is_locked(process)
 
 
 def user_of(process: Process) -> int | None:

@@ -392,13 +392,29 @@ def _refuse_exposed_folder(path: Path) -> None:
     if status.st_uid != os.geteuid():
         raise HomeRefused(
             f"{path} belongs to user {status.st_uid}, but you are user {os.geteuid()}",
-            hint="run as its owner, or choose another --home",
+            hint=(
+                f"on a volume with Kubernetes' fsGroup, use a folder below it: --home {path}/home"
+                if _is_given_to_group(status)
+                else "run as its owner, or choose another --home"
+            ),
         )
     if status.st_mode & _OTHERS:
+        hint = f"chmod 700 {path}"
+        if _is_given_to_group(status):
+            hint = (
+                f"chmod -R go= {path}; Kubernetes' fsGroup undoes that at each mount, so run it "
+                "in the container's command, and set fsGroupChangePolicy: OnRootMismatch"
+            )
         raise HomeRefused(
             f"{path} has mode {stat.S_IMODE(status.st_mode):o}: other users can access it",
-            hint=f"chmod 700 {path}",
+            hint=hint,
         )
+
+
+def _is_given_to_group(status: os.stat_result) -> bool:
+    """Whether a folder looks as Kubernetes leaves it when it opens a whole volume to a group."""
+    marks = stat.S_ISGID | stat.S_IRWXG
+    return status.st_mode & marks == marks
 
 
 def _inaccessible_error(home: Path, error: OSError) -> HomeRefused:

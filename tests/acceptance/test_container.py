@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -13,8 +14,10 @@ from pathlib import Path
 
 import pytest
 
+import mesh
 from mesh.api.socket.client import is_served
 from mesh.storage.home import Home
+from tests.acceptance.machine import wait_until
 from tests.acceptance.systemd import skip_reason
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
@@ -64,3 +67,112 @@ def test_replacement_container_keeps_the_node_identity(tmp_path: Path) -> None:
                 os.kill(pid, end)
     nodes, tasks = zip(*seen, strict=True)
     assert len(set(nodes)) == 1 and tasks == (1, 2, 3)
+
+
+WORKER = """
+import os, sys, time, mesh
+def handle(task):
+    print("call", file=open(sys.argv[1], "a"), flush=True)
+    while not os.path.exists(sys.argv[1] + ".go"):
+        time.sleep(0.1)
+with mesh.connect(session=sys.argv[2]) as m:
+    m.serve(handle, until_empty=True)
+"""
+COMMAND = 'echo call >> "$0"; until [ -e "$0.go" ]; do sleep 0.1; done'
+
+
+class Sidecar:
+    """A node with one task, and a worker with process ids of its own that shares the home."""
+
+    def __init__(self, folder: Path, kind: str) -> None:
+        self.machine, self._calls = Machine(folder / "home"), folder / "calls"
+        self._calls.touch()
+        self.machine.ok("init")
+        self.machine.ok("up", *LOOPBACK_ONLY)
+        self.task = self.machine.ok("create", "Send the invoice")["id"]
+        program = ["-c", WORKER, self._calls, "ann" if kind == "named" else ""]
+        if kind == "guide":
+            guide = (ROOT / "docs/operations/running.md").read_text()
+            program = ["-c", *re.findall(r"```python\n(# agent.py.*?)```", guide, re.DOTALL)]
+        if kind == "command":
+            program = ["-m", "cli", "work", "--until-empty", "--", "sh", "-c", COMMAND, self._calls]
+        isolated = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        self.worker = subprocess.Popen(
+            [*isolated, sys.executable, *program],
+            cwd=folder,
+            env={**os.environ, "MESH_HOME": str(self.machine.home), "PYTHONPATH": str(ROOT)},
+        )
+
+    def calls(self) -> int:
+        return len(self._calls.read_text().split())
+
+    def stage(self) -> str:
+        return self.machine.ok("show", self.task)["stage"]
+
+    def await_reaper(self) -> None:
+        """Wait until the node has ended the claim of a process that is really dead."""
+        bait = self.machine.ok("create", "Bait", "--set", "skills=none")["id"]
+        claim = f"import mesh, os; m = mesh.connect(); m.__enter__().claim({bait!r}); os._exit(0)"
+        environment = {**os.environ, "MESH_HOME": str(self.machine.home)}
+        subprocess.run([sys.executable, "-c", claim], cwd=ROOT, env=environment, check=True)
+        wait_until("it is", lambda: self.machine.ok("show", bait)["stage"] == "ready", within_s=60)
+        self.machine.ok("cancel", bait)
+
+    def finish(self) -> None:
+        self._calls.with_suffix(".go").touch()
+        assert self.worker.wait(60) == 0
+
+
+@pytest.fixture
+def sidecar(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Sidecar]:
+    if reason := skip_reason():
+        pytest.skip(reason)
+    built = Sidecar(tmp_path, request.param)
+    try:
+        wait_until("it runs", lambda: request.param == "guide" or built.calls(), within_s=60)
+        yield built
+    finally:
+        built.worker.kill()
+        built.worker.wait()
+        built.machine.end()
+
+
+@pytest.mark.parametrize("sidecar", ["python", "named", "command"], indirect=True)
+def test_a_worker_in_another_container_keeps_its_claim_across_a_restart(sidecar: Sidecar) -> None:
+    sidecar.await_reaper()
+    sidecar.machine.ok("down")
+    sidecar.machine.ok("up", *LOOPBACK_ONLY)
+    sidecar.await_reaper()
+    sidecar.finish()
+    assert (sidecar.calls(), sidecar.stage()) == (1, "done")
+    assert not list(sidecar.machine.home.glob("run/1:*.alive"))
+
+
+@pytest.mark.parametrize("sidecar", ["python", "command"], indirect=True)
+def test_the_task_of_a_killed_container_is_offered_again(sidecar: Sidecar) -> None:
+    sidecar.worker.kill()
+    wait_until("it is offered", lambda: sidecar.stage() == "ready", within_s=60)
+
+
+@pytest.mark.parametrize("sidecar", ["guide"], indirect=True)
+def test_the_guides_worker_works_and_can_be_drained(sidecar: Sidecar) -> None:
+    with mesh.connect(home=sidecar.machine.home) as m:
+        assert m.result(m.create("Shout", input="hello"), timeout_s=60) == "HELLO"
+    assert sidecar.machine.ok("drain", "--all")["loops"] == [1]
+
+
+def test_the_remedy_for_fsgroup_is_given_once_and_works_at_each_mount(tmp_path: Path) -> None:
+    machine = Machine(tmp_path / "home")
+    machine.ok("init")
+    try:
+        for _ in range(2):
+            for path in (machine.home, *machine.home.rglob("*")):
+                path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
+            refusal = machine.run("up", *LOOPBACK_ONLY).stderr
+            remedy = f"chmod -R go= {machine.home}"
+            assert remedy in refusal and "fsGroup" in refusal
+            subprocess.run(remedy.split(), check=True)
+            machine.ok("up", *LOOPBACK_ONLY)
+            machine.ok("down")
+    finally:
+        machine.end()

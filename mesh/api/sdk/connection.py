@@ -16,16 +16,19 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 import anyio
 import anyio.lowlevel
-from anyio.from_thread import BlockingPortal, start_blocking_portal
+from anyio.from_thread import BlockingPortal
 
 from crdt.classes import define
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.errors import error_of, log_warning
 from mesh.api.sdk.helpers import BackgroundTasks, masked
 from mesh.api.sdk.link import Caller
+from mesh.api.sdk.portals import open_portal
 from mesh.api.sdk.session import ConnectedSession, Session
 from mesh.api.sdk.state import SessionState
 from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError
+from mesh.core.sessions import read_process
+from mesh.observe.process_locks import showing_alive
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home, default_home
 
@@ -176,6 +179,11 @@ class SocketSession(ConnectedSession):
         """Prepare an API request, which will open a new connection to the node's Unix socket."""
         return Request(self._home.find_socket(), operation, arguments)
 
+    def showing_alive(self) -> AbstractContextManager[None]:
+        """Return a block during which a node in another container knows that this process runs."""
+        process = read_process(self.caller.owner)
+        return nullcontext() if process is None else showing_alive(self._home.path, process)
+
     async def check_available(self) -> None:
         """Raise Precondition if the node is not running."""
         try:
@@ -287,12 +295,17 @@ class Connection(Unopened):
         self._portal: AbstractContextManager[BlockingPortal]
         self._calls: BlockingPortal
         self._context: AbstractContextManager[Session]
+        self._alive = ExitStack()
 
     async def __aenter__(self) -> Session:
         self._background = BackgroundTasks()
         self._session = self._open(self._background)
         await self._session.check_available()
-        await self._background.__aenter__()
+        with ExitStack() as alive:
+            if isinstance(self._session, SocketSession):
+                alive.enter_context(self._session.showing_alive())
+            await self._background.__aenter__()
+            self._alive = alive.pop_all()
         return self._session
 
     async def __aexit__(
@@ -304,10 +317,11 @@ class Connection(Unopened):
         try:
             await self._background.__aexit__(kind, error, trace)
         finally:
-            await self._session.leave()
+            with self._alive:
+                await self._session.leave()
 
     def __enter__(self) -> Blocking:
-        self._portal = start_blocking_portal()
+        self._portal = open_portal()
         portal = self._calls = self._portal.__enter__()
         try:
             self._context = portal.wrap_async_context_manager(self)

@@ -36,12 +36,15 @@ from mesh.features.tasks.claim_outcomes import (
     claim_state,
     deadline_ms,
     end_unfinished,
+    max_duration_s,
     release_count,
 )
 from mesh.features.tasks.refusals import RefusalIndex
 from mesh.features.tasks.reruns import CRASHED, rerun_writes
 from mesh.node.node import Node
 from mesh.node.polling import poll
+from mesh.node.sleeps import Sleeps
+from mesh.observe import process_locks
 from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
@@ -163,6 +166,7 @@ def _has_ended(node: Node, agent: WorknodeId) -> bool:
 
 def _clean_up_files(home: Path, now_s: float) -> None:
     attempt_logs.prune(home, now_s)
+    process_locks.remove_stale(home)
     for listed in (worker_registry.registrations(home), loop_registrations(home)):
         for registration in listed:
             if not is_running(registration.process):
@@ -175,6 +179,7 @@ async def release_dead_claims(node: Node) -> None:
 
     It runs every second, so it reads only the claims that `ClaimWatch` suspects.
     """
+    node.services.get(Sleeps).observe(node.now())
     async with node.services.get(_Reaping).lock:
         await _end_suspects(node)
 
@@ -272,12 +277,14 @@ async def _hold_if_deadly(context: Context, task: WorknodeId, claim: Step) -> No
 
 
 async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
-    limit_ms = deadline_ms(node.replica, task, claim)
-    if limit_ms is None or node.now().wall_ms <= limit_ms or not _holds(node, task, claim):
+    # The clock is read first, so that a sleep in between cannot count.
+    now_ms = node.now().wall_ms
+    limit_ms = deadline_ms(node, task, claim)
+    if limit_ms is None or now_ms <= limit_ms or not _holds(node, task, claim):
         return
     # The command may have finished in time, while the node was down.
     if not spool.contains(node.home.path, id_text(task), claim.attempt):
-        duration_s = (limit_ms - milliseconds(claim.hlc)) // 1_000
+        duration_s = max_duration_s(node.replica, task)
         reason = f"it took longer than its max_duration, {duration_s} s"
         await end_unfinished(_context_of(node, claim), task, failure=reason)
 

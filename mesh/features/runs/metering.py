@@ -16,7 +16,7 @@ from attrs import asdict
 from capability.ids import WorknodeId
 from capability.permissions import WRITE
 from crdt.classes import define
-from mesh.core.errors import Denied
+from mesh.core.errors import Denied, Precondition
 from mesh.core.sessions import Process, process_in, read_process
 from mesh.core.workers import ClaimState
 from mesh.features.agents.authority import permission_filter
@@ -75,10 +75,17 @@ async def note_worker(context: Context, under: str | None, process: Process | No
     A Python program names its *process*, whose loops may work in several subtrees.
     """
     workers, store = _workers(context.node), context.node.replica.store
+    caller = process_in(context.session)
     if process is None:
-        process = process_in(context.session)
+        process = caller
         if process is None or process.text() in workers:
             return
+    if caller is not None and process.text() not in workers and not is_running(caller):
+        # The claim reaper would end each of its claims within a second.
+        raise Precondition(
+            f"the node finds neither this worker's process, {caller.pid}, nor its lock in the home",
+            hint="in another container, a worker needs 0.8.0 or later, and a writable home",
+        )
     subtree, known = context.subtree(under), workers.get(process.text())
     if known is not None:
         common = (item for item in lineage(store, subtree) if is_within(store, known, item))

@@ -17,6 +17,7 @@ from mesh.features.agents.claim_views import Caller, WorkView, current_delivery,
 from mesh.features.agents.usage import report_write, reports_of
 from mesh.features.tasks.reruns import INTERRUPTED, rerun_writes
 from mesh.node.node import Node
+from mesh.node.sleeps import Sleeps
 from mesh.operations.args import WorkerAbandonArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
@@ -70,7 +71,7 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
         if step.hlc >= claim.hlc and caller.has_made(replica, step)
     ]
     # The reaper ends an overdue attempt in its session's name.
-    limit_ms = deadline_ms(replica, task, claim)
+    limit_ms = deadline_ms(context.node, task, claim)
     before_deadline = {
         step.code for step in own_steps if limit_ms is None or milliseconds(step.hlc) < limit_ms
     }
@@ -90,10 +91,23 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
             return ClaimState.WITHDRAWN
 
 
-def deadline_ms(replica: Replica, task: WorknodeId, claim: Step) -> int | None:
-    """Return the time in ms at which a claim exceeds the task's `max_duration`; None if unset."""
+def max_duration_s(replica: Replica, task: WorknodeId) -> int | None:
     duration_s = read_fields(replica, task).register(NS_PLAIN, "max_duration")
-    return milliseconds(claim.hlc) + 1_000 * duration_s if type(duration_s) is int else None
+    return duration_s if type(duration_s) is int else None
+
+
+def deadline_ms(node: Node, task: WorknodeId, claim: Step) -> int | None:
+    """
+    Return the wall time at which a claim of this node exceeds `max_duration`; None if unset.
+
+    The machine's sleeps since the claim put that off.
+    """
+    duration_s = max_duration_s(node.replica, task)
+    if duration_s is None:
+        return None
+    claimed_ms = milliseconds(claim.hlc)
+    slept_ms = node.services.get(Sleeps).slept_since_ms(claimed_ms, node.now())
+    return claimed_ms + slept_ms + 1_000 * duration_s
 
 
 def release_count(replica: Replica, task: WorknodeId) -> int:
