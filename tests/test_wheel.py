@@ -136,7 +136,7 @@ def test_short_package_names_resolve_on_each_python_version() -> None:
     name = (ROOT / "worknode_mesh.start").read_text().strip()
     module, _, function = name.partition(":")
     called = f"import {module}; {module}.{function}()\n"
-    assert (ROOT / "worknode_mesh.pth").read_text() == called
+    assert (ROOT / "worknode_mesh.pth").read_text() == f"_worknode_mesh\n{called}"
     assert callable(pkgutil.resolve_name(name))
 
 
@@ -149,6 +149,46 @@ def test_the_sdk_loads_beside_a_users_own_mesh(installed: Environment, own_file:
     output = installed.run("-c", code, at=project)
     assert "function connect" in output
     assert ("theirs" in output) == own_file.endswith(".py")
+
+
+@pytest.mark.parametrize("name", ["mesh", "crdt", "capability"])
+def test_a_folder_of_data_hides_nothing(installed: Environment, name: str) -> None:
+    project = installed.folder / "project"
+    (project / name / "cubes").mkdir(parents=True)
+    (project / name / "cubes/cube.obj").touch()
+    code = "import mesh, crdt, capability; print(mesh.init, crdt.__file__, capability.__file__)"
+    assert installed.run("-c", code, at=project).count("_worknode_mesh") == 2
+
+
+def test_a_home_called_mesh_opens_again(installed: Environment) -> None:
+    code = "import mesh\nwith mesh.init(home='mesh', mdns=False, listen=[]) as m: m.create('A')"
+    installed.run("-c", code)
+    packages(installed.folder / "mesh", "checkout")
+    installed.run("-c", code)
+
+
+@pytest.mark.parametrize("is_editable", [False, True])
+@pytest.mark.parametrize("module", ["mesh/own.py", "mesh/own/deep/part.py"])
+def test_another_projects_package_wins_without_an_init_file(
+    installed: Environment, module: str, is_editable: bool
+) -> None:
+    folder = installed.folder / "elsewhere" if is_editable else installed.site
+    (folder / module).parent.mkdir(parents=True)
+    (folder / module).touch()
+    if is_editable:
+        (installed.site / "editable.py").write_text(EDITABLE.format(folder=str(folder)))
+        (installed.site / "z.pth").write_text("import editable")
+    code = "import mesh.own; print(hasattr(mesh, 'connect'))"
+    assert installed.run("-c", code) == "False\n"
+
+
+def test_type_checkers_find_the_packages(installed: Environment) -> None:
+    """Pyrefly takes the existing folders of the import path, and ty reads the .pth files."""
+    path = installed.run("-c", "import sys; print(*sys.path, sep='\\n')").splitlines()
+    assert any(Path(entry, "mesh/__init__.py").exists() for entry in path if entry)
+    folder = installed.site / (installed.site / "worknode_mesh.pth").read_text().split()[0]
+    assert (folder / "mesh/__init__.py").exists()
+    assert installed.run("-c", f"import sys; print({str(folder)!r} in sys.path)") == "False\n"
 
 
 def test_a_script_called_mesh_runs_once(installed: Environment) -> None:

@@ -6,9 +6,10 @@ import os
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import cache
 
+from anyio.abc import TaskStatus
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 
@@ -39,14 +40,25 @@ class _SharedLoop:
                 self._loop = self._running.enter_context(start_blocking_portal())
             self._users += 1
         try:
-            own = self._loop.call(BlockingPortal)
-            with self._loop.wrap_async_context_manager(own):
+            serving, own = self._loop.start_task(_serve_portal)
+            try:
                 yield own
+            finally:
+                # The session may have stopped it already.
+                with suppress(RuntimeError):
+                    own.call(own.stop, True)
+                serving.result()
         finally:
             with self._changing:
                 self._users -= 1
                 if not self._users:
                     self._running.close()
+
+
+async def _serve_portal(*, task_status: TaskStatus[BlockingPortal]) -> None:
+    async with BlockingPortal() as portal:
+        task_status.started(portal)
+        await portal.sleep_until_stopped()
 
 
 @cache

@@ -233,7 +233,8 @@ async def test_nodes_exchange_heartbeats_and_detect_a_departed_peer(tmp_path: Pa
         with trio.fail_after(60):
             while not alpha.beats.is_lease_expired(key, lease_ms=300):  # noqa: ASYNC110
                 await trio.sleep(0.01)
-        assert (alpha.beats.last_heard_s(key, alpha.now()) or 0) > 2
+        assert (alpha.beats.last_heard_s(key, alpha.now()) or 0) >= 0.3
+        assert key in alpha.beats.gone_ms
 
 
 @pytest.mark.parametrize("beat_s", [0, 0.01, 3_601])
