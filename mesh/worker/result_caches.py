@@ -40,10 +40,22 @@ _REMEDIES: Final = {
         then find "$mesh_outputs"/*/testlogs -name test.cache_status -delete; fi
     """,
     # In a folder that worktrees share, Cargo takes another one's newer build for this one's.
+    # Only a shared folder is replaced, since the command looks for its programs in the other.
+    # A relative path in the user's file starts from the user's home, so it is shared too.
     "Cargo": """
-        if env | grep -qE '^CARGO_(TARGET|BUILD_TARGET|BUILD_BUILD)_DIR=(/|[.][.]|[{]cargo)' ||
-            grep -qE '^ *(build[.])?(target|build)-dir' "${CARGO_HOME:-$HOME/.cargo}/config.toml"
-        then export CARGO_TARGET_DIR="$PWD/target" CARGO_BUILD_BUILD_DIR="$PWD/target"; fi
+        mesh_is_shared() {
+            case $2 in
+                '') grep -E "^ *(build[.])?$1 *=" "${CARGO_HOME:-$HOME/.cargo}/config.toml" |
+                    grep -qv '[{]workspace-' ;;
+                *'{workspace-'*) false ;;
+                /* | ..* | '{cargo'*) true ;;
+                *) false ;;
+            esac
+        }
+        if mesh_is_shared target-dir "${CARGO_TARGET_DIR:-${CARGO_BUILD_TARGET_DIR:-}}"
+        then export CARGO_TARGET_DIR="$PWD/target"; fi
+        if mesh_is_shared build-dir "${CARGO_BUILD_BUILD_DIR:-}"
+        then export CARGO_BUILD_BUILD_DIR="$PWD/target"; fi
     """,
     # It keeps transformed files in TMPDIR, whatever else their transformer has read.
     "Jest": """

@@ -88,3 +88,23 @@ def test_cargo_builds_inside_the_worktree(repository, shell, monkeypatch, folder
     monkeypatch.setenv("CARGO_HOME", str(repository.top))
     built = shell.run("echo $CARGO_TARGET_DIR", repository.top).output.strip()
     assert built == (f"{repository.top}/target" if is_shared else folder)
+
+
+@pytest.mark.parametrize(
+    ("setting", "replaced"),
+    [
+        ('build-dir = "{cargo-cache-home}/build/{workspace-path-hash}"', ""),
+        ('build-dir = "{workspace-root}/build"', ""),
+        ('build-dir = "{cargo-cache-home}/build"', "build"),
+        ('target-dir = "cache"', "target"),
+        ('# target-dir = "/shared"', ""),
+    ],
+)
+def test_cargo_keeps_each_folder_that_is_not_shared(
+    repository, shell, monkeypatch, setting, replaced
+):
+    (repository.top / "config.toml").write_text(f"[build]\n{setting}\n")
+    monkeypatch.setenv("CARGO_HOME", str(repository.top))
+    monkeypatch.delenv("CARGO_TARGET_DIR", raising=False)
+    command = "echo ${CARGO_TARGET_DIR:+target} ${CARGO_BUILD_BUILD_DIR:+build}"
+    assert shell.run(command, repository.top).output.strip() == replaced
