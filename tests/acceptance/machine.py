@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
+from mesh.observe.processes import inspect_process
 from mesh.storage import Home
 from tests.cli.forked import run_mesh
 from tests.killing import kill
@@ -206,11 +207,9 @@ class Machine:
 
 def _is_node_of(pid: int, path: Path) -> bool:
     """Whether the process is our node, which has the home among its arguments."""
-    try:
-        arguments = Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:
-        return False
-    return b"cli.daemon.main" in arguments and os.fsencode(path) in arguments
+    info = inspect_process(pid)
+    arguments = "" if info is None else " ".join(info.command)
+    return "cli.daemon.main" in arguments and str(path) in arguments
 
 
 # -- waiting ------------------------------------------------------------------------------------

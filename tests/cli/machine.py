@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from mesh.observe.processes import inspect_process, process_table
 from tests.cli.forked import run_mesh
 from tests.killing import kill
 
@@ -91,16 +92,9 @@ class Machine:
 
 def is_process_of(pid: int, home: Path) -> bool:
     """Whether the process has *home* among its arguments; its pid may have been reused."""
-    try:
-        return os.fsencode(home) in Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:
-        return False
+    info = inspect_process(pid)
+    return info is not None and str(home) in " ".join(info.command)
 
 
 def _has_children(pid: int) -> bool:
-    """Whether the process has a child. The kernel lists a child under the thread that forked it."""
-    try:
-        return any(file.read_text() for file in Path(f"/proc/{pid}/task").glob("*/children"))
-    except OSError:
-        # A thread has just ended, and its children have moved to another.
-        return True
+    return any(entry.parent == pid for entry in process_table())

@@ -197,7 +197,8 @@ class Tables:
         if rows:
             self.begin()
             self.last_seq += len(rows)
-            self.database.executemany("DELETE FROM due WHERE id = ?2 AND seq < 0", rows)
+            ids = [(node,) for _, node in rows]
+            self.database.executemany("DELETE FROM due WHERE id = ? AND seq < 0", ids)
             self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
     def enqueue_history(self, rows: Iterable[tuple[int, bytes]]) -> None:

@@ -213,16 +213,16 @@ async def _completed(index: Index, since_ms: int) -> dict[int, _Work]:
     """
     totals: defaultdict[int, _Work] = defaultdict(_Work)
     slices, first_ms = TimeSlices(index.node), since_ms
-    tasks = f"FROM item WHERE {TASKS.sql} AND ended_ms >= ?1"
+    tasks = f"FROM item WHERE {TASKS.sql} AND ended_ms >= ?"
     page_end = f"SELECT ended_ms {tasks} ORDER BY ended_ms LIMIT 1 OFFSET {PAGE_ROWS}"
     sums = (
         "SELECT result_actor, count(*), sum(max(0, result_ms - claim_ms)), "
-        f"sum(max(0, result_ms - max(claim_ms, ?3))) {tasks} "
-        "AND ended_ms <= ?2 AND result_ms >= ?3 GROUP BY result_actor"
+        f"sum(max(0, result_ms - max(claim_ms, ?))) {tasks} "
+        "AND ended_ms <= ? AND result_ms >= ? GROUP BY result_actor"
     )
     while first_ms <= INT_MAX:
         ((last_ms,),) = index.rows(page_end, first_ms) or [(INT_MAX,)]
-        for actor, *amounts in index.rows(sums, first_ms, last_ms, since_ms):
+        for actor, *amounts in index.rows(sums, since_ms, first_ms, last_ms, since_ms):
             totals[actor].add(*amounts)
         first_ms = last_ms + 1
         await slices.next()

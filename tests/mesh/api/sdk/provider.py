@@ -10,7 +10,9 @@ includes neither those read from the cache nor those written to it.
 import json
 import threading
 from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
+
+from tests.http_server import ThreadingHTTPServer
 
 GPT, CLAUDE = "gpt-4o", "claude-sonnet-4-5"
 FRESH, PREFIX, OUTPUT = 300, 30_000, 200

@@ -7,9 +7,11 @@ import socketserver
 import threading
 from contextlib import contextmanager
 from email import message_from_bytes, policy
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler
 
 from attrs import define, field
+
+from tests.http_server import HTTPServer
 
 
 @contextmanager

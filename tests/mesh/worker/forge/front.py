@@ -6,11 +6,13 @@ import json
 import threading
 from collections.abc import Callable
 from contextlib import contextmanager, suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 
 from attrs import define, field, frozen
+
+from tests.http_server import ThreadingHTTPServer
 
 #: Where `make forge-tools` installs Gitea and GitHub's OpenAPI description.
 TOOLS = Path(__file__).parents[4] / ".venv" / "forge"
