@@ -30,17 +30,27 @@ class Congestion:
     written: int = 0
     #: How many of them the peer has read, as its answers to pings show.
     confirmed: int = 0
-    _received: int = 0
+    #: Whether the link should send a ping, to learn how far the peer has read.
+    wants_ping: bool = False
     _judged_s: float = 0.0
+    #: `written` at the last judgement, and what has happened since.
+    _written_before: int = 0
+    _received: int = 0
+    _has_paused: bool = True
 
     def on_data(self, size: int, now_s: float, *, is_inside_message: bool) -> Congested | None:
         """Count bytes from the peer. Return a report if one is due and the link is congested."""
         self._received += size
+        # A link that is merely busy often has no message half delivered.
+        self._has_paused |= not is_inside_message
         took_s = now_s - self._judged_s
         if took_s < _REPORT_S:
             return None
-        is_receiving = is_inside_message and self._received >= BYTES_PER_S_MIN * took_s
-        is_sending = self.written - self.confirmed > UNREAD_BYTES_MAX
-        self._received = 0
+        is_receiving = not self._has_paused and self._received >= BYTES_PER_S_MIN * took_s
+        is_sending = self._written_before - self.confirmed > UNREAD_BYTES_MAX
+        self.wants_ping = self.written - self.confirmed > UNREAD_BYTES_MAX
         self._judged_s = now_s
+        self._written_before = self.written
+        self._received = 0
+        self._has_paused = not is_inside_message
         return Congested(self.link, is_receiving) if is_receiving or is_sending else None

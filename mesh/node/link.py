@@ -58,7 +58,7 @@ PING_WAIT_S_MAX: Final = 2.25
 #: The approximate interval between each side's round-trip measurements. An estimate.
 MEASURE_S: Final = 10.0
 #: Maximum number of unanswered pings tracked; older ones are forgotten.
-PINGS_MAX: Final = 8
+PINGS_MAX: Final = 64
 #: Maximum length of a displayed or logged close reason, which may include a peer's text.
 REASON_CHARACTERS_MAX: Final = 160
 
@@ -275,6 +275,10 @@ class Link:
         report = self._congestion.on_data(
             received_bytes, self.received_s, is_inside_message=self._channel.partial_bytes > 0
         )
+        if self._congestion.wants_ping:
+            self._congestion.wants_ping = False
+            self._request_ping(self.received_s)
+            self._wake.set()
         if report is not None:
             await self._put_waiting(report)
 

@@ -124,14 +124,16 @@ class Client:
     def congested(self, peer: NodeKey, now: Now) -> None:
         """Give more time to the requests whose response may wait on the link to *peer*."""
         for transfer in self.transfers:
-            if not transfer.due_ms or now.mono_ms >= transfer.asked_ms + CONGESTED_MS_MAX:
+            if not transfer.due_ms:
                 continue
+            waited_ms = now.mono_ms - transfer.asked_ms
             if transfer.phase is Phase.READING:
-                is_delayed = transfer.route[1] == peer
+                is_delayed = transfer.route[1] == peer and waited_ms < CONGESTED_MS_MAX
             else:
+                # A node without the file gives no answer, so a search must not wait as long.
                 is_last_round = transfer.round == len(SEARCH_ROUNDS) - 1
                 may_answer = peer in transfer.spec.holders or len(self.neighbours.links) == 1
-                is_delayed = is_last_round and may_answer
+                is_delayed = is_last_round and may_answer and waited_ms < FAR_READ_MS_MAX
             if is_delayed:
                 transfer.due_ms = max(transfer.due_ms, now.mono_ms + READ_MS_MAX)
 

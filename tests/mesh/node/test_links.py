@@ -402,6 +402,16 @@ async def test_a_link_stays_open_while_a_message_crawls_over_it(
         assert (len(sender.all(Congested)), len(receiver.all(Congested))) == reports
 
 
+async def test_a_busy_fast_link_is_not_congested(autojump_clock: object) -> None:
+    async with wired() as wire:
+        for _ in range(100):
+            for end in (wire.a, wire.b):
+                end.say(end.all(LinkOpened)[0].link, bytes(100_000))
+            await trio.sleep(0.3)
+        assert len(wire.a.all(Received)) == 100
+        assert not wire.a.all(Congested) + wire.b.all(Congested)
+
+
 @pytest.mark.parametrize(("route", "has_hung_up"), [("direct", True), ("http://relay", False)])
 async def test_a_cut_connection_is_a_hang_up_only_if_it_is_direct(
     autojump_clock: object, route: str, has_hung_up: bool
