@@ -39,6 +39,7 @@ from mesh.features.policy.spending import (
     is_hard,
     spending_on,
 )
+from mesh.node.route_problems import route_problems
 from mesh.operations import provisional
 from mesh.operations.args import (
     BudgetRemoveArgs,
@@ -281,6 +282,8 @@ def _view(context: Context, spending: Spending) -> BudgetView:
 def share_view(context: Context, budget: Budget, share: Share) -> ShareView:
     name, prefix = context.labels()(share.member), share.member.hex()[:8]
     hint = f"reconnect it, or if it runs nothing: mesh forget {prefix} --everywhere"
+    if context.is_running and (broken := route_problems(context.node)):
+        hint = f"{broken[0].cause}; {broken[0].remedy}"
     if not context.is_running:
         hint = "this node is off, so it reaches nobody; start it, or its program, and look again"
     return {

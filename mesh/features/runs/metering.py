@@ -75,15 +75,14 @@ async def note_worker(context: Context, under: str | None, process: Process | No
     A Python program names its *process*, whose loops may work in several subtrees.
     """
     workers, store = _workers(context.node), context.node.replica.store
-    caller = process_in(context.session)
     if process is None:
-        process = caller
+        process = process_in(context.session)
         if process is None or process.text() in workers:
             return
-    if caller is not None and process.text() not in workers and not is_running(caller):
+    elif process.text() not in workers and _is_taken_for_dead(context.session):
         # The claim reaper would end each of its claims within a second.
         raise Precondition(
-            f"the node finds neither this worker's process, {caller.pid}, nor its lock in the home",
+            f"the node finds neither the worker's process, {process.pid}, nor its lock in the home",
             hint="in another container, a worker needs 0.8.0 or later, and a writable home",
         )
     subtree, known = context.subtree(under), workers.get(process.text())
@@ -93,6 +92,11 @@ async def note_worker(context: Context, under: str | None, process: Process | No
     if subtree != known:
         workers[process.text()] = subtree
         await _publish_workers(context.node)
+
+
+def _is_taken_for_dead(session: str) -> bool:
+    process = process_in(session)
+    return process is not None and not is_running(process)
 
 
 async def leave(context: Context, _: WorkerLeaveArgs) -> None:
