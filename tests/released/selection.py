@@ -15,6 +15,8 @@ HARNESS = (
     "tests/slow_tier.py",
     "tests/tiers.py",
 )
+#: The same for these helpers, which find the processes that a test has to end.
+HARNESS_NAMES = frozenset({"_has_children", "_is_node_of", "is_process_of"})
 
 
 def pytest_addoption(parser):
@@ -43,7 +45,7 @@ def has_changed(old, new, path, test):
 @cache
 def _lost(old, new, path):
     """Return the names of a file's top-level statements that *new* lacks; "" for unnamed ones."""
-    return {name for name, _ in _statements(old / path) - _statements(new / path)}
+    return {name for name, _ in _statements(old / path) - _statements(new / path)} - HARNESS_NAMES
 
 
 def _statements(path):
