@@ -2,7 +2,9 @@
 
 from contextlib import ExitStack
 from itertools import product
+from unittest.mock import patch
 
+from mesh.api.sdk import step_questions
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.handlers.draw import draw
 from tests.mesh.api.sdk.handlers.judge import violations
@@ -28,7 +30,9 @@ def run_batch(number, size=BATCH):
 
 def run_cases(cases, worker, *, is_partitioned=False):
     names = ["desk", "laptop"] if is_partitioned else ["desk"]
-    with Cluster(names) as cluster, ExitStack() as sessions:
+    # A question from a pool inside a step waits that long for the step, and holds up its batch.
+    short_wait = patch.object(step_questions, "UNKNOWN_THREAD_WAIT_S", 0.5)
+    with short_wait, Cluster(names) as cluster, ExitStack() as sessions:
         people = {it: sessions.enter_context(cluster.connect(it, session="ana")) for it in names}
         return Trial(cluster, cases, worker, people).run(is_partitioned=is_partitioned)
 
