@@ -25,8 +25,8 @@ from mesh.api.sdk.values import fields_of, usual_form
 _ARGUMENT_MEMBERS_MAX: Final = 100_000
 _SURROUNDING_MEMBERS_MAX: Final = 1_000
 _DEPTH_MAX: Final = 40
-#: Functions within a function's closure, such as those of decorators.
-_FUNCTION_DEPTH_MAX: Final = 3
+#: The functions that are read of one call: its own, and those in arguments and closures.
+_FUNCTIONS_MAX: Final = 20
 
 
 @frozen
@@ -75,48 +75,49 @@ class _Reader:
     def __init__(self) -> None:
         self.objects: list[object] = []
         self._members_left = 0
+        self._functions: list[object] = []
 
     def read(self, value: object, members_max: int) -> str:
+        outer_members_left = self._members_left
         self._members_left = members_max
         try:
             return self._text(value, 0)
         except Exception:  # noqa: BLE001 - another thread has changed it, or its own code has failed
             return self._object(value)
+        finally:
+            self._members_left = outer_members_left
 
-    def read_function(self, function: Any, depth: int = 0) -> str:
+    def read_function(self, function: Any) -> str:
+        """Read what a function does. Each `lambda` or bound method is a new object."""
+        if any(function is earlier for earlier in self._functions):
+            return "as before"
+        self._functions.append(function)
         if isinstance(function, partial):
-            given = self._surroundings([function.args, function.keywords], depth)
-            return f"{self.read_function(function.func, depth)} {given}"
+            given = self._surroundings([function.args, function.keywords])
+            return f"{self.read_function(function.func)} {given}"
         if isinstance(function, MethodType):
-            owner = self._read_self(function.__self__)
-            return f"{self.read_function(function.__func__, depth)} {owner}"
+            return f"{self.read_function(function.__func__)} {self._read_self(function.__self__)}"
         if isinstance(function, BuiltinMethodType):
             return f"{function.__name__} {self._read_self(function.__self__)}"
         if not isinstance(function, FunctionType):
             return self._read_self(function)
-        # Each evaluation of a `lambda` makes a new function, but with the same code.
         self.objects.append(function.__code__)
         values = [function.__defaults__, function.__kwdefaults__]
         for cell in function.__closure__ or ():
             with suppress(ValueError):  # The variable has no value yet.
                 values.append(cell.cell_contents)
-        return f"{function.__qualname__} {self._surroundings(values, depth)}"
+        return f"{function.__qualname__} {self._surroundings(values)}"
 
-    def _surroundings(self, values: Iterable[object], depth: int) -> str:
-        texts = []
-        for value in values:
-            is_function = isinstance(value, FunctionType | MethodType | partial)
-            if is_function and depth < _FUNCTION_DEPTH_MAX:
-                texts.append(self.read_function(value, depth + 1))
-            else:
-                texts.append(self.read(value, _SURROUNDING_MEMBERS_MAX))
-        return " ".join(texts)
+    def _surroundings(self, values: Iterable[object]) -> str:
+        return " ".join(self.read(value, _SURROUNDING_MEMBERS_MAX) for value in values)
 
     def _read_self(self, owner: object) -> str:
         attributes = getattr(owner, "__dict__", None)
         if not attributes or isinstance(owner, type | ModuleType | Mapping):
             return self.read(owner, _SURROUNDING_MEMBERS_MAX)
-        return f"{type(owner).__qualname__} {self.read(attributes, _SURROUNDING_MEMBERS_MAX)}"
+        # A client keeps methods of its other parts, whose attributes change with each request.
+        own = {name: value for name, value in attributes.copy().items() if not callable(value)}
+        return f"{type(owner).__qualname__} {self.read(own, _SURROUNDING_MEMBERS_MAX)}"
 
     def _text(self, value: Any, depth: int) -> str:
         self._members_left -= 1
@@ -136,6 +137,9 @@ class _Reader:
             # Each process iterates a set in another order, so a part of it would not do.
             members = value if len(value) <= self._members_left else ()
             return f"<{len(value)} {','.join(sorted(map(text_of, members)))}>"
+        is_function = isinstance(value, FunctionType | MethodType | partial)
+        if is_function and len(self._functions) < _FUNCTIONS_MAX:
+            return self.read_function(value)
         return self._object(value)
 
     def _object(self, value: object) -> str:

@@ -1,0 +1,85 @@
+"""Which two calls count as the same: as a repeat within a run, and by arguments between runs."""
+
+import threading
+from dataclasses import dataclass
+from functools import partial
+
+import pytest
+
+from mesh.api.sdk.step_digests import digests_of
+
+
+@dataclass
+class Order:
+    number: int
+    tags: frozenset = frozenset("ab")
+
+
+class Page:
+    def __init__(self, order):
+        self.order = order
+
+    def pay(self):
+        return self.order
+
+
+def call(function):
+    return function()
+
+
+def recursive(order):
+    def pay():
+        return order or pay()
+
+    return pay
+
+
+LOCKS = {1: threading.Lock(), 2: threading.Lock()}
+#: Each makes the function and arguments of a call for an order.
+CALLS = {
+    "argument": lambda order: (str, order),
+    "model": lambda order: (str, Order(order)),
+    "object": lambda order: (str, LOCKS[order]),
+    "closure": lambda order: (lambda: order,),
+    "default": lambda order: (lambda order=order: order,),
+    "self": lambda order: (Page(order).pay,),
+    "partial": lambda order: (partial(str, order),),
+    "function as an argument": lambda order: (call, lambda: order),
+    "method as an argument": lambda order: (call, Page(order).pay),
+    "function in a partial": lambda order: (partial(call, lambda: order),),
+    "recursion": lambda order: (recursive(order),),
+}
+
+
+def digests(function, *args):
+    return digests_of(function, args, {}, salt="task")
+
+
+@pytest.mark.parametrize("way", CALLS)
+def test_a_repeat_is_told_from_the_next_item(way):
+    first, repeat, following = (digests(*CALLS[way](order))[1] for order in (1, 1, 2))
+    assert first == repeat != following
+
+
+@pytest.mark.parametrize("way", CALLS)
+def test_only_explicit_data_is_compared_between_runs(way):
+    first, following = (digests(*CALLS[way](order))[0] for order in (1, 2))
+    assert (first != following) == bool(first) == (way in {"argument", "model"})
+
+
+def test_a_value_that_contains_itself_has_a_digest():
+    cycle = []
+    cycle += [cycle, cycle]
+    assert digests(str, cycle)[0]
+
+
+@pytest.mark.full
+def test_a_request_of_the_real_client_does_not_change_its_methods_fingerprint():
+    import openai
+
+    from tests.mesh.api.sdk.provider import GPT, provider
+
+    with provider() as mock, openai.OpenAI(base_url=f"{mock.url}/v1", api_key="dummy") as client:
+        before = digests(client.chat.completions.create)[1]
+        client.chat.completions.create(model=GPT, messages=[{"role": "user", "content": "Hi"}])
+        assert digests(client.chat.completions.create)[1] == before
