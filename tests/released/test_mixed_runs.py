@@ -1,4 +1,4 @@
-"""A node of 0.6.0 beside a cancelled swarm, and under a current Python program."""
+"""Older nodes beside a cancelled swarm, and under a current Python program."""
 
 import pytest
 
@@ -34,3 +34,17 @@ def test_a_current_program_works_on_an_older_node_without_pausing(tmp_path):
         with pytest.raises(mesh.TaskFailed) as caught:
             m.result(tasks[0])
         assert "in handler" in caught.value.traceback
+
+
+def test_a_node_of_0_7_gets_a_responses_tokens_without_its_searches(tmp_path, caplog):
+    usage = {
+        "input_tokens": 600,
+        "output_tokens": 50,
+        "server_tool_use": {"web_search_requests": 5},
+    }
+    with mixed_mesh(tmp_path, "0.7.0") as (_, old), mesh.connect(home=old.home) as m:
+        task = m.create("Search", retries=0)
+        response = {"model": "claude-haiku-4-5", "usage": usage}
+        m.serve(lambda task: task.spend(response), until_empty=True)
+        assert (m.show(task).stage, m.show(task)["usage"]["tokens"]) == ("done", 650)
+    assert "counts only tokens" in caplog.text

@@ -7,18 +7,29 @@ import warnings
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cache
+from itertools import islice
 from typing import Any, Final
 
 from attrs import define, field
 
 from mesh.api.sdk.errors import log_warning
-from mesh.api.sdk.responses import calls_of
+from mesh.api.sdk.responses import Call, calls_of, has_usage
 from mesh.core.errors import UsageError
 from mesh.core.tariffs import Tariff, zero_cost_warning
 from mesh.operations.arguments import check
-from mesh.operations.specs.policy import COUNT_MAX, SPENT
+from mesh.operations.specs.policy import COUNT_MAX, SPENT, USD_MAX
 
 _GIT_S_MAX: Final = 5
+#: The members of a step's result that are searched for a response. A guess.
+_MEMBERS_MAX: Final = 20
+#: The units of genai-prices that the node prices by its rates.
+_USUAL_UNITS: Final = frozenset(
+    f"{kind}_tokens" for kind in ("input", "output", "cache_read", "cache_write", "cache_write_1h")
+)
+#: Parts of those, which cost the same in nearly all models. They are worth no look at the table.
+_USUAL_PARTS: Final = frozenset(
+    f"{kind}_tokens" for kind in ("output_reasoning", "cache_write_5m", "input_text", "output_text")
+)
 _warned: Final[set[str]] = set()
 
 
@@ -37,6 +48,8 @@ class Spending:
     """Keeps the calls with a cost apart from those that need an estimate."""
 
     _parts: dict[tuple[Tariff, bool], dict[str, float]] = field(factory=dict)
+    #: The responses that steps have returned, by their ids.
+    _from_steps: dict[int, object] = field(factory=dict)
 
     @property
     def spent(self) -> list[list[Any]]:
@@ -46,8 +59,33 @@ class Spending:
             for (tariff, _), part in self._parts.items()
         ]
 
+    def drop_surcharges(self) -> bool:
+        """Leave out what a node before 0.8.0 refuses; return whether there was any."""
+        dropped = [part.pop("surcharge") for part in self._parts.values() if "surcharge" in part]
+        if dropped:
+            _warn_once(
+                "the node runs an older version, so task.spend counts only tokens at usual prices",
+                "; restart it: mesh down, mesh up",
+            )
+        return bool(dropped)
+
+    def note_step_result(self, value: object) -> None:
+        """Remember any response in a step's result, which may be one or have one as a member."""
+        members = value.values() if isinstance(value, dict) else ()
+        if isinstance(value, list):
+            members = value
+        for candidate in (value, *islice(members, _MEMBERS_MAX)):
+            if has_usage(candidate):
+                self._from_steps[id(candidate)] = candidate
+
     def add_response(self, response: object, model: str, provider: str) -> None:
         """Add the calls that *response* reports; *model* and *provider* replace its own."""
+        if id(response) in self._from_steps:
+            _warn_once(
+                "task.spend was given a response that a step has returned, which each later run "
+                "would count again",
+                "; call task.spend inside the step's function",
+            )
         for call in calls_of(response):
             if call.doubt:
                 counted = " and ".join(f"{n:,} {kind}" for kind, n in call.amounts.items())
@@ -57,7 +95,10 @@ class Spending:
                     "final one, with its usage), or `cost`",
                 )
             amounts = {name: min(count, COUNT_MAX) for name, count in call.amounts.items()}
-            self.add(model or call.model, amounts, provider or call.provider)
+            named = call._replace(model=model or call.model, provider=provider or call.provider)
+            self.add(named.model, amounts | _surcharge(named), named.provider)
+            for omission in call.omissions:
+                _warn_of_omission(omission)
 
     def add(self, model: str, amounts: Mapping[str, Any], provider: str = "") -> None:
         """Add one call. Raises UsageError."""
@@ -80,10 +121,35 @@ class Spending:
         elif given.get("cost") == 0 and any(given.values()):
             del given["cost"]
             warnings.warn(zero_cost_warning(model), stacklevel=1)
-        name = f"{provider}/{model}" if provider and model else model
-        tariff = Tariff.of(name, given.get("input_tokens", 0) + given.get("cached_tokens", 0))
+        prompt_tokens = given.get("input_tokens", 0) + given.get("cached_tokens", 0)
+        tariff = Tariff.of(_full_name(model, provider), prompt_tokens)
         totals = self._parts.setdefault((tariff, "cost" in given), {})
         totals.update({name: totals.get(name, 0) + amount for name, amount in given.items()})
+
+
+def _full_name(model: str, provider: str) -> str:
+    return f"{provider}/{model}" if provider and model else model
+
+
+def _surcharge(call: Call) -> dict[str, float]:
+    """Return the `surcharge` of a call that has used more than ordinary tokens, if it has one."""
+    unusual = sorted(call.units.keys() - _USUAL_UNITS - _USUAL_PARTS)
+    if not (unusual or call.context) or call.model in free_models():
+        return {}
+    from mesh.features.agents.prices import surcharge_usd  # noqa: PLC0415 - slow to import
+
+    usual = {name: count for name, count in call.units.items() if name in _USUAL_UNITS}
+    usd = surcharge_usd(_full_name(call.model, call.provider), call.units, usual, call.context)
+    # Tokens of audio or images may well cost what others do, but a search is never free.
+    is_unpriced = not usd and not all(name.endswith("_tokens") for name in unusual)
+    if usd is None or is_unpriced:
+        what = [*unusual, *(f"{name} {value}" for name, value in call.context.items())]
+        _warn_of_omission(f"the price of {', '.join(what)} of {call.model or 'a model'}")
+    return {"surcharge": max(-USD_MAX, min(usd, USD_MAX))} if usd else {}
+
+
+def _warn_of_omission(what: str) -> None:
+    _warn_once(f"task.spend leaves out {what}", "; add that with task.spend(cost=…)")
 
 
 def _warn_once(cause: str, rest: str) -> None:

@@ -303,8 +303,9 @@ class Task(ClaimedTask):
         """
         Add one model call to the task's usage. Then raise Stopped if the run must end.
 
-        *cost* is in US dollars, or is a response of OpenAI, Anthropic, Gemini or PydanticAI, whose
-        tokens are then priced. Without either, it is estimated from *model* and the tokens.
+        *cost* is in US dollars, or is a response of OpenAI, Anthropic, Gemini, LangChain or
+        PydanticAI, which is then priced. Without either, it is estimated from *model* and the
+        tokens. In a handler with steps, call this inside the step that has made the request.
         *provider*, such as `"groq"`, names the host whose prices apply.
         *last* says that the run is about to return. Neither a budget nor the brake then stops it,
         so the answer that was paid for is kept.

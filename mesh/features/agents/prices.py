@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import lru_cache, partial
+from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 import trio
@@ -88,6 +89,9 @@ def _names(model: str) -> Iterator[tuple[str | None, str]]:
         yield provider, rest
     if last:
         yield None, last.partition("@")[0]
+    if last and not rest:
+        # The table does not infer the provider of OpenAI's embeddings.
+        yield "openai", last
 
 
 def _look_up(provider: str | None, tariff: Tariff, hour: datetime) -> Rates:
@@ -113,6 +117,29 @@ def _look_up(provider: str | None, tariff: Tariff, hour: datetime) -> Rates:
         rate("cache_write_tokens"),
         rate("cache_write_tokens", "cache_write_1h_tokens"),
     )
+
+
+def surcharge_usd(
+    model: str,
+    units: Mapping[str, float],
+    usual_units: Mapping[str, float],
+    context: Mapping[str, str],
+) -> float | None:
+    """
+    Return by how much one request costs more than its `Rates` say; None if it has no price.
+
+    *units* is all that it has used, such as searches and audio, and *usual_units* the tokens that
+    the rates cover. The result is negative for a cheaper tier.
+    """
+    from genai_prices import Usage, calc_price  # noqa: PLC0415 - it loads pydantic
+
+    for provider, name in _names(model):
+        price = partial(calc_price, model_ref=name, provider_id=provider)
+        with suppress(LookupError, ValueError):
+            whole = price(Usage.from_raw(SimpleNamespace(**units)), price_context=context or None)
+            if whole.total_price:
+                return float(whole.total_price - price(Usage(**usual_units)).total_price)
+    return None
 
 
 async def estimate_micros(
@@ -142,7 +169,8 @@ async def estimate_micros(
         if part["cost"] is not None:
             return float(part["cost"]) * MICROS_PER_USD
         tariff = Tariff(model, part["prompt_over"] or 0, part["fast"])
-        return (rates_of(tariff) or unknown).micros(part)
+        surcharge = float(part["surcharge"] or 0) * MICROS_PER_USD
+        return max(0.0, (rates_of(tariff) or unknown).micros(part) + surcharge)
 
     def total() -> int:
         return round(sum(micros(*part) for part in parts))

@@ -440,6 +440,13 @@ SPENT: Final = (
     ),
     _count("prompt_over", "A number of tokens that each of their prompts exceeds."),
     Argument("fast", "flag", default=False),
+    Argument(
+        "surcharge",
+        "number",
+        least=-USD_MAX,
+        most=USD_MAX,
+        help="An estimate of what searches, audio, images and tiers add to their price.",
+    ),
 )
 RECORD: Final = Operation(
     "usage_record",
