@@ -10,6 +10,9 @@ from typing import Final
 
 _ERROR_SUFFIX: Final = "!"
 _TICKET_SUFFIX: Final = "?"
+_BEGINNING_SUFFIX: Final = "("
+#: In place of an enclosing step's key, for a step that lies in none.
+RUN_KEY: Final = "run"
 #: The note that says why a person should look at the task.
 FLAG_KEY: Final = "flag"
 
@@ -24,6 +27,15 @@ def ticket_key(step_key: str) -> str:
     return step_key + _TICKET_SUFFIX
 
 
+def beginning_key(step_key: str) -> str:
+    """Return the key of the note with the arguments of a step whose inner steps are stored."""
+    return step_key + _BEGINNING_SUFFIX
+
+
+def is_beginning(key: str) -> bool:
+    return key.endswith(_BEGINNING_SUFFIX)
+
+
 def is_error(key: str) -> bool:
     return key.endswith(_ERROR_SUFFIX)
 
@@ -33,11 +45,11 @@ def is_ticket(key: str) -> bool:
 
 
 def is_note(key: str) -> bool:
-    return is_error(key) or is_ticket(key) or key == FLAG_KEY
+    return is_error(key) or is_ticket(key) or is_beginning(key) or key == FLAG_KEY
 
 
 def step_key_of(note_key: str) -> str:
-    """Return the key of the step that an error or a ticket belongs to."""
+    """Return the key of the step that a note belongs to."""
     return note_key[:-1]
 
 

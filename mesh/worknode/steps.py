@@ -11,9 +11,9 @@ twice; then the longest; then the one that asked a question first. For example, 
 step 3 offline while a server takes the task over after step 2, and stores its own steps 3 and 4.
 When they meet, the server's line is the longer, and the laptop's step 3 never enters it.
 
-A line also has *notes*, which are records like steps: errors, the tickets of questions, and flags.
-Of these, only a ticket adds to a line's length. So a late step does not displace a line that is
-waiting for an answer.
+A line also has *notes*, which are records like steps: errors, the arguments of unfinished steps,
+the tickets of questions, and flags. Of these, only a ticket adds to a line's length. So a late step
+does not displace a line that is waiting for an answer.
 
 A *fresh start* discards all lines. Each line records the last fresh start that its first run knew,
 as its `era`, so a step that arrives late cannot revive a discarded one.
@@ -70,6 +70,7 @@ class Step:
         key: What a later run finds it by.
         text: Its result as JSON.
         arguments: A digest of its arguments; for an answer, the ticket of its question.
+        within: The key of the step around it; empty if its worker has not said.
         is_doubtful: Another run could have given its key to another call.
         hlc: When it was stored.
     """
@@ -82,6 +83,7 @@ class Step:
     duration_ms: int
     text: str
     arguments: str = ""
+    within: str = ""
     is_doubtful: bool = False
     hlc: int = 0
 
@@ -148,6 +150,8 @@ def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> l
         head["parts"] = len(rest)
     if step.arguments:
         head["arguments"] = step.arguments
+    if step.within:
+        head["within"] = step.within
     if step.is_doubtful:
         head["doubtful"] = True
     if step.number == 0:
@@ -330,5 +334,6 @@ def _step_of(
     whole = "".join([text, *filter(None, rest)])
     return Step(
         run=run, number=number, attempt=attempt, key=key, name=name, duration_ms=ms, text=whole,
-        arguments=str(record.get("arguments", "")), is_doubtful="doubtful" in record, hlc=hlc,
+        arguments=str(record.get("arguments", "")), within=str(record.get("within", "")),
+        is_doubtful="doubtful" in record, hlc=hlc,
     )  # fmt: skip

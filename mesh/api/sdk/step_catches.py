@@ -55,8 +55,9 @@ class _Raised:
     note: ErrorNote | None = None
 
     @property
-    def is_snooze(self) -> bool:
-        return any(isinstance(it, Snooze) for it in members(self.error))
+    def is_meant_to_end(self) -> bool:
+        """Whether the step has asked to end the run, which no later run may be told again."""
+        return any(isinstance(it, Snooze | SystemExit) for it in members(self.error))
 
 
 class Catches:
@@ -89,7 +90,7 @@ class Catches:
             if failed.note is not None and not failed.note["is_kept"]:
                 self._pending[call.parent].append(failed)
         if self._checks.policy.replay and call.handled is None:
-            self._refuse_after_caught_snooze(call)
+            self._refuse_after_caught_end(call)
 
     def _check_follower(self, call: Scope, stored: Follower) -> None:
         """Check a call whose number was first used after an error that has been forgotten."""
@@ -103,13 +104,14 @@ class Catches:
         if is_other_call or is_early_question:
             self._checks.note_shifted(call)
 
-    def _refuse_after_caught_snooze(self, call: Scope) -> None:
+    def _refuse_after_caught_end(self, call: Scope) -> None:
         for failed in self._pending.get(call.parent, ()):
-            if failed.is_snooze and _is_followed_by(failed, call):
+            if failed.is_meant_to_end and _is_followed_by(failed, call):
                 self._checks.refuse(
                     Fail(
-                        f"the handler has caught the Snooze of step {failed.call.name!r}, which "
-                        "cannot be stored; let it end the handler, or raise another exception"
+                        f"the handler has caught the {type(failed.error).__name__} of step "
+                        f"{failed.call.name!r}, which cannot be stored; let it end the handler, or "
+                        "raise another exception"
                     )
                 )
 
@@ -159,8 +161,8 @@ class Catches:
 
     def _new_note(self, failed: _Raised, next_call: Scope) -> ErrorNote:
         error = failed.error
-        is_kept = (self._checks.policy.replay or failed.is_repeated) and not failed.is_snooze
-        is_cancellation = not isinstance(error, Exception)
+        is_kept = (self._checks.policy.replay or failed.is_repeated) and not failed.is_meant_to_end
+        is_cancellation = not isinstance(error, Exception | SystemExit)
         text = "cancelled" if is_cancellation else f"{type(error).__name__}: {message_of(error)}"
         note = ErrorNote(
             is_kept=is_kept,
@@ -168,6 +170,12 @@ class Catches:
             arguments=failed.call.arguments,
             next=next_call.key,
         )
+        is_in_except = (
+            next_call.handled is not None and next_call.handled is not failed.call.handled
+        )
+        is_same_branch = next_call.called_at.branch is failed.call.called_at.branch
+        if is_same_branch and (failed.is_repeated or is_in_except):
+            note["is_answered"] = True
         if not is_kept:
             self._checks.note_caught(failed.call)
         elif is_cancellation:
@@ -199,6 +207,10 @@ class Catches:
         if next_call is None:
             # An earlier run has caught this error and gone on, but this run has not. Calling the
             # step again could repeat what that run has paid for.
+            return False
+        # One exception may have been raised by several steps, as by a circuit breaker.
+        last_raiser = self._by_error[id(failed.error)].call
+        if last_raiser not in failed.call.lineage():
             return False
         if id(failed.error) in ending:
             return True

@@ -167,6 +167,11 @@ class Checks:
     def check_replay(self, call: Scope, stored_arguments: str, *, was_doubtful: bool) -> None:
         """Check a call that is about to get what an earlier run has stored."""
         call.was_replayed = True
+        self.check_arguments(call, stored_arguments)
+        if call.is_doubtful or was_doubtful:
+            self._flag_doubtful(call)
+
+    def check_arguments(self, call: Scope, stored_arguments: str) -> None:
         if stored_arguments and stored_arguments != call.arguments:
             self._object_to(
                 "arguments",
@@ -174,8 +179,6 @@ class Checks:
                 "put the item into the step's name, and whatever changes between runs into a step "
                 f"or into the step's function; {_START_AFRESH}",
             )
-        if call.is_doubtful or was_doubtful:
-            self._flag_doubtful(call)
 
     def _flag_doubtful(self, call: Scope) -> None:
         self._raise_flag(
@@ -193,6 +196,29 @@ class Checks:
                     f"an argument; {_START_AFRESH}"
                 )
             )
+
+    def refuse_other_way(self, failed: Scope, call: Scope) -> NoReturn:
+        self.refuse(
+            Fail(
+                f"after the stored error of step {failed.name!r}, the handler calls {call.name!r}, "
+                "which it did not do before, and could pay twice; decide by the error's class, "
+                f"message or simple attributes, and not by the time; {_START_AFRESH}"
+            )
+        )
+
+    def refuse_moved(self, call: Scope) -> NoReturn:
+        self.refuse(
+            Fail(
+                f"step {call.name!r} was stored with these arguments under another number, and "
+                f"would be paid twice; put the item into the step's name; {_START_AFRESH}"
+            )
+        )
+
+    def note_missed(self, name: str) -> None:
+        self._raise_flag(
+            f"a run has gone on without reaching the stored step {name!r}, so it may have done "
+            "that work again in another way"
+        )
 
     def note_caught(self, failed: Scope) -> None:
         """Record that the handler has gone on after an error that is not kept."""

@@ -2,18 +2,20 @@
 Digests of a step's call, which tell whether two calls are for the same thing.
 
 *Data* is what has a JSON form, and also sets, bytes, and mappings with other keys. A client or a
-lock is not data: it differs between two processes, and says nothing about the item at hand.
+lock is not data: it differs between two processes, and says nothing about the item at hand. The
+data beside it in a dictionary or a model still counts.
 """
 
 from __future__ import annotations
 
 import hashlib
 import sys
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
+from types import BuiltinMethodType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
 from crdt.classes import field, frozen
@@ -25,6 +27,7 @@ from mesh.api.sdk.values import fields_of, usual_form
 _ARGUMENT_MEMBERS_MAX: Final = 100_000
 _SURROUNDING_MEMBERS_MAX: Final = 1_000
 _DEPTH_MAX: Final = 40
+_NO_DATA: Final = "?"
 #: The functions that are read of one call: its own, and those in arguments and closures.
 _FUNCTIONS_MAX: Final = 20
 
@@ -51,17 +54,21 @@ def digests_of(
     """
     Return the digest of the arguments that are data, or "" if none is; and the fingerprint.
 
-    *salt* keeps the digest of a short secret from being looked up in a table.
+    Only calls with the same *salt* have equal digests. It also keeps the digest of a short secret
+    from being looked up in a table.
     """
     reader = _Reader()
     data = []
     everything = []
     for place, value in (*enumerate(args), *sorted(kwargs.items())):
         objects_before = len(reader.objects)
-        text = f"{place}={reader.read(value, _ARGUMENT_MEMBERS_MAX)}"
-        everything.append(text)
-        if len(reader.objects) == objects_before:
-            data.append(text)
+        text = reader.read(value, _ARGUMENT_MEMBERS_MAX)
+        everything.append(f"{place}={text}")
+        if len(reader.objects) > objects_before:
+            # A function's closure is no explicit argument.
+            text = _Reader(functions_max=0).read(value, _ARGUMENT_MEMBERS_MAX)
+        if text != _NO_DATA:
+            data.append(f"{place}={text}")
     if function is not None:
         everything.append(reader.read_function(function))
     identities = tuple(map(id, reader.objects))
@@ -72,7 +79,8 @@ def digests_of(
 class _Reader:
     """Turns values into text that is equal for equal data, and collects what is not data."""
 
-    def __init__(self) -> None:
+    def __init__(self, functions_max: int = _FUNCTIONS_MAX) -> None:
+        self._functions_max = functions_max
         self.objects: list[object] = []
         self._members_left = 0
         self._functions: list[object] = []
@@ -126,32 +134,38 @@ class _Reader:
         if (scalar := _scalar_text(value)) is not None:
             return scalar
         text_of = partial(self._text, depth=depth + 1)
-        fields = value if isinstance(value, Mapping) else fields_of(value)
-        if fields is not None:
+        if (fields := _named_members(value)) is not None:
             items = islice(fields.items(), self._members_left)
             texts = sorted(f"{text_of(key)}:{text_of(member)}" for key, member in items)
             return f"{{{len(fields)} {','.join(texts)}}}"
-        if isinstance(value, list | tuple):
-            return f"[{len(value)} {','.join(map(text_of, value[: self._members_left]))}]"
+        if isinstance(value, list | tuple | deque):
+            return f"[{len(value)} {','.join(map(text_of, islice(value, self._members_left)))}]"
         if isinstance(value, set | frozenset):
             # Each process iterates a set in another order, so a part of it would not do.
             members = value if len(value) <= self._members_left else ()
             return f"<{len(value)} {','.join(sorted(map(text_of, members)))}>"
         is_function = isinstance(value, FunctionType | MethodType | partial)
-        if is_function and len(self._functions) < _FUNCTIONS_MAX:
+        if is_function and len(self._functions) < self._functions_max:
             return self.read_function(value)
         return self._object(value)
 
     def _object(self, value: object) -> str:
         self.objects.append(value)
-        return "?"
+        return _NO_DATA
+
+
+def _named_members(value: Any) -> Mapping[Any, Any] | None:
+    if isinstance(value, SimpleNamespace):
+        return vars(value)
+    return value if isinstance(value, Mapping) else fields_of(value)
 
 
 def _scalar_text(value: Any) -> str | None:
     if isinstance(value, Worknode):
         # A task's snapshot differs in each run.
         return repr(value.id)
-    value = usual_form(value)
+    is_secret = hasattr(type(value), "get_secret_value")  # Pydantic's, such as an account number.
+    value = usual_form(value.get_secret_value() if is_secret else value)
     if isinstance(value, str):
         return f"{len(value)}'{value}"
     if isinstance(value, int | float | None):

@@ -13,7 +13,9 @@ import inspect
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from functools import lru_cache
+from decimal import Decimal
+from enum import Enum
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from crdt.classes import frozen
@@ -133,16 +135,27 @@ class _Describer:
         return kept
 
     def _simple(self, value: Any, depth: int = 0) -> Any:
+        """Return *value* as JSON, with its type wherever JSON has none for it."""
         if depth > _DEPTH_MAX:
             raise TypeError("it nests too deeply, or contains itself")
-        if isinstance(value, str):
-            return self._text(value)
-        if isinstance(value, int | float | None):
-            return value
-        if isinstance(value, list | tuple):
-            return [self._simple(member, depth + 1) for member in value]
-        if isinstance(value, dict) and all(isinstance(key, str) for key in value):
-            return {self._text(key): self._simple(it, depth + 1) for key, it in value.items()}
+        simple = partial(self._simple, depth=depth + 1)
+        match value:
+            case Enum():
+                return {"enum": _name_of(type(value)), "value": simple(value.value)}
+            case str():
+                return self._text(value)
+            case int() | float() | None:
+                return value
+            case list():
+                return [simple(member) for member in value]
+            case tuple():
+                return {"tuple": [simple(member) for member in value]}
+            case dict():
+                return {"dict": [[simple(key), simple(member)] for key, member in value.items()]}
+            case Decimal():
+                return {"decimal": str(value)}
+            case bytes():
+                return {"bytes": self._text(value.decode("latin-1"))}
         raise TypeError(f"a {type(value).__name__} is not simple")
 
     def _text(self, text: str) -> str:
@@ -169,18 +182,26 @@ def _name_of(kind: type) -> str:
 
 def rebuilt(description: Mapping[str, Any]) -> Exception:
     """Return an error of the nearest class that this process has loaded."""
+    members = [rebuilt(member) for member in description.get("members", ())]
+    error = _nearest_error({**description, "members": members})
+    if cause := description.get("cause"):
+        BaseException.__setattr__(error, "__cause__", rebuilt(cause))
+    return error
+
+
+def _nearest_error(description: Mapping[str, Any]) -> Exception:
     for name in description["classes"]:
-        if (kind := _loaded_class(name)) is not None:
+        if (kind := _loaded_class(name, Exception)) is not None:
             # A class that cannot be made without its `__init__` gives way to its base.
             with suppress(Exception):
                 return _with_message(kind, description)
     return _instance(Exception, description)
 
 
-def _loaded_class(name: str) -> type[Exception] | None:
+def _loaded_class(name: str, base: type) -> Any:
     """Search the subclasses, since a module does not list those that a function has defined."""
     found = None
-    unvisited = [Exception]
+    unvisited = [base]
     while unvisited:
         kind = unvisited.pop(0)
         if _MARK not in vars(kind):
@@ -212,7 +233,10 @@ def _with_fixed_message(kind: type[Exception]) -> type[Exception]:
 
 def _instance(kind: type[Exception], description: Mapping[str, Any]) -> Exception:
     error: Exception = _bare_instance(kind, description)
-    attributes = {"args": [description["message"]], **description["attributes"]}
+    attributes: dict[str, Any] = {"args": [description["message"]]}
+    for name, form in description["attributes"].items():
+        with suppress(Exception):  # Its enum is not loaded, or has changed.
+            attributes[name] = _value_of(form)
     attributes |= {name: Headers(it) for name, it in description["headers"].items()}
     if response := description.get("response"):
         attributes["response"] = StoredResponse(response["status"], Headers(response["headers"]))
@@ -220,16 +244,30 @@ def _instance(kind: type[Exception], description: Mapping[str, Any]) -> Exceptio
         if name == "__notes__" or not name.startswith("__"):
             with suppress(Exception):  # It is read-only.
                 BaseException.__setattr__(error, name, value)
-    if cause := description.get("cause"):
-        BaseException.__setattr__(error, "__cause__", rebuilt(cause))
     vars(error)[_MARK] = description["message"]
     return error
 
 
+def _value_of(form: Any) -> Any:
+    match form:
+        case {"enum": name, "value": value}:
+            return _loaded_class(name, Enum)(_value_of(value))
+        case {"tuple": members}:
+            return tuple(map(_value_of, members))
+        case {"dict": items}:
+            return {_value_of(key): _value_of(member) for key, member in items}
+        case {"decimal": text}:
+            return Decimal(text)
+        case {"bytes": text}:
+            return text.encode("latin-1")
+        case list():
+            return list(map(_value_of, form))
+    return form
+
+
 def _bare_instance(kind: Any, description: Mapping[str, Any]) -> Any:
     if issubclass(kind, BaseExceptionGroup):
-        members = [rebuilt(member) for member in description["members"]]
-        return BaseExceptionGroup.__new__(kind, description["title"], members)
+        return BaseExceptionGroup.__new__(kind, description["title"], description["members"])
     if hasattr(kind, "from_exception_data"):
         # Pydantic's ValidationError, by which agents decide to ask their model again.
         return kind.from_exception_data("a stored step", [])

@@ -38,6 +38,7 @@ class ErrorNote(TypedDict):
         text: The error's class and message, for people.
         arguments: The digest of the step's arguments.
         next: The key of the call with which the handler went on.
+        is_answered: That call was the handler's answer to the error: a repeat, or in an `except`.
         error: What `step_errors` rebuilds it from.
         cancelled_after_s: In place of `error`, how long the run had lasted at the cancellation.
         followers: The later calls by their keys, if the error has ended its run.
@@ -47,6 +48,7 @@ class ErrorNote(TypedDict):
     text: str
     arguments: str
     next: str
+    is_answered: NotRequired[bool]
     error: NotRequired[dict[str, Any]]
     cancelled_after_s: NotRequired[float]
     followers: NotRequired[dict[str, Follower]]
@@ -61,6 +63,7 @@ class Record:
     text: str
     duration_s: float = 0.0
     arguments: str = ""
+    within: str = ""
     is_doubtful: bool = False
 
 
@@ -72,6 +75,8 @@ class Line:
         results: Each step's result as JSON, by its key.
         characters: The size of those results.
         arguments: The digest of each step's arguments, if it has one; for an answer, its ticket.
+        begun: The same for the steps whose inner steps are stored.
+        members: The names of the stored steps by their keys, for the step around them.
         doubtful: The steps that were stored by a call whose number is in doubt.
         errors: The notes that earlier runs have left, by their steps' keys.
         tickets: The random value of each question, by its step's key.
@@ -84,6 +89,8 @@ class Line:
         self.is_from_older_node = "notes" not in loaded
         self.older_members: list[str] = loaded.get("older_members", [])
         self.arguments: dict[str, str] = loaded.get("arguments", {})
+        self.begun: dict[str, str] = {}
+        self.members: dict[str, dict[str, str]] = loaded.get("members", {})
         self.doubtful = set[str](loaded.get("doubtful", ()))
         self.results: dict[str, str] = {}
         self.errors: dict[str, ErrorNote] = {}
@@ -94,6 +101,8 @@ class Line:
                 self.errors[step_keys.step_key_of(key)] = json.loads(text)
             elif step_keys.is_ticket(key):
                 self.tickets[step_keys.step_key_of(key)] = json.loads(text)
+            elif step_keys.is_beginning(key):
+                self.begun[step_keys.step_key_of(key)] = json.loads(text)
             elif not step_keys.is_note(key):
                 self.results[key] = text
         self.characters = sum(map(len, self.results.values()))
@@ -133,6 +142,7 @@ class Line:
         }
         if not self.is_from_older_node:
             step["arguments"] = record.arguments or None
+            step["within"] = record.within or None
             step["is_doubtful"] = record.is_doubtful or None
         self._added += 1
         if not step_keys.is_note(record.key):

@@ -115,7 +115,7 @@ class Scope:
         enter_step()
         try:
             yield
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             self.error = error
             raise
         finally:

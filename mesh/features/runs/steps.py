@@ -41,6 +41,7 @@ class Loaded(TypedDict):
         results: Each step's result as JSON, by its key.
         notes: The same for the line's notes, of which the last with each key counts.
         arguments: The digests of the steps that have one.
+        members: The keys and names of the steps within each step, or within the run.
         doubtful: The steps whose keys another run could have given to other calls.
         recovered: The steps whose result is newer than their error.
         older_members: The connected members whose workers know nothing of notes.
@@ -49,6 +50,7 @@ class Loaded(TypedDict):
     results: dict[str, str]
     notes: dict[str, str]
     arguments: dict[str, str]
+    members: dict[str, dict[str, str]]
     doubtful: list[str]
     recovered: list[str]
     era: str
@@ -81,11 +83,16 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
         )
     line = continued_line(replica, task, confirmation_steps(replica, task))
     steps = [it for it in line.steps if not step_keys.is_note(it.key)]
+    members: dict[str, dict[str, str]] = {}
+    for step in steps:
+        if step.within:
+            members.setdefault(step.within, {})[step.key] = step.name
     hellos = context.node.hellos().values()
     return {
         "results": {it.key: it.text for it in steps},
         "notes": {it.key: it.text for it in line.steps if step_keys.is_note(it.key)},
         "arguments": {it.key: it.arguments for it in steps if it.arguments},
+        "members": members,
         "doubtful": [it.key for it in steps if it.is_doubtful],
         "recovered": sorted(line.recovered()),
         "era": line.era,
@@ -103,7 +110,7 @@ async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping
     step = Step(
         run=args["run"], number=args["number"], attempt=attempt, key=args["key"],
         name=args["name"], duration_ms=args["duration_ms"], text=checked_input(args["result"]),
-        arguments=args["arguments"], is_doubtful=args["is_doubtful"],
+        arguments=args["arguments"], within=args["within"], is_doubtful=args["is_doubtful"],
     )  # fmt: skip
     fork = Fork(args["after_run"], args["after_steps"]) if args["after_run"] else None
     for batch in step_batches(task, step, args["era"], fork):

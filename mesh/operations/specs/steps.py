@@ -21,6 +21,7 @@ STEP: Final = (
     Argument("duration_ms", "int", required=True, least=0),
     Argument("result", required=True, bytes_max=VALUE_BYTES_MAX),
     Argument("arguments", default="", bytes_max=64),
+    Argument("within", default="", bytes_max=64),
     Argument("is_doubtful", "flag", default=False),
     _ERA,
     Argument("after_run", bytes_max=32),
@@ -41,7 +42,7 @@ FAMILY: Final = Family(
             help="Return the stored steps that a new run of a task continues.",
             answer=(
                 "`results` and `notes`, each as JSON by its key; the `era` and `fork` of that "
-                "line; and `arguments, doubtful, recovered, older_members`"
+                "line; and `arguments, members, doubtful, recovered, older_members`"
             ),
             needs="WRITE",
             errors=(MISSING,),

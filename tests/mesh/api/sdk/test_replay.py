@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -362,6 +363,88 @@ def test_a_retried_item_does_not_get_the_yes_of_the_next(m, task, approve, text)
     sent = ["send A"] * ("{}" in text)
     assert provider.ledger() == ["refund B", "send B", "refund A", *sent]
     assert stages(m, [task]) == ["done" if sent else "failed"]
+
+
+def test_another_answer_to_a_stored_error_is_refused_before_it_pays(m, task, approve):
+    def handler(task):
+        try:
+            task.step("refund", provider.pay, "A")
+        except ConnectionError:
+            # The stored error comes at once, so a time limit would leave room for another try.
+            has_time = task.attempt > 1
+            way = "refund" if has_time else "credit"
+            task.step(way, provider.pay, "A", way)
+        task.confirm("Close the ticket?")
+
+    provider = Provider("A")
+    approve(handler, replay=True)
+    assert (provider.ledger(), "did not do before" in failure(m, task)) == (["credit A"], True)
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_run_that_misses_a_stored_step_is_flagged(m, task, approve, is_nested):
+    def handler(task):
+        way = "credit" if task.attempt == 1 else "refund"
+        task.step(f"{way} A", provider.pay, "A", way)
+        task.confirm("Close the ticket?")
+
+    provider = Provider()
+    approve((lambda it: it.step("all", handler, it)) if is_nested else handler, replay=True)
+    (flag,) = m.show(task)["flags"]
+    assert (flag["code"], "credit A" in flag["message"]) == ("steps_mixed", True)
+
+
+def test_a_paid_item_that_moves_to_an_unfinished_number_is_refused(m, task):
+    async def handler(task):
+        orders = "AB" if task.attempt == 1 else "B"
+        await asyncio.gather(*(task.step("refund", provider.pay, order) for order in orders))
+
+    provider = Provider("A")
+    serve(m, handler, task, replay=True)
+    m.redrive(task)
+    serve(m, handler, task, replay=True)
+    assert (provider.ledger(), "another number" in failure(m, task)) == (["refund B"], True)
+
+
+def test_the_arguments_of_an_unfinished_step_are_compared(m, task, approve):
+    def handle(task, order):
+        return task.confirm("Refund it?") and task.step("refund", lambda: provider.pay(order))
+
+    provider = Provider()
+    approve(lambda it: it.step("order", handle, it, "AB"[it.attempt - 1]), replay=True)
+    assert (provider.ledger(), "other arguments" in failure(m, task)) == ([], True)
+
+
+def test_an_exception_that_two_steps_raise_is_forgotten_only_for_the_last(m, task):
+    def pay(order):
+        if outages:
+            raise outages.pop()
+        return provider.pay(order)
+
+    def handler(task):
+        try:
+            task.step("refund A", pay, "A")
+        except ConnectionError:
+            task.step("credit A", provider.pay, "A", "credit")
+        task.step("refund B", pay, "B")
+
+    provider, outages = Provider(), [ConnectionError("the circuit is open")] * 2
+    serve(m, handler, task, replay=True)
+    m.redrive(task)
+    serve(m, handler, task, replay=True)
+    assert provider.ledger() == ["credit A", "refund B"]
+
+
+def test_a_caught_exit_is_flagged_if_its_step_succeeds_later(m, task, approve):
+    def handler(task):
+        try:
+            task.step("refund", lambda: sys.exit(1) if task.attempt == 1 else None)
+        except SystemExit:
+            task.step("credit", int)
+        task.confirm("Close the ticket?")
+
+    approve(handler, replay=True)
+    assert flags(m, task) == ["steps_mixed"]
 
 
 def test_a_caught_snooze_is_refused(m, task):

@@ -1,8 +1,10 @@
 """Which two calls count as the same: as a repeat within a run, and by arguments between runs."""
 
 import threading
+from collections import deque
 from dataclasses import dataclass
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -39,6 +41,8 @@ LOCKS = {1: threading.Lock(), 2: threading.Lock()}
 CALLS = {
     "argument": lambda order: (str, order),
     "model": lambda order: (str, Order(order)),
+    "beside a client": lambda order: (str, {"order": order, "client": LOCKS[1]}),
+    "namespace": lambda order: (str, SimpleNamespace(order=deque([order]))),
     "object": lambda order: (str, LOCKS[order]),
     "closure": lambda order: (lambda: order,),
     "default": lambda order: (lambda order=order: order,),
@@ -64,9 +68,14 @@ def test_a_repeat_is_told_from_the_next_item(way):
 @pytest.mark.parametrize("way", CALLS)
 def test_only_explicit_data_is_compared_between_runs(way):
     first, following = (digests(*CALLS[way](order))[0] for order in (1, 2))
-    assert (first != following) == bool(first) == (way in {"argument", "model"})
+    assert (
+        (first != following)
+        == bool(first)
+        == (way in {"argument", "model", "beside a client", "namespace"})
+    )
 
 
+@pytest.mark.full
 def test_a_value_that_contains_itself_has_a_digest():
     cycle = []
     cycle += [cycle, cycle]

@@ -4,7 +4,10 @@ import json
 import subprocess
 import sys
 import urllib.error
+from decimal import Decimal
 from email.message import Message
+from enum import Enum
+from http import HTTPStatus
 from random import Random
 
 import attrs
@@ -46,6 +49,10 @@ class Slotted(Exception):
     code: int
 
 
+class Reason(Enum):
+    GONE = "gone"
+
+
 def raised(function):
     try:
         function()
@@ -77,6 +84,14 @@ def test_class_message_and_simple_attributes_are_kept(error):
     for name in ("amount", "code", "errno", "filename", "returncode", "retry", "stage", "pos"):
         assert getattr(copy, name, None) == getattr(error, name, None)
     assert (is_rebuilt(copy), is_rebuilt(error)) == (True, False)
+
+
+@pytest.mark.parametrize(
+    "value", [Reason.GONE, HTTPStatus.GONE, (4, 2), Decimal("1.10"), b"\xff", {7: [("a", None)]}]
+)
+def test_an_attribute_keeps_its_type(value):
+    copy = again(Slotted(value)).code
+    assert (type(copy), copy) == (type(value), value)
 
 
 @pytest.mark.full

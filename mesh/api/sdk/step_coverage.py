@@ -1,0 +1,57 @@
+"""
+With `replay=True`: whether a run has met what the earlier runs have stored.
+
+A handler can take another way although each of its calls is known for certain. Stored steps return
+at once, so a time limit no longer strikes; or a rebuilt error lacks what the handler decides by. It
+would then pay by a new step for what a stored one has paid already. Where the line says which call
+must come, the task fails before that payment. Otherwise it is flagged at the end, since a list may
+simply have lost an item.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from mesh.api.sdk.step_checks import Checks
+from mesh.api.sdk.step_line import Line
+from mesh.api.sdk.step_scopes import Scope
+from mesh.core.step_keys import RUN_KEY
+
+
+class Coverage:
+    """*called* has the keys of the calls that this run has made so far, in any thread."""
+
+    def __init__(self, line: Line, checks: Checks, called: set[str]) -> None:
+        self._line = line
+        self._checks = checks
+        self._called = called
+        #: The stored steps by the digest of their name, place and arguments.
+        self._by_arguments: defaultdict[str, list[str]] = defaultdict(list)
+        for key, digest in line.arguments.items():
+            self._by_arguments[digest].append(key)
+        #: The replayed errors that an earlier run has answered, each with the key of that answer.
+        self._unanswered: list[tuple[Scope, str]] = []
+
+    def note_replayed_error(self, failed: Scope) -> None:
+        note = self._line.errors[failed.key]
+        if note.get("is_answered"):
+            self._unanswered.append((failed, note["next"]))
+
+    def check_new_call(self, call: Scope) -> None:
+        """Refuse a call that is about to be computed in place of a stored one."""
+        if not self._checks.policy.replay or call.key in self._line.errors:
+            return
+        self._unanswered = [it for it in self._unanswered if it[1] not in self._called]
+        for failed, _ in self._unanswered:
+            if failed.parent is call.parent and failed.called_at.branch is call.called_at.branch:
+                self._checks.refuse_other_way(failed, call)
+        if not self._called.issuperset(self._by_arguments.get(call.arguments, ())):
+            self._checks.refuse_moved(call)
+
+    def check_finished(self, scope: Scope) -> None:
+        """Flag the task if a step, or the whole run, ends without a step that it has stored."""
+        if not self._checks.policy.replay:
+            return
+        for key, name in self._line.members.get(scope.key or RUN_KEY, {}).items():
+            if key not in self._called:
+                self._checks.note_missed(name)
