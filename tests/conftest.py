@@ -32,6 +32,10 @@ settings.register_profile(
     print_blob=True,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
+# For `make breaks`, which needs only the first failing example.
+settings.register_profile(
+    "unshrunk", settings.get_profile("default"), phases=[Phase.explicit, Phase.generate]
+)
 # For thousands of runs (`make mutants`), and for `make coverage`. A failing example is enough
 # there; shrinking it would cost more than everything else.
 settings.register_profile(
