@@ -11,6 +11,10 @@ handler has gone on, the line gets a note of the error:
 
 A note is stored only together with the next step or question, so a retry calls the step that has
 ended the run. If a step in a `finally` has come between, the error is *forgotten* at the run's end.
+
+With `replay=True`, the note is also stored *in advance*, when a fallback begins. Otherwise a run
+that dies in its fallback would be followed by one that pays by the first step too. If the run fails
+before it has stored anything else, that note is forgotten as well.
 """
 
 from __future__ import annotations
@@ -44,7 +48,8 @@ class _Raised:
     Attributes:
         run_s: How long the run had lasted.
         is_repeated: The handler has made the same call again.
-        note: What the line says of it, once it does.
+        note: What the line says of it, once a later step is stored.
+        advance_note: What the line says of it before that, if anything.
     """
 
     call: Scope
@@ -53,6 +58,7 @@ class _Raised:
     run_s: float
     is_repeated: bool = False
     note: ErrorNote | None = None
+    advance_note: ErrorNote | None = None
 
     @property
     def is_meant_to_end(self) -> bool:
@@ -159,6 +165,26 @@ class Catches:
                 self._pending[call.parent] = still_pending
         return records
 
+    def notes_in_advance(self, call: Scope) -> list[Record]:
+        """Return the notes that must be stored before *call* may have an effect."""
+        if not self._checks.policy.replay:
+            return []
+        earlier = [
+            failed
+            for failed in self._pending.get(call.parent, ())
+            if failed.advance_note is None
+            and not failed.is_meant_to_end
+            and _is_followed_by(failed, call)
+        ]
+        # A repeat is the same effect, with the same idempotency key.
+        if all(failed.is_repeated for failed in earlier):
+            return []
+        records = []
+        for failed in earlier:
+            failed.advance_note = self._new_note(failed, call)
+            records.append(_record(failed.call, failed.advance_note))
+        return records
+
     def _new_note(self, failed: _Raised, next_call: Scope) -> ErrorNote:
         error = failed.error
         is_kept = (self._checks.policy.replay or failed.is_repeated) and not failed.is_meant_to_end
@@ -191,16 +217,21 @@ class Catches:
         ending = set(map(id, _origins(error)))
         records = []
         for failed in self._raised:
-            if failed.note is not None and self._has_ended_the_run(failed, failed.note, ending):
-                note = ErrorNote(
-                    is_kept=False,
-                    text=failed.note["text"],
-                    arguments=failed.note["arguments"],
-                    next=failed.note["next"],
-                    followers=self._followers_of(failed),
-                )
-                records.append(_record(failed.call, note))
+            if failed.note is None and failed.advance_note is not None:
+                records.append(self._forgetting(failed, failed.advance_note))
+            elif failed.note is not None and self._has_ended_the_run(failed, failed.note, ending):
+                records.append(self._forgetting(failed, failed.note))
         return records
+
+    def _forgetting(self, failed: _Raised, stored: ErrorNote) -> Record:
+        note = ErrorNote(
+            is_kept=False,
+            text=stored["text"],
+            arguments=stored["arguments"],
+            next=stored["next"],
+            followers=self._followers_of(failed),
+        )
+        return _record(failed.call, note)
 
     def _has_ended_the_run(self, failed: _Raised, note: ErrorNote, ending: set[int]) -> bool:
         next_call = self._reached.get(note["next"])

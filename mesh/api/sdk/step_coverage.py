@@ -31,6 +31,16 @@ class Coverage:
             self._by_arguments[digest].append(key)
         #: The replayed errors that an earlier run has answered, each with the key of that answer.
         self._unanswered: list[tuple[Scope, str]] = []
+        #: The steps that have raised in this run, and have not been checked.
+        self._raised: list[Scope] = []
+
+    def note_raised(self, scope: Scope) -> None:
+        self._raised.append(scope)
+
+    def check_raised(self) -> None:
+        """Count the steps that have raised as finished, since the handler has gone on."""
+        while self._raised:
+            self.check_finished(self._raised.pop())
 
     def note_replayed_error(self, failed: Scope) -> None:
         note = self._line.errors[failed.key]

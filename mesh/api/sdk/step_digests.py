@@ -11,10 +11,11 @@ from __future__ import annotations
 import hashlib
 import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, MappingView
 from contextlib import suppress
 from functools import partial
 from itertools import islice
+from numbers import Number
 from types import BuiltinMethodType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
@@ -138,7 +139,7 @@ class _Reader:
             items = islice(fields.items(), self._members_left)
             texts = sorted(f"{text_of(key)}:{text_of(member)}" for key, member in items)
             return f"{{{len(fields)} {','.join(texts)}}}"
-        if isinstance(value, list | tuple | deque):
+        if isinstance(value, list | tuple | deque | range | MappingView):
             return f"[{len(value)} {','.join(map(text_of, islice(value, self._members_left)))}]"
         if isinstance(value, set | frozenset):
             # Each process iterates a set in another order, so a part of it would not do.
@@ -168,7 +169,7 @@ def _scalar_text(value: Any) -> str | None:
     value = usual_form(value.get_secret_value() if is_secret else value)
     if isinstance(value, str):
         return f"{len(value)}'{value}"
-    if isinstance(value, int | float | None):
+    if isinstance(value, Number | None):
         return str(value)
     if isinstance(value, bytes | bytearray):
         return hashlib.blake2b(value).hexdigest()

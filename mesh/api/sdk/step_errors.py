@@ -16,7 +16,7 @@ from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from crdt.classes import frozen
 
@@ -59,6 +59,12 @@ class StoredResponse:
     @property
     def status(self) -> int:
         return self.status_code
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(
+            f"the response of a step's stored error has no {name!r}, but only `status_code` and "
+            "`headers`; catch the error inside the step, and return what you need"
+        )
 
 
 def is_rebuilt(error: BaseException) -> bool:

@@ -447,6 +447,47 @@ def test_a_caught_exit_is_flagged_if_its_step_succeeds_later(m, task, approve):
     assert flags(m, task) == ["steps_mixed"]
 
 
+@pytest.mark.parametrize("end", ["interrupted", "fails"])
+def test_a_run_that_ends_in_its_fallback(m, task, end):
+    """An interrupted fallback goes on. After an outage of both steps, the first is tried again."""
+
+    async def credit(task):
+        if task.attempt == 1 and end == "fails":
+            raise ConnectionError("no answer either")
+        if task.attempt == 1:
+            await task.session.ask("pause", node=task.id, now=True)
+            await asyncio.sleep(60)
+        return provider.pay("A", "credit")
+
+    async def handler(task):
+        try:
+            await task.step("refund", provider.pay, "A")
+        except ConnectionError:
+            await task.step("credit", credit, task)
+
+    provider = Provider("A")
+    serve(m, handler, task, replay=True)
+    m.ask("redrive" if end == "fails" else "resume", node=task.id)
+    serve(m, handler, task, replay=True)
+    paid = "refund A" if end == "fails" else "credit A"
+    assert (provider.ledger(), flags(m, task), stages(m, [task])) == ([paid], [], ["done"])
+
+
+def test_a_missed_step_is_flagged_if_the_step_around_it_raises(m, task, approve):
+    def handle(task):
+        task.step(f"refund v{task.attempt}", provider.pay, "A")
+        task.confirm("Send the mail?")
+        raise ConnectionError("no mail")
+
+    def handler(task):
+        with suppress(ConnectionError):
+            task.step("order", handle, task)
+
+    provider = Provider()
+    approve(handler, replay=True)
+    assert flags(m, task) == ["steps_mixed"]
+
+
 def test_a_caught_snooze_is_refused(m, task):
     def rest():
         raise mesh.Snooze(60)

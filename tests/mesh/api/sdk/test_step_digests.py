@@ -43,6 +43,7 @@ CALLS = {
     "model": lambda order: (str, Order(order)),
     "beside a client": lambda order: (str, {"order": order, "client": LOCKS[1]}),
     "namespace": lambda order: (str, SimpleNamespace(order=deque([order]))),
+    "view": lambda order: (str, {order: 1}.keys()),
     "object": lambda order: (str, LOCKS[order]),
     "closure": lambda order: (lambda: order,),
     "default": lambda order: (lambda order=order: order,),
@@ -71,7 +72,7 @@ def test_only_explicit_data_is_compared_between_runs(way):
     assert (
         (first != following)
         == bool(first)
-        == (way in {"argument", "model", "beside a client", "namespace"})
+        == (way in {"argument", "model", "beside a client", "namespace", "view"})
     )
 
 
