@@ -12,6 +12,7 @@ import traceback
 from collections import deque
 from contextlib import suppress
 from pathlib import Path
+from types import FrameType
 from typing import Any, Final, Self
 
 import anyio
@@ -61,7 +62,7 @@ class Trace:
             return
         # The frames through which the SDK has called the handler explain nothing.
         first = error.__traceback__
-        while first and first.tb_next and first.tb_frame.f_code.co_filename.startswith(_SDK):
+        while first and first.tb_next and _calls_the_handler(first.tb_frame):
             first = first.tb_next
         self.add(_FAILED + "".join(traceback.format_exception(type(error), error, first)))
 
@@ -69,6 +70,12 @@ class Trace:
         writer, self._writer, self._is_over = self._writer, None, True
         if writer is not None:
             writer.close()
+
+
+def _calls_the_handler(frame: FrameType) -> bool:
+    # The package `outcome` carries the error of a plain handler out of its thread.
+    is_carrier = frame.f_globals.get("__package__") == "outcome"
+    return is_carrier or frame.f_code.co_filename.startswith(_SDK)
 
 
 async def traceback_of(link: Link, task: str, reason: str) -> str | None:
