@@ -155,7 +155,9 @@ def test_the_python_reference_has_exactly_the_public_names() -> None:
     documented = set(re.findall(r"^::: mesh\.\S*?(\w+)$", page, re.MULTILINE))
     assert documented == {*importlib.import_module("mesh").__all__, "Cluster"}
     assert documented == set(worknode_mesh.__all__) - {"FOLDER", "main", "offer"}
-    assert {getattr(worknode_mesh, name).__name__ for name in documented} == documented
+    named = documented - {"JsonValue"}  # A type alias does not know its name.
+    assert {getattr(worknode_mesh, name).__name__ for name in named} == named
+    assert worknode_mesh.JsonValue is importlib.import_module("mesh").JsonValue
 
 
 @pytest.mark.full

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import warnings
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import cache
 from itertools import islice
@@ -71,7 +71,7 @@ class Spending:
 
     def note_step_result(self, value: object) -> None:
         """Remember any response in a step's result, which may be one or have one as a member."""
-        members = value.values() if isinstance(value, dict) else ()
+        members: Iterable[object] = value.values() if isinstance(value, dict) else ()
         if isinstance(value, list):
             members = value
         for candidate in (value, *islice(members, _MEMBERS_MAX)):
