@@ -21,7 +21,7 @@ from mesh.core.errors import UsageError
 
 _START_AFRESH: Final = "to discard all steps of the task: mesh redrive --fresh TASK"
 _NOT_AWAITED: Final = (
-    "task.confirm was tested without `await`, so nobody was asked; write: if await task.confirm(…)"
+    "task.confirm was used without `await`, so nobody was asked; write: if await task.confirm(…)"
 )
 
 
@@ -66,6 +66,7 @@ class Checks:
         self.refusal: Exception | None = None
         self._task_short = task_short
         self._tested: list[Unawaited] = []
+        self._has_dropped_confirmation = False
         self._flag: str | None = None
         self._has_flagged = False
 
@@ -141,7 +142,16 @@ class Checks:
             self.refuse(Fail(_NOT_AWAITED))
         self._tested.append(confirmation)
 
+    def note_dropped(self) -> None:
+        """Record that async code has let go of a confirmation that it has never awaited."""
+        self._has_dropped_confirmation = True
+
     # -- when a step begins, or the run ends ----------------------------------------------------
+
+    def check_confirmations(self) -> None:
+        """Refuse a new step after a dropped confirmation, as in `if task.confirm(…) is False`."""
+        if self.policy.replay and self._has_dropped_confirmation:
+            self.refuse(Fail(_NOT_AWAITED))
 
     def due_refusal(self) -> Exception | None:
         """Return the error with which the run must fail, if there is one."""

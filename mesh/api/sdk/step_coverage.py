@@ -49,14 +49,21 @@ class Coverage:
 
     def check_new_call(self, call: Scope) -> None:
         """Refuse a call that is about to be computed in place of a stored one."""
-        if not self._checks.policy.replay or call.key in self._line.errors:
+        if not self._checks.policy.replay:
             return
+        earlier_error = self._line.errors.get(call.key)
+        if earlier_error is None:
+            self._check_reaction(call)
+        elif earlier_error["arguments"] == call.arguments:
+            return  # The call that has raised is tried again.
+        if not self._called.issuperset(self._by_arguments.get(call.arguments, ())):
+            self._checks.refuse_moved(call)
+
+    def _check_reaction(self, call: Scope) -> None:
         self._unanswered = [it for it in self._unanswered if it[1] not in self._called]
         for failed, _ in self._unanswered:
             if failed.parent is call.parent and failed.called_at.branch is call.called_at.branch:
                 self._checks.refuse_other_way(failed, call)
-        if not self._called.issuperset(self._by_arguments.get(call.arguments, ())):
-            self._checks.refuse_moved(call)
 
     def check_finished(self, scope: Scope) -> None:
         """Flag the task if a step, or the whole run, ends without a step that it has stored."""

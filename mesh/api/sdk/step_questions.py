@@ -175,10 +175,23 @@ class PendingConfirmation(Coroutine[Any, Any, bool]):
         self._coroutine = coroutine
         self._checks = checks
         self.was_awaited = False
+        self._was_cancelled = False
 
     def __bool__(self) -> bool:
         self._checks.note_tested(self)
         return True
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, bool):
+            self._checks.note_tested(self)
+        return self is other
+
+    def __hash__(self) -> int:
+        return id(self)
+
+    def __del__(self) -> None:
+        if not self.was_awaited and not self._was_cancelled:
+            self._checks.note_dropped()
 
     def __await__(self) -> Generator[Any, None, bool]:
         self.was_awaited = True
@@ -189,9 +202,11 @@ class PendingConfirmation(Coroutine[Any, Any, bool]):
         return self._coroutine.send(value)
 
     def throw(self, *error: Any) -> Any:
+        self._was_cancelled = True
         return self._coroutine.throw(*error)
 
     def close(self) -> None:
+        self._was_cancelled = True
         self._coroutine.close()
 
     def __getattr__(self, name: str) -> Any:

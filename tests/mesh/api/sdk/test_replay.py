@@ -243,6 +243,63 @@ def test_a_confirmation_without_await_fails_the_task(m, task, replay, acts_in_st
     assert (provider.ledger(), "without `await`" in failure(m, task)) == ([], True)
 
 
+@both_ways
+def test_a_confirmation_that_is_compared_without_await_fails_the_task(m, task, replay):
+    async def handler(task):
+        answer = task.confirm("Refund?")
+        if answer != False:  # noqa: E712 - the user's program
+            await task.step("refund", provider.pay, "A")
+
+    provider = Provider()
+    serve(m, handler, task, replay=replay)
+    assert (provider.ledger(), "without `await`" in failure(m, task)) == ([], True)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_no_step_follows_a_confirmation_that_was_dropped(m, task):
+    async def handler(task):
+        if task.confirm("Refund?") is not False:
+            await task.step("refund", provider.pay, "A")
+
+    provider = Provider()
+    serve(m, handler, task, replay=True)
+    assert (provider.ledger(), "without `await`" in failure(m, task)) == ([], True)
+
+
+def test_a_confirmation_may_be_cancelled_or_awaited_after_a_step(m, task, approve):
+    async def handler(task):
+        needless = asyncio.create_task(task.confirm("Call?"))
+        needless.cancel()
+        await asyncio.wait([needless])
+        del needless
+        pending = task.confirm("Refund?")
+        await task.step("assess", str, 30)
+        return await pending
+
+    approve(handler, replay=True)
+    assert m.result(task) is True
+
+
+@pytest.mark.parametrize("later_orders", ["B", "BA"])
+def test_a_paid_item_cannot_take_the_number_of_a_failed_one(m, task, later_orders):
+    def handler(task):
+        errors = []
+        for order in lists.pop(0):
+            try:
+                task.step("refund", provider.pay, order)
+            except ConnectionError as error:
+                errors.append(error)
+        raise errors[0]
+
+    lists = ["AB", later_orders]
+    provider = Provider("A")
+    serve(m, handler, task, replay=True)
+    m.redrive(task)
+    serve(m, handler, task, replay=True)
+    assert provider.ledger() == ["refund B"]
+    assert "under another number" in failure(m, task)
+
+
 def test_a_confirmation_that_is_tested_and_then_awaited_works_by_default(m, task, approve):
     async def handler(task):
         pending = task.confirm("Refund?")

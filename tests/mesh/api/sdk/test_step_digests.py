@@ -1,7 +1,9 @@
 """Which two calls count as the same: as a repeat within a run, and by arguments between runs."""
 
+import sqlite3
 import threading
 from collections import deque
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from types import SimpleNamespace
@@ -29,6 +31,12 @@ def call(function):
     return function()
 
 
+def row(order):
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.row_factory = sqlite3.Row
+        return database.execute("select ? as number", [order]).fetchone()
+
+
 def recursive(order):
     def pay():
         return order or pay()
@@ -44,6 +52,7 @@ CALLS = {
     "beside a client": lambda order: (str, {"order": order, "client": LOCKS[1]}),
     "namespace": lambda order: (str, SimpleNamespace(order=deque([order]))),
     "view": lambda order: (str, {order: 1}.keys()),
+    "row": lambda order: (str, row(order)),
     "object": lambda order: (str, LOCKS[order]),
     "closure": lambda order: (lambda: order,),
     "default": lambda order: (lambda order=order: order,),
@@ -72,7 +81,7 @@ def test_only_explicit_data_is_compared_between_runs(way):
     assert (
         (first != following)
         == bool(first)
-        == (way in {"argument", "model", "beside a client", "namespace", "view"})
+        == (way in {"argument", "model", "beside a client", "namespace", "view", "row"})
     )
 
 
