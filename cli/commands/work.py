@@ -193,7 +193,9 @@ def connect(app: App, name: str = "worker") -> Connection:
         note=printer(app.note),
         clock=SYSTEM,
     )
-    click.get_current_context().with_resource(showing_alive(app.home.path, process))
+    # `mesh gate check` may run without click, and claims nothing.
+    if context := click.get_current_context(silent=True):
+        context.with_resource(showing_alive(app.home.path, process))
     try:
         connection.call_once("status", {})
     except NodeDown as error:

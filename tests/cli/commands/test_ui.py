@@ -121,7 +121,7 @@ def test_a_question_an_answer_a_rejection_an_approval_and_the_landing(
         page.one(".log", "thinking about colours")
         seen.touch()
         page.click("dialog .close")
-        page.one(".inbox strong", "colour")
+        page.one(".inbox .text", "Which **colour**?")
         page.type(".inbox textarea", "Make it blue")
         page.click(".inbox button", "Answer")
 
