@@ -37,8 +37,7 @@ def named(site, turn=1, folder=None):
     return {path.partition("/")[2]: (folder / path).read_bytes() for path in paths}
 
 
-def test_the_agent_has_the_files_of_its_task_and_above_and_none_is_committed(site, monkeypatch):
-    monkeypatch.setattr("mesh.features.coding_agents.attachments._CHILDREN_READ_MAX", 1)
+def test_the_agent_has_the_files_of_its_task_and_above_and_none_is_committed(site):
     project = site.ana.call("create", {"title": "Shop", "kind": "project"})
     site.ana.call("move", {"node": site.task, "under": project["id"]})
     attach(site, "spec.md", b"house style", project["id"])
