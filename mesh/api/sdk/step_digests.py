@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Callable, Iterable, Mapping, MappingView, Sequence
+from collections.abc import Callable, ItemsView, Iterable, KeysView, Mapping, Sequence, ValuesView
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -138,7 +138,7 @@ class _Reader:
             items = islice(fields.items(), self._members_left)
             texts = sorted(f"{text_of(key)}:{text_of(member)}" for key, member in items)
             return f"{{{len(fields)} {','.join(texts)}}}"
-        if isinstance(value, Sequence | MappingView):
+        if isinstance(value, Sequence | KeysView | ValuesView | ItemsView):
             return f"[{len(value)} {','.join(map(text_of, islice(value, self._members_left)))}]"
         if isinstance(value, set | frozenset):
             # Each process iterates a set in another order, so a part of it would not do.

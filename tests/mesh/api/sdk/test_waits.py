@@ -116,7 +116,7 @@ def test_the_late_takeover_of_a_node_that_hears_no_other_is_named(said):
         with cluster.connect("lost", session="agent") as lost:
             task = lost.claim(lost.create("x"))
         cluster.converge()
-        cluster.kill("lost")
+        cluster.partition(["heir"], ["lost"])
         eventually(lambda: f"mesh release --force {task.short}" in said(heir, task))
 
 
