@@ -188,7 +188,7 @@ EVENT = re.compile(
 
 
 def test_every_log_event_is_documented_with_its_level() -> None:
-    page = (DOCS / "operations/monitoring.md").read_text()
+    page = (DOCS / "reference/operations/monitoring.md").read_text()
     rows = re.findall(r"^\| (`[^|]+`) \| (info|warning|error) \|", page, re.MULTILINE)
     on_page = {event: level for events, level in rows for event in re.findall(r"`([^`]+)`", events)}
     found: dict[str, str | None] = {}
@@ -222,7 +222,7 @@ def test_every_exit_code_is_documented() -> None:
 
 def test_the_guides_of_one_repository_give_no_two_tasks_the_same_title() -> None:
     guides = ("goals", "steering", "project-file", "pull-requests", "machines")
-    names = ("start/first-night.md", *(f"agents/{name}.md" for name in guides))
+    names = ("start/first-night.md", *(f"reference/agents/{name}.md" for name in guides))
     text = "".join((DOCS / name).read_text() for name in names)
     titles = re.findall(r"mesh create '([^']+)'", text)
     assert len(set(titles)) == len(titles) > 10

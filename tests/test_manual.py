@@ -121,9 +121,9 @@ def test_the_quickstart_completes_all_its_tasks_on_two_machines(reader: Reader) 
 
 def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up; mesh create Urgent -p 0; mesh create Later -p 4")
-    reader.follow("tasks/queries.md")
-    reader.follow("tasks/triggers.md", end="## Event filters")
-    reader.follow("tasks/gates.md", "## Plans")
+    reader.follow("reference/tasks/queries.md")
+    reader.follow("reference/tasks/triggers.md", end="## Event filters")
+    reader.follow("reference/tasks/gates.md", "## Plans")
     assert [task["title"] for task in reader.first.ok("view", "show", "urgent")] == ["Urgent"]
     assert len(reader.first.ok("trigger", "list")) >= 4
     assert [plan["phase"] for plan in reader.first.ok("plan", "show")] == ["build"]
@@ -131,20 +131,22 @@ def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:
 
 def test_the_guide_to_workers_runs(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up")
-    reader.follow("tasks/workers.md", "### Naming an agent or a command", "## The command")
+    reader.follow(
+        "reference/tasks/workers.md", "### Naming an agent or a command", "## The command"
+    )
     assert reader.first.ok("logs", "/Report")["text"] == "50% halfway\nwrote Report\n"
 
 
 def test_the_reference_on_budgets_runs(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up")
-    reader.follow("tasks/budgets.md")
+    reader.follow("reference/tasks/budgets.md")
     shown = reader.first.ok("show", "/Shop/Login")
     assert shown["budgets"][0]["used"] == {"runs": 1, "tokens": 52_900, "cost_usd": 0.31}
 
 
 def test_the_guide_to_files_runs(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up")
-    reader.follow("tasks/files.md")
+    reader.follow("reference/tasks/files.md")
     assert (reader.folder / "results" / "timings.txt").read_text() == "42 ms\n"
     assert [file["state"] for file in reader.first.ok("file", "list", "Benchmark")] == ["deleted"]
 

@@ -123,6 +123,10 @@ def test_short_package_names_resolve_to_ours_when_unused(installed: Environment)
     assert "virtual time" in installed.run("-m", "simulations", "--help")
 
 
+def test_the_manual_is_installed(installed: Environment) -> None:
+    assert installed.mesh("help", "--page", "queries").startswith("# Queries")
+
+
 def test_the_library_examples_print_what_they_say(installed: Environment) -> None:
     page = (ROOT / "docs/reference/python.md").read_text()
     examples = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)

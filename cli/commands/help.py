@@ -1,4 +1,4 @@
-"""`mesh help`: show a command's help, the exit codes, or the list of all commands."""
+"""`mesh help`: show a command's help, the exit codes, all commands, or a page of the manual."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Final
 import click
 
 from cli.app import App
+from cli.commands.manual import find_page
 from cli.group import COMMANDS, write_commands
 from cli.parsing.options import command
 from mesh.core.errors import NotFound, UsageError
@@ -27,9 +28,18 @@ MEANINGS: Final[Mapping[int, str]] = {
 @command("help")
 @click.argument("topic", required=False)
 @click.option("--all", "show_all", is_flag=True, help="List every command.")
+@click.option("--page", metavar="NAME", help="Print a page of the manual; `index` lists them.")
 @click.pass_context
-def help_(context: click.Context, app: App, topic: str | None, *, show_all: bool) -> None:
-    """Show help for a command, or for the topic `exit-codes`."""
+def help_(
+    context: click.Context, app: App, topic: str | None, *, page: str | None, show_all: bool
+) -> None:
+    """Show help for a command or the topic `exit-codes`, or a page of the manual."""
+    if page is not None:
+        if topic is not None or show_all:
+            raise UsageError("--page takes neither a topic nor --all", hint="omit one of them")
+        text = find_page(page).read_text(encoding="utf-8").rstrip()
+        app.done({"help": text}, text)
+        return
     if show_all:
         if topic is not None:
             raise UsageError(f"--all takes no topic, got {topic!r:.60}", hint="omit one of them")

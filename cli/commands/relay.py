@@ -111,7 +111,7 @@ async def _run(app: App, listen: Address, public: RelayUrl | None, token: str) -
     try:
         listeners = await tcp.bind([listen])
     except tcp.AddressInUse as error:
-        hint = f"{error.hint}; to run behind a web server, see docs/operations/networking.md"
+        hint = f"{error.hint}; to run behind a web server, see `mesh help --page networking`"
         return tcp.AddressInUse(error.message, hint=hint)
     except MeshError as error:
         return error

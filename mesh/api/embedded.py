@@ -72,7 +72,7 @@ class Node(plain.Node, Session):
         if spec is None:
             raise NotFound(
                 f"there is no operation named {operation!r:.60}",
-                hint="docs/reference/cli.md lists the operations",
+                hint="`mesh help --all` lists the operations",
             )
         if spec.is_stream:
             raise UsageError(

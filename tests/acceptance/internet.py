@@ -27,7 +27,7 @@ NAME = "relay.example.org"
 PUBLIC, PUBLIC_IPV6 = "203.0.113", "2001:db8::"
 PROXY_PORT, PROXY_LOGIN = 3128, "ann:s3cret"
 NGINX, TINYPROXY = "/usr/sbin/nginx", "/usr/bin/tinyproxy"
-GUIDE = REPOSITORY / "docs" / "operations" / "networking.md"
+GUIDE = REPOSITORY / "docs/reference/operations/networking.md"
 KINDS = {
     "vm": f"a public address in each family, and the name {NAME}",
     "cloud": "a private address, to which its provider maps a public one",

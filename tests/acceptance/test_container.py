@@ -92,7 +92,7 @@ class Sidecar:
         self.task = self.machine.ok("create", "Send the invoice")["id"]
         program = ["-c", WORKER, self._calls, "ann" if kind == "named" else ""]
         if kind == "guide":
-            guide = (ROOT / "docs/operations/running.md").read_text()
+            guide = (ROOT / "docs/reference/operations/running.md").read_text()
             program = ["-c", *re.findall(r"```python\n(# agent.py.*?)```", guide, re.DOTALL)]
         if kind == "command":
             program = ["-m", "cli", "work", "--until-empty", "--", "sh", "-c", COMMAND, self._calls]

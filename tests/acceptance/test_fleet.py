@@ -43,7 +43,7 @@ class Fleet:
         ).stdout
         converge(self.inviter, self.keeper)
         self.inviter.ok("down")
-        blocks = BLOCK.findall((ROOT / "docs/operations/running.md").read_text())
+        blocks = BLOCK.findall((ROOT / "docs/reference/operations/running.md").read_text())
         (script,) = (block for block in blocks if block.startswith("#!"))
         (folder / "runner.sh").write_text(script.replace("--listen :0", " ".join(LOOPBACK_ONLY)))
 

@@ -31,7 +31,7 @@ class Local(Model):
 
 def test_a_chain_is_done_offline_at_no_cost_and_lands_later(sandbox, tmp_path):
     machine, clone, origin = sandbox.machine, sandbox.repository, tmp_path / "origin"
-    page = (ROOT / "docs/agents/machines.md").read_text()
+    page = (ROOT / "docs/reference/agents/machines.md").read_text()
     recipe = re.search(r"(?s)```sh\n(git config --add mesh.freeModel.*?)```", page)[1]
     (clone / "Makefile").write_text("test:\n\t@! git grep -q 'BU[G]'\n")
     sh(clone, "git add . && git commit -qm check && git clone -q --bare . ../origin")

@@ -10,7 +10,7 @@ second; all figures come from that log. The phases are:
 3. One worker is cut off, and both sides run into a hard budget. They meet, and it is raised.
 4. A worker and then the submitter are killed, and started again.
 
-It fails if a result is wrong or missing, or if a bound of docs/tasks/budgets.md is exceeded.
+It fails if a result is wrong or missing, or if it exceeds a bound of the manual on budgets.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Run the commands and agents of docs/agents/machines.md as written."""
+"""Run the commands and agents of docs/reference/agents/machines.md as written."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def set_up_terminal(folder: Path, page: str) -> Terminal:
 
 @pytest.mark.full
 async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) -> None:
-    page = manual.page("agents/machines.md", "## An unattended run")
+    page = manual.page("reference/agents/machines.md", "## An unattended run")
     terminal, stop = set_up_terminal(tmp_path, page), trio.Event()
     once, work, *_, morning = (text for text in BLOCK.findall(page) if "#!" not in text)
     agents = dict(re.findall(r"(mesh work --skills (\w+) .*)", work))

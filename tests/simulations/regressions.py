@@ -44,7 +44,7 @@ REGRESSIONS: Final = (
         Plan(scenario="everything", seed=11, nodes=5, minutes=2.0, all_kinds=True),
     ),
     Regression(
-        "nothing: the most common scenario, at the size that docs/python/simulations.md shows",
+        "nothing: the most common scenario, at the size that the manual shows",
         plan_of("split_brain", seed=7, nodes=5, minutes=1.0),
     ),
     Regression(

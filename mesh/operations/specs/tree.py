@@ -291,7 +291,7 @@ _LIST: Final = Operation(
     help="List items, optionally filtered.",
     text="Items are in tree order unless you use --sort. Example: `mesh list --stage ready -l "
     "web`. A repeated filter matches any of its values. "
-    "For the syntax of --where, see docs/tasks/queries.md.",
+    "For the syntax of --where, see `mesh help --page queries`.",
     answer="a list of items; with --fields, of `id, short` and those fields",
     errors=(MISSING, (5, "the item named by --past is not in the results")),
     may="read",

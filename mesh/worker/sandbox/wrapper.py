@@ -1,4 +1,4 @@
-"""`--wrap COMMAND`: another tool confines each command. See docs/agents/sandbox.md."""
+"""`--wrap COMMAND`: another tool confines each command. See docs/reference/agents/sandbox.md."""
 
 from __future__ import annotations
 

@@ -95,7 +95,7 @@ class FileSession(ConnectedSession):
             if operation not in OPERATIONS:
                 raise NotFound(
                     f"there is no operation named {operation!r:.60}",
-                    hint="docs/reference/cli.md lists the operations",
+                    hint="`mesh help --all` lists the operations",
                 )
             raise Precondition(
                 f"a SQLite task file does not support {operation!r}",

@@ -40,7 +40,7 @@ class Cell:
 
     def start_feeder(self):
         homes = self.parent.home(self.name), self.cluster.home(self.name)
-        code = block("operations/sizing.md", "feeder.py")
+        code = block("reference/operations/sizing.md", "feeder.py")
         return self.stack.enter_context(python("-c", code, *homes))
 
     def wait_for_call(self, value):

@@ -1,4 +1,4 @@
-"""The example in docs/python/five-agents.md, run as written."""
+"""The example in docs/reference/python/swarms.md, run as written."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh import connect
 from tests import manual
 from tests.mesh.api.sdk.test_connection import served
 
-PAGE = "python/swarms.md"
+PAGE = "reference/python/swarms.md"
 
 
 async def test_each_task_starts_after_its_dependencies(

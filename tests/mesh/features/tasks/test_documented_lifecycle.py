@@ -1,4 +1,4 @@
-"""Each transition documented in docs/tasks/tasks.md, run on a node."""
+"""Each transition documented in docs/reference/tasks/tasks.md, run on a node."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh.worknode.kinds import TASK_STATUSES
 from mesh.worknode.stage import Stage
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
-PAGE = (Path(__file__).parents[4] / "docs/tasks/tasks.md").read_text()
+PAGE = (Path(__file__).parents[4] / "docs/reference/tasks/tasks.md").read_text()
 STEPS = re.findall(r"^\| (\w+) \| `([^`]+)` \| (\w+) \|$", PAGE, re.MULTILINE)
 #: The commands that bring a new task to each status. For `failed`, no retry is left.
 SETUP_COMMANDS = {

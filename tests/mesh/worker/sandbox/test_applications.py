@@ -27,7 +27,9 @@ from tests.mesh.worker.sandbox.site import MARKS
 pytestmark = MARKS
 
 GUIDE = manual.page(
-    "agents/project-file.md", "## An application with a database", "## Services and variables"
+    "reference/agents/project-file.md",
+    "## An application with a database",
+    "## Services and variables",
 )
 RECIPES = "".join(re.findall(r"(?s)<<'END'\n(.*?)END\n", GUIDE))
 needs_servers = pytest.mark.skipif(

@@ -58,7 +58,7 @@ CHANGES = {
     ),
     "push": ("git push -q origin HEAD:refs/heads/pushed", "git -C {origin} rev-parse pushed"),
 }
-#: What follows from having no private git directory; docs/agents/sandbox.md says so.
+#: What follows from having no private git directory; docs/reference/agents/sandbox.md says so.
 SRT_DIFFERS = ("stash", "change_another_tasks_branch")
 
 

@@ -148,7 +148,7 @@ def test_a_spawned_process_can_have_the_strict_policy(site):
 
 def test_the_guides_wrapper_confines_and_the_task_lands(site):
     (site.home / "private").write_text("secret")
-    guide = (ROOT / "docs/agents/sandbox.md").read_text()
+    guide = (ROOT / "docs/reference/agents/sandbox.md").read_text()
     wrapper = site.folder / "confine"
     wrapper.write_text("#!/bin/sh" + guide.partition("#!/bin/sh")[2].partition("```")[0])
     wrapper.chmod(0o755)

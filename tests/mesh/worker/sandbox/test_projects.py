@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.slow, *MARKS[1:]]
 
 def steps(tool):
     """Return the options --setup and --check of the guide's example for *tool*."""
-    guide = (ROOT / "docs/agents/sandbox.md").read_text()
+    guide = (ROOT / "docs/reference/agents/sandbox.md").read_text()
     setup, check = re.search(rf"--setup '([^']*{tool}[^']*)' --check '([^']*)'", guide).groups()
     return "--setup", setup, "--check", check
 

@@ -1,0 +1,50 @@
+"""`mesh help --page` prints the pages that messages and help refer to."""
+
+import re
+
+import pytest
+
+from cli.app import App
+from cli.commands import manual
+from cli.group import run
+from mesh.core.errors import NotFound, UsageError
+
+
+@pytest.mark.parametrize(
+    "name", ["queries", "docs/reference/tasks/queries.md", "../tasks/queries.md#views"]
+)
+def test_a_page_is_found_by_its_name_its_path_or_a_link(name, capsys):
+    assert run(App(), ["help", "--page", name]) == 0
+    page = manual.FOLDER / "reference/tasks/queries.md"
+    assert capsys.readouterr().out == page.read_text()
+
+
+@pytest.mark.parametrize("name", ["", "ueries", "*", "../README.md"])
+def test_other_names_are_not_found(name):
+    with pytest.raises(NotFound):
+        run(App(), ["help", "--page", name])
+
+
+@pytest.mark.parametrize("other", ["create", "--all"])
+def test_a_page_excludes_other_topics(other):
+    with pytest.raises(UsageError):
+        run(App(), ["help", "--page", "queries", other])
+
+
+def test_a_name_of_two_pages_needs_its_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr(manual, "FOLDER", tmp_path)
+    for folder in ("guides", "reference"):
+        (tmp_path / folder).mkdir()
+        (tmp_path / folder / "steps.md").touch()
+    with pytest.raises(UsageError):
+        manual.find_page("steps")
+    assert manual.find_page("guides/steps") == tmp_path / "guides/steps.md"
+
+
+def test_every_page_that_a_message_names_is_found():
+    root = manual.FOLDER.parent
+    sources = (path.read_text() for name in ("cli", "mesh") for path in (root / name).rglob("*.py"))
+    names = {name for text in sources for name in re.findall(r"help --page ([a-z/-]+)", text)}
+    assert "queries" in names
+    for name in names:
+        assert manual.find_page(name).is_file()
