@@ -31,7 +31,7 @@ LANDED = ["Read the rates", "Convert the cart"]
 
 
 def follow(reader: Reader, name: str):
-    origin, page = reader.make_shop(), manual.page(f"agents/{name}")
+    origin, page = reader.make_shop(), manual.page(f"reference/agents/{name}")
     (agent := reader.folder / "bin/agent").write_text(AGENT)
     agent.chmod(0o755)
     for plan in re.findall(r"(?ms)^```markdown\n(.*?)^```", page):

@@ -16,10 +16,10 @@ pytestmark = pytest.mark.integration
 BLOCK = re.compile(r"```python\n(.*?)```", re.DOTALL)
 PAGES = (
     "start/python-swarm",
-    "python/swarms",
-    "python/failures",
-    "python/steps",
-    "python/simulations",
+    "reference/python/swarms",
+    "reference/python/failures",
+    "reference/python/steps",
+    "reference/python/simulations",
 )
 BLOCKS = [block for name in PAGES for block in BLOCK.findall(manual.page(f"{name}.md"))]
 LINES = [
