@@ -54,13 +54,19 @@ def digests_of(
     """
     Return the digest of the arguments that are data, or "" if none is; and the fingerprint.
 
+    What a `partial` has bound counts as arguments, also if the `partial` is itself an argument.
+
     Only calls with the same *salt* have equal digests. It also keeps the digest of a short secret
     from being looked up in a table.
     """
     reader = _Reader()
     data = []
     everything = []
-    for place, value in (*enumerate(args), *sorted(kwargs.items())):
+    while isinstance(function, partial):
+        args = (*function.args, *args)
+        kwargs = {**function.keywords, **kwargs}
+        function = function.func
+    for place, value in _by_place(args, kwargs):
         objects_before = len(reader.objects)
         text = reader.read(value, _ARGUMENT_MEMBERS_MAX)
         everything.append(f"{place}={text}")
@@ -74,6 +80,10 @@ def digests_of(
     identities = tuple(map(id, reader.objects))
     fingerprint = Fingerprint(_digest([salt, *everything]), identities, tuple(reader.objects))
     return _digest([salt, *data]) if data else "", fingerprint
+
+
+def _by_place(args: Iterable[Any], kwargs: Mapping[str, Any]) -> list[tuple[int | str, Any]]:
+    return [*enumerate(args), *sorted(kwargs.items())]
 
 
 class _Reader:
@@ -147,6 +157,11 @@ class _Reader:
         is_function = isinstance(value, FunctionType | MethodType | partial)
         if is_function and len(self._functions) < self._functions_max:
             return self.read_function(value)
+        if isinstance(value, partial):
+            self.objects.append(value)
+            bound = {place: text_of(it) for place, it in _by_place(value.args, value.keywords)}
+            data = [f"{place}={text}" for place, text in bound.items() if text != _NO_DATA]
+            return f"({','.join(data)})" if data else _NO_DATA
         return self._object(value)
 
     def _object(self, value: object) -> str:

@@ -46,18 +46,24 @@ def recursive(order):
 
 LOCKS = {1: threading.Lock(), 2: threading.Lock()}
 #: Each makes the function and arguments of a call for an order.
-CALLS = {
+EXPLICIT_CALLS = {
     "argument": lambda order: (str, order),
     "model": lambda order: (str, Order(order)),
     "beside a client": lambda order: (str, {"order": order, "client": LOCKS[1]}),
     "namespace": lambda order: (str, SimpleNamespace(order=deque([order]))),
     "view": lambda order: (str, {order: 1}.keys()),
     "row": lambda order: (str, row(order)),
+    "partial": lambda order: (partial(str, order),),
+    "partial with a keyword": lambda order: (partial(str, object=order),),
+    "partial as an argument": lambda order: (call, partial(print, LOCKS[1], order)),
+}
+CALLS = {
+    **EXPLICIT_CALLS,
+    "object in a partial": lambda order: (call, partial(str, LOCKS[order])),
     "object": lambda order: (str, LOCKS[order]),
     "closure": lambda order: (lambda: order,),
     "default": lambda order: (lambda order=order: order,),
     "self": lambda order: (Page(order).pay,),
-    "partial": lambda order: (partial(str, order),),
     "function as an argument": lambda order: (call, lambda: order),
     "method as an argument": lambda order: (call, Page(order).pay),
     "function in a partial": lambda order: (partial(call, lambda: order),),
@@ -78,11 +84,12 @@ def test_a_repeat_is_told_from_the_next_item(way):
 @pytest.mark.parametrize("way", CALLS)
 def test_only_explicit_data_is_compared_between_runs(way):
     first, following = (digests(*CALLS[way](order))[0] for order in (1, 2))
-    assert (
-        (first != following)
-        == bool(first)
-        == (way in {"argument", "model", "beside a client", "namespace", "view", "row"})
-    )
+    assert (first != following) == bool(first) == (way in EXPLICIT_CALLS)
+
+
+def test_a_partial_is_the_same_as_the_call_that_it_makes():
+    bound = digests_of(partial(print, 1, sep="-", end="?"), [2], {"end": "!"}, salt="task")
+    assert bound == digests_of(print, [1, 2], {"sep": "-", "end": "!"}, salt="task")
 
 
 @pytest.mark.full

@@ -272,6 +272,8 @@ class Run:
         if passing == "direct":
             # The run's own attributes change between two tries.
             call = (Run.provide, self, action, item)
+            if self.case.uses_partial:
+                call = (partial(*call),)
         try:
             value = await self._sdk(self.task.step, name, *call)
         except Outage as error:

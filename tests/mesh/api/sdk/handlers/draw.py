@@ -45,6 +45,7 @@ class Case:
         has_own_names: Each step's name has its item.
         shrinks: The list of items leaves out those that are paid, as a query would.
         report_fails: A step after the payments fails once, which causes a retry.
+        uses_partial: Direct arguments are bound in a `functools.partial`.
     """
 
     seed: int = 0
@@ -55,6 +56,7 @@ class Case:
     has_own_names: bool = False
     shrinks: bool = False
     report_fails: bool = False
+    uses_partial: bool = False
     outages: dict
     cuts: tuple = ()
 
@@ -95,4 +97,5 @@ def draw(seed, *, is_plain):
             Cut(kind=random.choice(CUTS), point=random.randrange(1, _POINTS))
             for _ in range(random.randrange(3))
         ),
+        uses_partial=random.random() < 0.5,
     )
