@@ -3,6 +3,7 @@
 import os
 import random
 import signal
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
@@ -68,3 +69,11 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     for item in items:
         if not {"fresh", "machine", "network"}.isdisjoint(item.fixturenames):
             item.add_marker(pytest.mark.integration)
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _memory_of_a_small_node() -> Iterator[None]:
+    """Keep the health of a node in this process from counting the memory of all earlier tests."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("mesh.features.monitoring.checks.own_memory", lambda: 64 << 20)
+        yield

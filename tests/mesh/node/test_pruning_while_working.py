@@ -24,9 +24,7 @@ def serving(home, *peers):
 
 
 @pytest.mark.full
-async def test_agents_keep_their_claims_and_the_old_state_is_freed(tmp_path, monkeypatch):
-    # What earlier tests have loaded into this process would raise an alert.
-    monkeypatch.setattr("mesh.features.monitoring.checks.own_memory", lambda: None)
+async def test_agents_keep_their_claims_and_the_old_state_is_freed(tmp_path):
     runs, may_end, results = Counter(), trio.Event(), []
 
     async def handler(task):
