@@ -219,6 +219,7 @@ def run_in_foreground(app: App, options: Any) -> None:
             app.note("Ctrl-C stops it")
 
     app.home.keep(spawn.lock_home(app.home))
+    daemon.import_services()
     daemon.run(options, ready, app.progress)
     if sys.stdin.isatty():
         # Start a new line after the terminal's "^C".

@@ -81,6 +81,18 @@ class Options(NamedTuple):
         return cls(**found)
 
 
+def import_services() -> None:
+    """
+    Import most of the services' code before `run`, while Ctrl-C still ends the process at once.
+
+    Otherwise `run` does so once the node is ready, and a stop has to wait for it. That suits only
+    a background node, whose parent is waiting to exit.
+    """
+    gc.disable()  # See `run`.
+    # The monitor imports nearly all other services, since it checks them.
+    import_module("mesh.features.monitoring.monitor")
+
+
 def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> None:
     """
     Run the node until it is asked to stop.
