@@ -17,13 +17,14 @@ import tempfile
 from contextlib import ExitStack
 from typing import Final
 
+from mesh.api.socket.server import LOAD_S
 from tests.bench.measure import Results, Row, table
 
 JOBS: Final = 1_000
 FEW_JOBS: Final = 5
 TASKS: Final = 2_000
 _SWARM: Final = f"""
-import asyncio, json, os, statistics, time, mesh
+import asyncio, json, os, time, mesh
 
 async def run(m, handler, inputs):
     swarm = await m.create("Agents", kind="swarm")
@@ -74,6 +75,8 @@ async def cost_of_waiting(m, jobs):
     return (time.process_time() - cpu_s) / (time.monotonic() - wall_s)
 
 async def measure(m):
+    # A node imports the rest of its modules some time after its start.
+    await asyncio.sleep({LOAD_S})
     return {{
         f"CPU per second while {{jobs:,}} handlers wait": await cost_of_waiting(m, jobs)
         for jobs in ({FEW_JOBS}, {JOBS})

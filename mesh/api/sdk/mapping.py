@@ -159,7 +159,9 @@ class Batch:
             if self._open:
                 await self._count_running()
                 is_first = time.monotonic() < self._began_s + _QUIET_S
-                wait_s = _QUIET_S if is_first or self._unsent or self._is_growing else WAIT_S
+                # Each wait in vain makes the node read all tasks again, so the maps share one.
+                long_s = min(WAIT_S, self._awaited.waits.until_reading_s())
+                wait_s = _QUIET_S if is_first or self._unsent or self._is_growing else long_s
                 may_go_on = self.wants_input and not self._unsent
                 self._collect(await self._awaited.ended(0 if may_go_on else wait_s))
             elif self._unsent:

@@ -147,6 +147,11 @@ class ResultWaits:
         if not self._by_task:
             self._causes.clear()
 
+    def until_reading_s(self) -> float:
+        """Return the time until all tasks are next read again, apart from a reading that is due."""
+        left_s = self._explained_s + WAIT_S - anyio.current_time()
+        return left_s if left_s > 0 else WAIT_S
+
     async def block(self, awaited: Awaited) -> None:
         """Return when *awaited* has an end or an error, or was looked at after its deadline."""
         awaited.woken = anyio.Event()

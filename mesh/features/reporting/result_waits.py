@@ -65,7 +65,11 @@ async def results(context: Context, args: ValuesResultsArgs) -> values.Results:
 def _why(context: Context, tasks: set[WorknodeId]) -> values.Why:
     """Describe the task that best explains a wait: a running one, else a ready one, else any."""
     backlog, now_ms = context.node.tasks, context.node.now().wall_ms
-    by_stage = {backlog.stage(task, now_ms): task for task in sorted(tasks)}
+    by_stage: dict[Stage | None, WorknodeId] = {}
+    for task in sorted(tasks, reverse=True):
+        by_stage.setdefault(backlog.stage(task, now_ms), task)
+        if Stage.RUNNING in by_stage:
+            break
     task = by_stage.get(Stage.RUNNING) or by_stage.get(Stage.READY) or min(tasks)
     cause = _Explainer(context).cause(task)
     return {"text": cause["text"], "hint": cause["hint"]}

@@ -3,6 +3,7 @@
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
+import anyio
 import pytest
 
 import mesh
@@ -205,3 +206,13 @@ def test_another_asyncio_task_may_leave_the_block(node_home):
         assert runner.run(runner.run(advance()).create("x")).title == "x"
         assert runner.run(advance()) is None
         assert not asyncio.all_tasks(runner.get_loop())
+
+
+async def test_maps_that_begin_to_wait_at_different_times_wake_together(autojump_clock):
+    waits = results.ResultWaits(link=None)
+    await waits._explain_quiet_waits()
+    for _ in range(3):
+        await anyio.sleep(1)
+        assert anyio.current_time() + waits.until_reading_s() == results.WAIT_S
+    await anyio.sleep(results.WAIT_S)
+    assert waits.until_reading_s() == results.WAIT_S
