@@ -181,7 +181,10 @@ def _is_identical(
 
 def check_cron(context: Context, schedule: str, zone: str) -> None:
     """Raise UsageError if *schedule* is invalid, and warn if it does not mean what it seems to."""
-    check_schedule(schedule, zone, context.node.now().wall_ms)
+    now_ms = context.node.now().wall_ms
+    check_schedule(schedule, zone, now_ms)
+    if next_firing(schedule, zone, now_ms) is None:
+        context.warn(f"{schedule!r:.80} matches no date, so it never fires; check its days")
     if warning := step_warning(schedule):
         context.warn(warning)
 

@@ -91,3 +91,11 @@ async def test_a_step_that_exceeds_its_field_gets_a_warning(tmp_path, cron):
 @pytest.mark.parametrize("cron", ["*/60 */24 * */12 *", "*/15 9-17/2 * * 1-5", "@daily"])
 def test_a_step_within_its_field_gets_none(cron):
     assert step_warning(cron) is None
+
+
+async def test_a_schedule_that_matches_no_date_gets_a_warning(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        # The first of February is never its fifth Monday.
+        trigger = await mesh.anna.do("schedule", **digest(cron="0 0 */31 2 1#5"))
+        (warning,) = mesh.anna.context.warnings
+        assert trigger["next"] is None and "never fires" in warning
