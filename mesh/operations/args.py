@@ -98,6 +98,7 @@ class BoardArgs(TypedDict):
     under: str | None
     state: Literal["stuck", "waiting", "ready", "claimed", "review", "ended"] | None
     limit: int
+    displaced: bool
     review: bool
     stage: (
         Literal[

@@ -23,13 +23,14 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.index.items import FINISHED_STAGES, storable, tag
 from mesh.features.index.service import Index, current_index
-from mesh.features.index.subtrees import FINISHED, Where, latest_ended
+from mesh.features.index.subtrees import FINISHED, Where, latest_ended, latest_with_displaced
 from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode import stops
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.batches import batch_of, first_with_displaced
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle, column_of
@@ -130,8 +131,7 @@ async def board(context: Context, args: BoardArgs) -> Board:
     for name, tasks in columns.items():
         column_cards = []
         if args["state"] in {None, name}:
-            select = nsmallest if name in {"ready", "waiting"} else nlargest
-            for _, task_id in select(args["limit"], tasks):
+            for _, task_id in _first(context, name, tasks, args):
                 column_cards.append(_card(context, task_id, under))
                 cards += 1
                 if cards % _CHECKPOINT_CARDS == 0:
@@ -141,6 +141,18 @@ async def board(context: Context, args: BoardArgs) -> Board:
     own = context.node.tasks.row(under)
     is_paused = own is not None and own.is_paused
     return {"under": context.response(under), "paused": is_paused, "columns": result}
+
+
+def _first(
+    context: Context, column: str, tasks: list[_SortableTask], args: BoardArgs
+) -> list[_SortableTask]:
+    """Return those of a column's *tasks* that get a card."""
+    select = nsmallest if column in {"ready", "waiting"} else nlargest
+    if not (args["displaced"] and args["limit"]):
+        return select(args["limit"], tasks)
+    replica = context.node.replica
+    ordered = select(len(tasks), tasks)
+    return first_with_displaced(ordered, args["limit"], lambda task: batch_of(replica, task[1]))
 
 
 async def _finished(
@@ -158,6 +170,9 @@ async def _finished(
     if args["stage"]:
         states = (state for state, stage in FINISHED_STAGES.items() if stage == args["stage"])
         where &= Where("state = ?", (int(next(states, -1)),))
+    if args["displaced"]:
+        ended = await latest_with_displaced(index, under, where, args["limit"])
+        return ended.total, ended.latest + ended.displaced
     return await latest_ended(index, under, where, args["limit"])
 
 

@@ -124,6 +124,12 @@ _BOARD: Final = Operation(
             help="The maximum number of tasks in each column.",
         ),
         Argument(
+            "displaced",
+            "flag",
+            default=False,
+            help="Add the tasks that would be within the limit if there were no batches.",
+        ),
+        Argument(
             "review",
             "flag",
             default=False,

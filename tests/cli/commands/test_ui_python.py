@@ -91,3 +91,16 @@ def test_a_batch_has_its_progress_and_its_failures_can_be_retried(driver, node):
         look(page, "python-batch")
         page.one(".batch button", "Retry failed").click()
         wait_until(lambda: not m.list(batch="march", status="failed"), "the retry")
+
+
+def test_a_batch_hides_no_card_and_its_parent_counts_all_tasks(driver, node):  # noqa: F811
+    with mesh.connect(home=node.home) as m:
+        swarm = m.create("Reviews", kind="swarm")
+        for number in range(53):
+            m.ask("create", title=f"march {number}", under=swarm.id, batch="march")
+        m.create("Fix the cart")
+    page = Page(driver, call(node, "ui")["url"], "board")
+    page.wait_for("Fix the cart", "ready")
+    page.go(f"board?task={swarm.id}")
+    page.one('[data-key="Contains"] h3', "53")
+    assert page.texts(".related li")[-1] == "and 3 more"

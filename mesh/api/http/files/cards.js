@@ -22,7 +22,7 @@ const FIRST_CARDS = 30;
 const CARDS_MAX = 2000;
 
 export async function fetchColumns(address) {
-  const args = { ...filterArguments(address), under: address.under, review: true, limit: FIRST_CARDS };
+  const args = { ...filterArguments(address), under: address.under, review: true, displaced: true, limit: FIRST_CARDS };
   const [board, more] = await Promise.all([
     call('board', args),
     address.more && call('board', { ...args, state: address.more, limit: Number(address.limit) || FIRST_CARDS }),

@@ -53,7 +53,7 @@ export async function mesh(address) {
 function totals(row) {
   if (!row) return TOTALS.map(() => null);
   const { runs, seconds, tokens } = row.usage;
-  return [runs, row.done, row.failed, duration(seconds), tokens != null && compact(tokens), costOf(row.usage) ?? false];
+  return [...[runs, row.done, row.failed].map((number) => number.toLocaleString()), duration(seconds), tokens != null && compact(tokens), costOf(row.usage) ?? false];
 }
 
 export function budget({ of, limits, used: reported, percent, state, period_s: period, hard, per_task_usd: perTask, resumes_at: resumesAt, estimated_cost_usd: cost = reported.cost_usd }) {

@@ -84,6 +84,7 @@ export async function overview({ under, since }) {
       report && progress(report),
       h('div.split', {},
         h('div.stack', {}, summary && [
+          slowed.length > 0 && panel('Rate limits', null, h('ul.inbox', {}, slowed.map(causeItem))),
           report && batches(report),
           notes('Goals', [...summary.goals, ...summary.open_goals], goalState),
           report?.hard_budgets.length > 0 && panel('Spending', null, h('ul.rows.budgets', {}, report.hard_budgets.map(budget))),
@@ -95,7 +96,6 @@ export async function overview({ under, since }) {
         ]),
         h('div.stack.aside', {},
           panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, summary && !summary.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.')),
-          slowed.length > 0 && panel('Rate limits', null, h('ul.inbox', {}, slowed.map(causeItem))),
           report && [costliest(report), models(report)])),
       metrics(summary)),
   ];

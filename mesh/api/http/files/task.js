@@ -82,9 +82,9 @@ export async function showTask({ task: node, tab, attempt, log }) {
       tabs(task, files, tab, attempt, log),
       notesBar(task)),
     h('div.side', {}, properties(task), controls(task),
-      related('Depends on', needs, (other) => waiver(task, other)),
-      related('Blocks', neededBy),
-      related('Contains', children.slice(1).filter(({ id, kind }) => !MARKERS.has(kind) && id !== task.result?.document && !files.some((file) => file.id === id))))));
+      related('Depends on', needs, task.fields.depends_on?.length, (other) => waiver(task, other)),
+      related('Blocks', neededBy, task.needed_by?.length),
+      related('Contains', children.slice(1).filter(({ id, kind }) => !MARKERS.has(kind) && id !== task.result?.document && !files.some((file) => file.id === id)), task.children))));
   if (!sheet.open) sheet.showModal();
   // A screen reader starts with the title.
   if (isNew) sheet.querySelector('h2').focus();
@@ -248,9 +248,11 @@ function controls(task) {
     task.parent && button('', 'archive', 'Archive'));
 }
 
-const related = (title, items, extra = () => null) => items.length > 0 && h('section', { 'data-key': title },
-  h('h3', {}, title, ' ', items.length < RELATED_MAX && count(items.length)),
-  h('ul.related', {}, items.map((item) => h('li', {}, stageIcon(item.stage), taskLink(item), extra(item)))));
+/** `total` counts the items before the list was cut at `RELATED_MAX`. */
+const related = (title, items, total, extra = () => null) => items.length > 0 && h('section', { 'data-key': title },
+  h('h3', {}, title, ' ', count(items.length + Math.max(0, total - RELATED_MAX))),
+  h('ul.related', {}, items.map((item) => h('li', {}, stageIcon(item.stage), taskLink(item), extra(item))),
+    total > RELATED_MAX && h('li.meta', {}, `and ${(total - RELATED_MAX).toLocaleString()} more`)));
 
 function waiver(task, other) {
   if (task.fields.waived?.includes(other.id)) return h('span.meta', {}, 'waived');
