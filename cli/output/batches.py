@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from cli.output.policy import usd
@@ -35,6 +35,11 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     if batch["failed"]:
         lines.append(f"  → mesh redrive {short(batch['under'])} --batch={shlex.quote(key)}")
     return ["", *lines]
+
+
+def tasks_to_come(batches: Iterable[Mapping[str, Any]]) -> int:
+    """Count the inputs of running batches that have no task yet."""
+    return sum(it["size"] - it["tasks"] for it in batches if it["open"] and it["size"])
 
 
 def _overdue(overdue: Mapping[str, Any]) -> list[str]:

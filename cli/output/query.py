@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable
 from typing import Any, Final
 
-from cli.output.batches import batch_lines
+from cli.output.batches import batch_lines, tasks_to_come
 from cli.output.policy import budget_line, costliest_lines, pruned_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
@@ -48,6 +48,8 @@ def report(data: dict[str, Any]) -> str:
     counts = work["by_stage"] if "by_stage" in work else data["by_status"]
     when = f" since {data['since'][:10]}" if data["since"] else ""
     lines = [*warning, f"{plain(data['of']['title'])}: {counted(work['tasks'], 'task')}{percent}"]
+    if to_come := tasks_to_come(data.get("batches", ())):
+        lines[-1] += f", with {to_come:,} more to come"
     lines += [progress(work)] if "work" in data and work["tasks"] else []
     lines += (line for batch in data.get("batches", ()) for line in batch_lines(batch))
     if unlisted := data.get("batch_count", 0) - len(data.get("batches", ())):

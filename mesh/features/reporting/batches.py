@@ -38,6 +38,7 @@ _OVERDUE_MS_MIN: Final = 10_000
 #: What differs between failures of one cause: quoted text, and words with digits other than a
 #: status code.
 _DETAILS: Final = re.compile(r"""'[^']*'|"[^"]*"|\b(?![45]\d\d\b)\w*\d\w*""")
+_STATUS: Final = re.compile(r"\b[45]\d\d\b")
 
 
 class Failures(TypedDict):
@@ -264,4 +265,9 @@ async def _failures(context: Context, tasks: list[WorknodeId]) -> list[Failures]
             groups[cause] = {"count": 0, "reason": reason, "task": reference(replica, task)}
         groups[cause]["count"] += 1
         await slices.next()
+    for cause in list(groups):
+        # The 404 of "row 404 is empty" is no status code if row 7 is empty too.
+        general = _STATUS.sub("", cause)
+        if general != cause and general in groups:
+            groups[general]["count"] += groups.pop(cause)["count"]
     return sorted(groups.values(), key=lambda group: -group["count"])[:_CAUSES_MAX]
