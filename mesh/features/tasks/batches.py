@@ -8,6 +8,7 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.features.agents.claim_views import writer_for
+from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, scan
 from mesh.operations.context import Context
@@ -38,14 +39,16 @@ class CancelledBatch(WorknodeSummary):
 
 
 async def find(context: Context, root: WorknodeId, key: str) -> tuple[WorknodeId, list[WorknodeId]]:
-    """Return the parent and the tasks of the one batch with this key below *root*."""
+    """Return the parent and the unfinished tasks of the one batch with this key below *root*."""
     replica, by_parent = context.node.replica, dict[WorknodeId, list[WorknodeId]]()
 
-    def take(parent: WorknodeId, task: WorknodeId) -> None:
-        by_parent.setdefault(parent, []).append(task)
+    def take(parent: WorknodeId, task: WorknodeId, state: int) -> None:
+        tasks = by_parent.setdefault(parent, [])
+        if state < State.DONE:
+            tasks.append(task)
 
     index = await current_index(context.node)
-    await scan(index, root, "parent, id", Where("batch = ?", (stored_key(key),)), take)
+    await scan(index, root, "parent, id, state", Where("batch = ?", (stored_key(key),)), take)
     if not by_parent:
         raise NotFound(
             f"there is no batch with the key {key!r:.60}", hint="`mesh report` lists the batches"

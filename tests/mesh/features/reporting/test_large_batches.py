@@ -11,6 +11,7 @@ from mesh.features.index import subtrees, tallies
 from mesh.features.index.tables import Facts
 from mesh.features.query import period_summary, reports
 from mesh.features.reporting import account, batches, causes, incidents
+from mesh.features.tasks import batches as task_batches
 from mesh.worknode import families
 from mesh.worknode.store import Store
 from mesh.worknode.text import iso
@@ -220,3 +221,45 @@ async def test_the_report_names_every_task_that_is_stranded(anna, monkeypatch):
     assert (overdue["count"], {task["id"] for task in overdue["tasks"]}) == (3, set(stranded))
     shorts = " ".join(task["short"] for task in overdue["tasks"])
     assert f"mesh release --force {shorts}" in query.report(report)
+
+
+async def test_a_batch_displaces_no_card_from_the_board(anna):
+    await end(anna, await anna.new("Own"))
+    await end(anna, await anna.new("Own"), "fail", reason="its tests fail", final=True)
+    await run_batch(anna, 2 * LIMIT)
+    await run_batch(anna, 2 * LIMIT, operation="fail", reason="no quota", final=True)
+    for _ in range(2 * LIMIT):
+        await anna.new("Waiting", batch="reviews")
+    await anna.new("Own")
+    plain = (await anna.do("board", limit=LIMIT))["columns"]
+    whole = (await anna.do("board", limit=LIMIT, displaced=True))["columns"]
+    for name in ("ended", "stuck", "ready"):
+        assert titles(whole[name]["tasks"]) == [*titles(plain[name]["tasks"]), "Own"]
+        assert whole[name]["count"] == 2 * LIMIT + 1
+
+
+async def test_status_codes_tell_causes_apart_and_the_numbers_of_inputs_do_not(anna):
+    rows = [f"row {number} is empty" for number in (404, 7, 512)]
+    for reason in (*rows, "HTTP 429", "HTTP 429", "HTTP 503"):
+        await run_batch(anna, 1, operation="fail", reason=reason, final=True)
+    (batch,) = (await anna.do("report"))["batches"]
+    groups = [(group["count"], group["reason"]) for group in batch["failures"]]
+    assert groups == [(3, "row 7 is empty"), (2, "HTTP 429"), (1, "HTTP 503")]
+
+
+async def test_the_headline_names_the_inputs_that_have_no_task_yet(anna):
+    tasks = [await anna.new("review", batch="reviews", batch_size=5_000) for _ in range(2)]
+    await end(anna, tasks[0])
+    assert "50 % done, with 4,998 more to come" in query.report(await anna.do("report"))
+    await anna.do("cancel", batch="reviews")
+    assert "to come" not in query.report(await anna.do("report"))
+
+
+async def test_cancelling_a_batch_reads_none_of_its_finished_tasks(anna, monkeypatch):
+    await run_batch(anna, LIMIT)
+    await run_batch(anna, 1, operation="fail", reason="no quota", final=True)
+    await anna.new("Waiting", batch="reviews")
+    cancel = task_batches._cancel
+    read = []
+    monkeypatch.setattr(task_batches, "_cancel", lambda *args: read.append(args) or cancel(*args))
+    assert (await anna.do("cancel", batch="reviews"))["batch"]["cancelled"] == len(read) == 2
