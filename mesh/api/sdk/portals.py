@@ -9,8 +9,11 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import cache
 
+import anyio.from_thread
 from anyio.abc import TaskStatus
 from anyio.from_thread import BlockingPortal, start_blocking_portal
+
+from mesh.core.errors import Precondition
 
 
 def has_green_threads() -> bool:
@@ -21,7 +24,16 @@ def has_green_threads() -> bool:
 
 def open_portal() -> AbstractContextManager[BlockingPortal]:
     """Return a portal to an event loop. Stopping it cancels the calls of no other session."""
-    return _shared_loop(os.getpid()).portal() if has_green_threads() else start_blocking_portal()
+    if not has_green_threads():
+        return start_blocking_portal()
+    # With the unpatched function, anyio takes every greenlet for the loop's own, and then hangs.
+    if getattr(anyio.from_thread, "get_ident", threading.get_ident) is not threading.get_ident:
+        raise Precondition(
+            "a session cannot work here, since anyio was imported before gevent patched threads",
+            hint="call gevent.monkey.patch_all() before all other imports; with `gunicorn "
+            "--preload`, do so at the top of your application",
+        )
+    return _shared_loop(os.getpid()).portal()
 
 
 class _SharedLoop:

@@ -37,13 +37,20 @@ try:
 except mesh.Precondition as error:
     print(error.hint)
 """
+SESSION = """
+try:
+    with mesh.connect():
+        pass
+except mesh.Precondition as error:
+    print(error.hint)
+"""
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
-def run(program, home):
+def run(program, home, before_patch=""):
     done = subprocess.run(
-        [sys.executable, "-c", PATCHED + program, str(home)],
+        [sys.executable, "-c", before_patch + PATCHED + program, str(home)],
         cwd=ROOT,
         env={**os.environ, "MESH_HOME": str(home)},
         capture_output=True,
@@ -63,3 +70,9 @@ def test_sessions_overlap_and_end_one_by_one(tmp_path):
 def test_a_node_inside_the_program_is_refused_with_a_remedy(tmp_path):
     assert "mesh up" in run(OWN_NODE, tmp_path / "home")[0]
     assert not (tmp_path / "home").exists()
+
+
+def test_a_patch_after_the_import_is_refused_with_a_remedy(tmp_path):
+    """As in https://github.com/gevent/gevent/issues/973, and under `gunicorn --preload`."""
+    (hint,) = run(SESSION, tmp_path / "home", before_patch="from mesh import connect")
+    assert "before all other imports" in hint
