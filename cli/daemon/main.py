@@ -343,8 +343,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             pipe = -1
 
     try:
-        # The node may outlive the caller's working directory.
-        os.chdir("/")
+        leave_working_directory()
         run(options, lambda data: send_last({"data": data}), lambda text: send({"progress": text}))
     except MeshError as error:
         send_last({"error": _described(error), "exit_code": error.exit_code})
@@ -355,6 +354,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _log(options, error)
         return 1
     return 0
+
+
+def leave_working_directory() -> None:
+    """Leave the caller's folder, which the node may outlive, and keep finding certificates."""
+    with suppress(FileNotFoundError):  # The folder is gone already.
+        if file := os.environ.get("SSL_CERT_FILE"):
+            os.environ["SSL_CERT_FILE"] = str(Path(file).absolute())
+        if folders := os.environ.get("SSL_CERT_DIR"):
+            paths = [str(Path(it).absolute()) for it in folders.split(os.pathsep) if it]
+            os.environ["SSL_CERT_DIR"] = os.pathsep.join(paths)
+    os.chdir("/")
 
 
 def _described(error: MeshError) -> dict[str, Any]:
