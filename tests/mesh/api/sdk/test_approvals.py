@@ -3,6 +3,7 @@
 import asyncio
 import json
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +11,7 @@ import mesh
 from mesh.api.offline import perform
 from mesh.api.sdk.step_line import Record
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import eventually, stages
+from tests.mesh.api.sdk.test_serve import stages
 from tests.mesh.api.sdk.test_steps import serve
 
 pytestmark = pytest.mark.integration
@@ -196,16 +197,18 @@ def test_a_question_cuts_off_no_step_beside_it(m, ana, task, method):
     assert (paid, stages(m, [task])) == (["small"], ["done"])
 
 
-def test_a_deadline_holds_although_no_node_was_running(tmp_path):
+def test_a_deadline_holds_although_no_node_was_running(tmp_path, monkeypatch):
     def handler(task):
-        return task.confirm("Refund at today's rate?", timeout=3)
+        return task.confirm("Refund at today's rate?", timeout=600)
 
     options = {"home": tmp_path / "desk", "listen": [], "mdns": False}
     with mesh.init(**options) as m:
         task = m.create("Complaint")
         serve(m, handler, None)
         (question,) = m.show(task)["questions"]
-    eventually(lambda: time.sleep(0.2) or not perform(options["home"], "questions", {}))
+    later = SimpleNamespace(time_ns=lambda: time.time_ns() + 601 * 10**9)
+    monkeypatch.setattr("mesh.node.clock.time", later)
+    assert not perform(options["home"], "questions", {})
     with pytest.raises(mesh.MeshError, match=r"was up at|no open question"):
         perform(options["home"], "answer", {"node": task.id, "text": "yes"})
     with mesh.init(**options) as m:
