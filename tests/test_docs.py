@@ -221,9 +221,10 @@ def test_every_exit_code_is_documented() -> None:
 
 
 def test_the_guides_of_one_repository_give_no_two_tasks_the_same_title() -> None:
-    guides = ("goals", "steering", "project-file", "pull-requests", "machines")
-    names = ("start/first-night.md", *(f"reference/agents/{name}.md" for name in guides))
-    text = "".join((DOCS / name).read_text() for name in names)
+    guides = [page.read_text() for page in (DOCS / "guides").glob("*.md")]
+    text = "".join(guide for guide in guides if "the clone `shop`" in guide)
+    text += (DOCS / "start/first-night.md").read_text()
+    text += (DOCS / "reference/agents/machines.md").read_text()
     titles = re.findall(r"mesh create '([^']+)'", text)
     assert len(set(titles)) == len(titles) > 10
 

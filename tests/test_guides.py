@@ -31,7 +31,7 @@ LANDED = ["Read the rates", "Convert the cart"]
 
 
 def follow(reader: Reader, name: str):
-    origin, page = reader.make_shop(), manual.page(f"reference/agents/{name}")
+    origin, page = reader.make_shop(), manual.page(f"guides/{name}")
     (agent := reader.folder / "bin/agent").write_text(AGENT)
     agent.chmod(0o755)
     for plan in re.findall(r"(?ms)^```markdown\n(.*?)^```", page):
@@ -55,15 +55,18 @@ def meet_goal(reader: Reader, name: str, title: str):
 
 
 def test_the_guide_to_goals_meets_one_and_imports_a_plan(reader: Reader) -> None:
-    origin = meet_goal(reader, "goals.md", "Local prices")
+    origin = meet_goal(reader, "meet-a-goal.md", "Local prices")
     assert "Keep amounts in cents" in sh(origin, "git show main:cart.py")
     assert [task["title"] for task in reader.first.ok("ready")] == ["Store orders"]
 
 
 def test_the_second_machine_meets_a_goal_while_the_first_is_off(reader: Reader) -> None:
-    meet_goal(reader, "machines.md", "Prices in yen")
+    meet_goal(reader, "close-the-laptop.md", "Prices in yen")
     assert [task["title"] for task in reader.second.ok("ready")] == ["Fix the footer"]
 
 
 def test_the_guide_to_landing_lands_a_protected_file_after_its_approval(reader: Reader) -> None:
-    assert landed_titles(follow(reader, "landing.md")) == ["Add a greeting", "Speed up the deploy"]
+    assert landed_titles(follow(reader, "review-changes.md")) == [
+        "Add a banner",
+        "Speed up the deploy",
+    ]

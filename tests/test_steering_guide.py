@@ -59,7 +59,7 @@ def test_each_command_prints_what_the_guide_shows(reader: Reader, monkeypatch) -
         lambda: has("needs_answer", 5),
     )
     blocks = re.findall(
-        r"(?ms)^```console\n(.*?)^```", (ROOT / "docs/reference/agents/steering.md").read_text()
+        r"(?ms)^```console\n(.*?)^```", (ROOT / "docs/guides/steer-agents.md").read_text()
     )
     with ThreadPoolExecutor() as pool:
         pool.submit(mesh.run, "work", cwd=shop, PATH=f"{agent.parent}:{os.environ['PATH']}")

@@ -14,13 +14,7 @@ from tests.cli.machine import ROOT
 
 pytestmark = pytest.mark.integration
 BLOCK = re.compile(r"```python\n(.*?)```", re.DOTALL)
-PAGES = (
-    "start/python-swarm",
-    "reference/python/swarms",
-    "reference/python/failures",
-    "reference/python/steps",
-    "reference/python/simulations",
-)
+PAGES = ("start/python-swarm", "reference/python/swarms", "guides/simulate-partitions")
 BLOCKS = [block for name in PAGES for block in BLOCK.findall(manual.page(f"{name}.md"))]
 LINES = [
     "Fast delivery {'mood': 'good', 'score': 0.9}",
@@ -63,11 +57,10 @@ def test_the_batch_is_labelled_and_a_second_run_calls_no_model(capsys, caplog):
         printed = capsys.readouterr().out.splitlines()
         assert sorted(printed) == sorted(f"{n} {LINES[n % 2]}" for n in range(100))
     with mesh.init(home="hub") as m:
-        m.call(function("set_limits"), m.session)
-        m.call(function("print_labels"), m.session)
+        m.set_budget("/Reviews", cost=5, hard=True)
+        m.set_rate("/Reviews", "100/1m")
         assert m.call(function("cost_of"), m.session, "/Reviews") == 0.1
         assert m.call(function("cost_of"), m.session, m.list(under="/Reviews")[0].id) == 0.001
-        assert m.call(function("reply_to_all"), m.session).count("We are sorry.") == 50
         [budget] = m.show("/Reviews")["budgets"]
     assert (budget["used"]["runs"], budget["used"]["cost_usd"]) == (100, 0.1)
     assert budget["period_s"] == 86_400
@@ -82,25 +75,6 @@ def test_a_further_agent_joins_and_serves(monkeypatch):
         monkeypatch.setattr(sys, "argv", ["agent.py", "agent-1"])
         runpy.run_path("agent.py", run_name="__main__")
         assert m.result(task, timeout_s=30) == {"mood": "good", "score": 0.9}
-
-
-def test_the_handler_that_asks_gets_its_answer(m, jobs):
-    task = m.create("x", under=jobs, input={"order": 7})
-    m.serve(function("refund"), under=jobs, until_empty=True)
-    m.answer(m.questions(under=jobs)[0]["task"], "yes")
-    m.serve(function("refund"), under=jobs, until_empty=True)
-    assert m.result(task, timeout_s=0) == {"refunded": True}
-
-
-def test_a_coordinator_fans_out_and_a_schedule_starts_it():
-    with mesh.init(home="hub") as m:
-        m.create("Reviews", kind="swarm")
-        m.call(function("every_morning"), m.session)
-        assert [it["when"] for it in m.ask("trigger_list")] == ["0 9 * * 1-5"]
-        task = m.create("Digest", input=["Fast delivery", "It broke"])
-        handlers = {True: function("digest"), False: function("label")}
-        m.serve(lambda it: handlers[it.id == task.id](it), until_empty=True)
-        assert m.result(task, timeout_s=0) == {"complaints": 1}
 
 
 def test_the_guides_own_test_passes():

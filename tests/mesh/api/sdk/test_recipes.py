@@ -108,7 +108,7 @@ def test_another_machine_finishes_the_agent_after_a_death_at_each_step(
         program = "import mesh, support; mesh.connect().__enter__().serve(support.support)"
         return python("-c", program, env={**os.environ, "MESH_HOME": str(cluster.home(name))})
 
-    (tmp_path / "support.py").write_text(block("reference/python/steps.md", "support.py"))
+    (tmp_path / "support.py").write_text(block("guides/call-tools.md", "support.py"))
     (tmp_path / "shop.py").write_text(SHOP)
     approved = []
     with (
@@ -188,7 +188,7 @@ def test_the_readmes_agent_pays_after_its_approval(tmp_path):
 
 def test_the_agents_program_runs_as_the_guide_says(tmp_path, monkeypatch):
     for name in ("support.py", "shop.py"):
-        (tmp_path / name).write_text(block("reference/python/steps.md", name))
+        (tmp_path / name).write_text(block("guides/call-tools.md", name))
     program = ON_LOOPBACK + "import runpy; runpy.run_path('support.py', run_name='__main__')"
     with provider(scripted) as mock:
         monkeypatch.setenv("OPENAI_BASE_URL", f"{mock.url}/v1")
@@ -227,7 +227,7 @@ def kernel(tmp_path, monkeypatch):
 
 def test_the_notebook_survives_a_rerun_an_interrupt_and_a_restart(kernel, tmp_path):
     manager, client = kernel
-    first, second = (block("reference/python/sessions.md", f"Cell {n}") for n in (1, 2))
+    first, second = (block("guides/notebooks-and-servers.md", f"Cell {n}") for n in (1, 2))
     check = "assert counts == {'Fast delivery': 2, 'It broke in a day': 5}"
 
     def run(*cells):
@@ -251,7 +251,7 @@ def test_the_notebook_survives_a_rerun_an_interrupt_and_a_restart(kernel, tmp_pa
 
 
 def test_the_processes_of_a_web_server_share_their_tasks(tmp_path, monkeypatch):
-    (tmp_path / "server.py").write_text(block("reference/python/sessions.md", "server.py"))
+    (tmp_path / "server.py").write_text(block("guides/notebooks-and-servers.md", "server.py"))
     command, texts = ("-m", "uvicorn", "server:app", "--workers", "2", "--uds", "web"), []
 
     def put(name):

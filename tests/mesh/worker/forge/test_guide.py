@@ -33,9 +33,7 @@ def test_every_task_of_the_guide_is_merged(reader, gitea):
     )
     reader.type(f"mesh setup --yes --agent custom -- sh -c {shlex.quote(AGENT)}", "shop")
     gitea.protect(approvals=1)
-    blocks = BLOCK.findall(
-        manual.page("reference/agents/pull-requests.md", end="## Several machines")
-    )
+    blocks = BLOCK.findall(manual.page("guides/open-pull-requests.md"))
 
     def follow(count):
         for _ in range(count):

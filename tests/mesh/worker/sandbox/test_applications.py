@@ -26,11 +26,7 @@ from tests.mesh.worker.sandbox.site import MARKS
 
 pytestmark = MARKS
 
-GUIDE = manual.page(
-    "reference/agents/project-file.md",
-    "## An application with a database",
-    "## Services and variables",
-)
+GUIDE = manual.page("guides/test-with-a-database.md")
 RECIPES = "".join(re.findall(r"(?s)<<'END'\n(.*?)END\n", GUIDE))
 needs_servers = pytest.mark.skipif(
     not all(map(shutil.which, ("pg_ctlcluster", "redis-server", "curl", "chromium"))),
