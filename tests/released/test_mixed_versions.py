@@ -42,6 +42,11 @@ def test_old_and_new_node_share_a_backlog(machines, release):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         is_old = type(peer) is ReleasedMachine
         assert row["version"] == (release if is_old else VERSION)
+        if is_old:
+            limits = " ".join(row["limits"])
+            assert "replay=True" in limits
+            assert ("when_apart" in limits) == (release < "0.7.0")
+            assert ("ignores rates" in limits) == (release < "0.6.0")
         expected = ["hard budget" if is_old else "upgrade this one"]
         if release == "0.1.0" and is_old:
             expected = ["files", "confirm claims", "progress", "hard budget"]

@@ -32,6 +32,12 @@ _MISSING_FEATURE_EFFECTS: Final = {
     FEATURE_METERS: "does not stop its runs for a hard budget or `mesh pause --now`",
 }
 _WITHOUT_INPUTS: Final = "its workers run a task without its input"
+#: The main things that a member lacks if it is older than each version.
+_LIMITS_BEFORE: Final = {
+    (0, 6): "ignores rates, does not stop Python runs for a budget, and prevents a pruning",
+    (0, 7): "cannot use steps or a relay, ignores when_apart, and lets a program confirm",
+    (0, 8): "its Python workers cannot use replay=True, and do not slow down at a rate limit",
+}
 
 
 class MemberVersion(MemberRef):
@@ -74,7 +80,7 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
                 "name": replica.label(key) or (hello.name if hello else ""),
                 "version": hello.software.rpartition("/")[2] if hello else None,
                 "problems": incompatibilities(hello) if hello else refused.get(key.hex(), []),
-                "limits": [] if hello is None or hello.can_prune else [_WITHOUT_INPUTS],
+                "limits": limits(hello) if hello else [],
             }
         )
     return {"version": VERSION, "rules": RULES_VERSION, "members": members}
@@ -87,6 +93,12 @@ def _refused(status: NodeStatus) -> dict[str, list[str]]:
         for goodbye in status["goodbyes"]
         if goodbye["code"] == GoodbyeCode.VERSION
     }
+
+
+def limits(hello: Hello) -> list[str]:
+    """List the main features that a peer's software lacks although it is compatible."""
+    lacking = [text for version, text in _LIMITS_BEFORE.items() if hello.is_older_than(*version)]
+    return lacking if hello.can_prune else [_WITHOUT_INPUTS, *lacking]
 
 
 def incompatibilities(hello: Hello) -> list[str]:
