@@ -99,7 +99,7 @@ def test_every_command_that_a_page_names_exists(page: Path) -> None:
 def test_the_command_reference_is_up_to_date() -> None:
     page = reference.PAGE.read_text()
     assert page == reference.render(), "run `make generate`"
-    assert sorted(set(commands(mesh)) - named(page)) == []
+    assert sorted(set(commands(mesh)) - named(prose(reference.PAGE))) == []
 
 
 def calls(page: Path) -> Iterator[list[str]]:
@@ -160,6 +160,24 @@ def test_the_python_reference_has_exactly_the_public_names() -> None:
     assert worknode_mesh.JsonValue is importlib.import_module("mesh").JsonValue
 
 
+@pytest.mark.parametrize(("name", "header"), [("Session", "`m`"), ("Task", "`task`")])
+def test_the_python_reference_lists_or_hides_each_member(name: str, header: str) -> None:
+    page = (DOCS / "reference/python.md").read_text()
+    table = page.partition(f" of {header} |\n")[2].partition("\n\n")[0]
+    options = page.partition(f".{name}\n")[2]
+    hidden = options.partition("!^(")[2].partition(")")[0].split("|")
+    cls = getattr(worknode_mesh, name)
+    members = {member for base in cls.__mro__ if base is not dict for member in vars(base)}
+    public = [member for member in members if not member.startswith("_")]
+    assert sorted([*re.findall(r"`(\w+)`", table), *hidden]) == sorted(public)
+
+
+def test_a_guide_has_no_table_and_no_older_version_and_links_to_its_rules() -> None:
+    for page in (DOCS / "guides").glob("*.md"):
+        assert not re.search(r"(?m)^\||\b0\.\d\.0\b", prose(page)), page.name
+        assert "](../reference/" in prose(page), page.name
+
+
 @pytest.mark.full
 @pytest.mark.skipif(
     importlib.util.find_spec("material") is None or importlib.util.find_spec("mkdocs") is None,
@@ -177,6 +195,8 @@ def test_the_site_builds_strictly(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     reference = (tmp_path / "reference/python/index.html").read_text()
     assert "BackPressure" in reference
+    assert 'Session.ask"' in reference
+    assert "Task.settle" not in reference
     elsewhere = re.findall(r'<(?:script|link)[^>]+(?:src|href)="https?://[^"]*', reference)
     assert elsewhere == []
 

@@ -115,7 +115,7 @@ class AgentOptions:
         """
         Raise an error if the options of `mesh work` conflict or its program is not installed.
 
-        Also warn if a known coding agent is run as a plain command, without --agent.
+        Also warn if a known coding agent is run as a task command, without --agent.
         """
         self._check_models(arguments)
         if self.agent is not None:
@@ -137,7 +137,7 @@ class AgentOptions:
         if (name := Path(arguments[0]).name) in PROFILES:
             app.note(
                 f"warning: {name} exits with 0 even if it has no permission to edit, and as a "
-                f"plain command that completes the task. Use `mesh work --agent {name}`, which "
+                f"task command that completes the task. Use `mesh work --agent {name}`, which "
                 "grants the permissions, writes a prompt and reads the outcome"
             )
 

@@ -157,7 +157,7 @@ _LANDING: Final = (
     ),
     Setting(
         "commit-output", Kind.FLAG, Change.ACCEPT, Group.LANDING,
-        "Put a plain command's output into the message of its landing, or its pull request.",
+        "Put a task command's output into the message of its landing, or its pull request.",
         option=False,
     ),
     Setting(
