@@ -157,7 +157,8 @@ def test_the_task_of_a_killed_container_is_offered_again(sidecar: Sidecar) -> No
 @pytest.mark.parametrize("sidecar", ["guide"], indirect=True)
 def test_the_guides_worker_works_and_can_be_drained(sidecar: Sidecar) -> None:
     with mesh.connect(home=sidecar.machine.home) as m:
-        assert m.result(m.create("Shout", input="hello"), timeout_s=60) == "HELLO"
+        texts = m.create("Texts", kind="swarm", key="texts")
+        assert m.result(m.create("Shout", under=texts, input="hello"), timeout_s=60) == "HELLO"
     assert sidecar.machine.ok("drain", "--all")["loops"] == [1]
 
 

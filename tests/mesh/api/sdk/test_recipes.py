@@ -182,7 +182,7 @@ def test_the_readmes_agent_pays_after_its_approval(tmp_path):
     with python("-u", "-c", readme_program("refunds.py"), stdout=subprocess.PIPE) as agent:
         wait_until(has_asked, "the question")
         with mesh.connect(home=tmp_path / "desk") as m:
-            m.answer("/Refunds/Complaint", "yes")
+            m.answer("/Refunds/Order 17", "yes")
         assert agent.stdout.readline() == "Refunded $30\n"
 
 
