@@ -31,6 +31,8 @@ class Coverage:
             self._by_arguments[digest].append(key)
         #: The replayed errors that an earlier run has answered, each with the key of that answer.
         self._unanswered: list[tuple[Scope, str]] = []
+        #: The keys of those among them whose retries have all failed, with no fallback.
+        self._given_up: set[str] = set()
         #: The steps that have raised in this run, and have not been checked.
         self._raised: list[Scope] = []
 
@@ -46,6 +48,10 @@ class Coverage:
         note = self._line.errors[failed.key]
         if note.get("is_answered"):
             self._unanswered.append((failed, note["next"]))
+            return
+        for earlier, next_key in self._unanswered:
+            if next_key == note["next"] and earlier.given_name == failed.given_name:
+                self._given_up.add(earlier.key)
 
     def check_new_call(self, call: Scope) -> None:
         """Refuse a call that is about to be computed in place of a stored one."""
@@ -62,6 +68,9 @@ class Coverage:
     def _check_reaction(self, call: Scope) -> None:
         self._unanswered = [it for it in self._unanswered if it[1] not in self._called]
         for failed, _ in self._unanswered:
+            # What followed the last try was no answer to it, and may have left a list since.
+            if failed.key in self._given_up and call.given_name != failed.given_name:
+                continue
             if failed.parent is call.parent and failed.called_at.branch is call.called_at.branch:
                 self._checks.refuse_other_way(failed, call)
 

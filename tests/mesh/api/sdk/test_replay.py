@@ -438,6 +438,23 @@ def test_another_answer_to_a_stored_error_is_refused_before_it_pays(m, task, app
     assert (provider.ledger(), "did not do before" in failure(m, task)) == (["credit A"], True)
 
 
+@pytest.mark.parametrize(("later_tries", "stage"), [(1, "failed"), (2, "done"), (3, "failed")])
+def test_a_list_may_shrink_after_retries_that_fail_as_before(m, task, approve, later_tries, stage):
+    def handler(task):
+        is_first = task.attempt == 1
+        for order in "AB" if is_first else "AC":
+            for _ in range(2 if is_first else later_tries):
+                with suppress(ConnectionError):
+                    task.step(f"refund {order}", provider.pay, order)
+                    break
+        task.confirm("Close the ticket?")
+
+    provider = Provider("A", "A")
+    approve(handler, replay=True)
+    assert stages(m, [task]) == [stage]
+    assert provider.ledger() == (["refund B", "refund C"] if stage == "done" else ["refund B"])
+
+
 @pytest.mark.parametrize("is_nested", [False, True])
 def test_a_run_that_misses_a_stored_step_is_flagged(m, task, approve, is_nested):
     def handler(task):
