@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from mesh.api.own_node import init, join
     from mesh.api.sdk.blocking import Blocking
     from mesh.api.sdk.connection import connect
+    from mesh.api.sdk.current import current_task
     from mesh.api.sdk.documents import Event, Worknode
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.mapping import Outcome
@@ -72,6 +73,7 @@ __all__ = [
     "UsageError",
     "Worknode",
     "connect",
+    "current_task",
     "init",
     "join",
     "main",
@@ -105,6 +107,7 @@ _SDK = {
     "UsageError": "core.errors",
     "Worknode": "api.sdk.documents",
     "connect": "api.sdk.connection",
+    "current_task": "api.sdk.current",
     "init": "api.own_node",
     "join": "api.own_node",
     "open_node": "api.embedded",
@@ -225,8 +228,9 @@ def _extend_mesh() -> None:
     if ours in map(os.path.abspath, path):
         return
     taken = {module.name for module in iter_modules(path)} | vars(package).keys()
-    # Nothing else of ours imports `mesh.testing`.
-    clashes = sorted(taken & ({module.name for module in iter_modules([ours])} - {"testing"}))
+    # Nothing else of ours imports these two.
+    needed = {module.name for module in iter_modules([ours])} - {"integrations", "testing"}
+    clashes = sorted(taken & needed)
     if clashes:
         raise ImportError(
             f"{package!r} defines mesh.{clashes[0]}, which worknode-mesh also needs; "

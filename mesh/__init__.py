@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from mesh.api.own_node import init, join
     from mesh.api.sdk.blocking import Blocking
     from mesh.api.sdk.connection import connect
+    from mesh.api.sdk.current import current_task
     from mesh.api.sdk.documents import Event, Worknode
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.mapping import Outcome
@@ -58,6 +59,7 @@ __all__ = [
     "UsageError",
     "Worknode",
     "connect",
+    "current_task",
     "init",
     "join",
     "open_node",
@@ -88,6 +90,7 @@ _MODULES: Final = {
     "UsageError": "mesh.core.errors",
     "Worknode": "mesh.api.sdk.documents",
     "connect": "mesh.api.sdk.connection",
+    "current_task": "mesh.api.sdk.current",
     "init": "mesh.api.own_node",
     "join": "mesh.api.own_node",
     "open_node": "mesh.api.embedded",

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final, Self
 
 import anyio
+from anyio.from_thread import BlockingPortal
 
 from mesh.api.sdk.errors import log_warning
 from mesh.core.errors import Precondition
@@ -46,7 +47,12 @@ class BackgroundTasks:
     A plain task group would wrap the block's exception in an exception group, which the caller's
     `except Conflict` would not catch. It must also end in the task that began it, while asyncio
     lets any task leave a block. So under asyncio, a task of its own holds the group.
+
+    Attributes:
+        portal: Lets other threads start such tasks.
     """
+
+    portal: BlockingPortal
 
     def __init__(self) -> None:
         self.group = anyio.create_task_group()
@@ -66,6 +72,7 @@ class BackgroundTasks:
     async def __aenter__(self) -> Self:
         if asyncio_task() is None:
             await self.group.__aenter__()
+            self.group.start_soon(self._serve_portal)
             return self
         is_open = asyncio.Event()
         self._holder = asyncio.create_task(self._hold(is_open), name="mesh session")
@@ -79,6 +86,10 @@ class BackgroundTasks:
     async def _hold(self, is_open: asyncio.Event) -> None:
         async with self.group:
             is_open.set()
+            await self._serve_portal()
+
+    async def _serve_portal(self) -> None:
+        async with BlockingPortal() as self.portal:
             await anyio.sleep_forever()
 
     async def __aexit__(self, *_: object) -> None:

@@ -69,7 +69,7 @@ def next_tick() -> int:
 
 def enter_handler() -> None:
     """Record that a handler or block begins in the calling task or thread."""
-    branch = Branch(_task_or_thread(), None, is_handler=True)
+    branch = Branch(task_or_thread(), None, is_handler=True)
     _LAST_MOMENT.set(Moment(branch, next_tick()))
 
 
@@ -115,14 +115,14 @@ def are_together(earlier: Moment, later: Moment) -> bool:
 
 
 def _current_branch() -> Branch:
-    owner = _task_or_thread()
+    owner = task_or_thread()
     last = _LAST_MOMENT.get()
     if last is not None and last.branch.owner is owner:
         return last.branch
     return Branch(owner, started_at=last)
 
 
-def _task_or_thread() -> object:
+def task_or_thread() -> object:
     with suppress(RuntimeError):
         return asyncio.current_task() or threading.current_thread()
     with suppress(RuntimeError, KeyError):

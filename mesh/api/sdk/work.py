@@ -25,6 +25,7 @@ import anyio
 
 from mesh.api.sdk.documents import Named, Worknode, joined, name_of
 from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported, log_warning
+from mesh.api.sdk.handler_context import HANDLING, Handling, begin_handling
 from mesh.api.sdk.helpers import require_process
 from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.mapping import check_inputs, task_options
@@ -56,8 +57,8 @@ class ClaimedTask(Worknode):
     """A task that this agent has claimed, with the `result` to submit when the work ends."""
 
     __slots__ = (
-        "_has_values", "_input", "_maps", "_outer", "_questions", "_run", "_steps", "reported_s",
-        "result", "session",
+        "_has_values", "_input", "_loop_thread", "_maps", "_outer", "_outer_handling", "_pid",
+        "_questions", "_run", "_steps", "reported_s", "result", "session",
     )  # fmt: skip
 
     def __init__(
@@ -76,6 +77,9 @@ class ClaimedTask(Worknode):
         self._has_values = True
         #: The run inside whose block this one's began.
         self._outer: Run | None = None
+        self._outer_handling: Handling | None = None
+        self._pid = os.getpid()
+        self._loop_thread = threading.current_thread()
 
     async def _prepare(
         self, origin: Origin, loop: Loop | None = None, text: str | None = None
@@ -239,16 +243,36 @@ class ClaimedTask(Worknode):
         with self._run.halting(at_once=at_once):
             return await call()
 
+    def _require_open_run(self) -> None:
+        """Refuse the call of a fork, or of a thread that has outlived its handler's run."""
+        require_process(self._pid)
+        if self._run.is_settled and self._run.origin is Origin.SERVE:
+            raise Stopped(f"the run of task {self.short} has ended", hint=STOPPED_HINT)
+
+    def _in_callers_step(self, call: Callable[[], Awaitable[_T]]) -> Callable[[], Awaitable[_T]]:
+        """Prepare *call* for the event loop, which may not get the calling thread's context."""
+        scope = SCOPE.get()
+
+        async def in_scope() -> _T:
+            CURRENT.set(self._run)
+            SCOPE.set(scope)
+            return await call()
+
+        return in_scope
+
     async def _add_to_log(self, text: object) -> None:
         self._run.trace.add(str(text))
 
     def _enter_block(self) -> None:
         self._outer = CURRENT.get()
+        self._outer_handling = HANDLING.get()
         CURRENT.set(self._run)
+        begin_handling(self)
         enter_handler()
 
     def _leave_block(self) -> None:
         CURRENT.set(self._outer)
+        HANDLING.set(self._outer_handling)
 
 
 def _number(value: Any) -> Any:
@@ -404,7 +428,11 @@ class Task(ClaimedTask):
         Every run gets the result in its JSON form, or as an instance of the class *returns*.
         """
         scope, call = self._step_call(name, function, args, kwargs)
-        return self._halting(partial(self._steps.compute, scope, call, returns))
+        return self._compute(scope, call, returns)
+
+    async def _compute(self, scope: Scope, function: Callable[[], Any], returns: Any) -> Any:
+        with self._run.halting():
+            return await self._steps.compute(scope, function, returns)
 
     def map(
         self,
@@ -477,7 +505,7 @@ class BlockingTask(ClaimedTask):
     and `progress` and `spend` raise.
     """
 
-    __slots__ = ("_call_loop", "_loop_thread", "_pid")
+    __slots__ = ("_call_loop",)
 
     def __init__(
         self,
@@ -487,29 +515,17 @@ class BlockingTask(ClaimedTask):
         policy: StepPolicy | None = None,
     ) -> None:
         super().__init__(view, session, policy)
-        self._call_loop, self._pid = run, os.getpid()
-        self._loop_thread = threading.current_thread()
+        self._call_loop = run
 
     def _call(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:
         return self._perform(partial(function, *args, **more))
 
     def _perform(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
-        require_process(self._pid)
-        if self._run.is_settled and self._run.origin is Origin.SERVE:
-            with self._run.halting(at_once=at_once):
-                raise Stopped(f"the run of task {self.short} has ended", hint=STOPPED_HINT)
-        if self._is_awaited():
-            return self._halting(call, at_once=at_once)  # type: ignore[return-value]
-        scope = SCOPE.get()
-
-        async def in_scope() -> _T:
-            # Not every event loop passes on the calling thread's context.
-            CURRENT.set(self._run)
-            SCOPE.set(scope)
-            return await call()
-
         with self._run.halting(at_once=at_once):
-            result: _T = self._call_loop(in_scope)
+            self._require_open_run()
+            if self._is_awaited():
+                return self._halting(call, at_once=at_once)  # type: ignore[return-value]
+            result: _T = self._call_loop(self._in_callers_step(call))
         return result
 
     def _is_awaited(self) -> bool:

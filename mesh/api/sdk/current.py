@@ -1,0 +1,194 @@
+"""
+`current_task`, for code that a framework calls on a handler's behalf.
+
+A framework runs a synchronous tool in a thread, even for an async handler. For a synchronous
+handler it starts an event loop of its own. The handler's task would be wrong in both places: a
+thread cannot await `confirm`, and a blocking `confirm` would freeze the tools that it waits for. So
+such code gets a *twin*: the same task, with methods in the form that the code can call.
+"""
+
+from __future__ import annotations
+
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent import futures
+from functools import partial
+from typing import Any, Final, TypeVar
+
+import anyio
+import anyio.to_thread
+
+from mesh.api.sdk.errors import Stopped, log_warning
+from mesh.api.sdk.handler_context import HANDLING
+from mesh.api.sdk.run import RUNNING, STOPPED_HINT
+from mesh.api.sdk.step_branches import task_or_thread
+from mesh.api.sdk.step_returns import NOT_COMPUTED
+from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
+
+#: An event loop that takes no call for this long is probably waiting for the caller. A guess.
+BLOCKED_LOOP_S: Final = 20.0
+_T = TypeVar("_T")
+
+
+def current_task() -> Any:
+    """
+    Return the task of the handler or block that the calling code belongs to, or None.
+
+    In the handler itself, this is the object that the handler has got. A thread or an async task
+    that has inherited the handler's context variables gets the same task, as a `BlockingTask` in
+    the thread and as a `Task` in async code.
+    """
+    handling = HANDLING.get()
+    if handling is None:
+        return None
+    caller = task_or_thread()
+    if caller is handling.owner:
+        return handling.task
+    if not isinstance(caller, threading.Thread):
+        return asynchronous(handling.task)
+    if isinstance(handling.task, BlockingTask) or _is_in_sessions_thread(handling.task):
+        return handling.task
+    return _TwinInThread(handling.task)
+
+
+def asynchronous(task: ClaimedTask) -> Task:
+    """Return *task* with methods that the calling event loop can await."""
+    if not _is_in_sessions_thread(task):
+        return _TwinInOtherLoop(task)
+    return task if isinstance(task, Task) else _TwinInSessionsLoop(task)
+
+
+def is_any_task_running() -> bool:
+    """Whether a handler or block is running anywhere in this process."""
+    return bool(RUNNING)
+
+
+def can_block(task: ClaimedTask) -> bool:
+    """Whether the calling code can use the methods of *task* without `await`."""
+    return isinstance(task, BlockingTask) and not _is_in_sessions_thread(task)
+
+
+def _is_in_sessions_thread(task: ClaimedTask) -> bool:
+    return threading.current_thread() is task._loop_thread  # noqa: SLF001 - hidden only from programs
+
+
+class _Twin(ClaimedTask):
+    """Reads and writes the attributes of the handler's task, such as `result`."""
+
+    __slots__ = ()
+
+    _original: ClaimedTask
+
+    def __init__(self, original: ClaimedTask) -> None:
+        self.update(original)
+        object.__setattr__(self, "_original", original)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_original"), name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._original, name, value)
+
+    def _submit(self, function: Callable[..., Awaitable[_T]], *args: Any) -> futures.Future[_T]:
+        """Start *function* in the session's event loop."""
+        watchdog = threading.Timer(BLOCKED_LOOP_S, self._warn_of_blocked_loop)
+        watchdog.start()
+        try:
+            return self._run.link.background.portal.start_task_soon(function, *args)
+        except RuntimeError:
+            raise self._session_has_ended() from None
+        finally:
+            watchdog.cancel()
+
+    def _outcome(self, future: futures.Future[_T]) -> _T:
+        try:
+            return future.result()
+        except futures.CancelledError:
+            raise self._session_has_ended() from None
+
+    def _call_loop(self, function: Callable[..., Awaitable[_T]], *args: Any) -> _T:
+        return self._outcome(self._submit(function, *args))
+
+    def _session_has_ended(self) -> Stopped:
+        return Stopped(f"the session of task {self.short} has ended", hint=STOPPED_HINT)
+
+    def _warn_of_blocked_loop(self) -> None:
+        log_warning(
+            f"a thread of task {self.short} has waited {BLOCKED_LOOP_S:g} s for the event loop, "
+            "which an async handler is blocking; await the asynchronous form of that call, or make "
+            "the handler synchronous"
+        )
+
+
+class _TwinInThread(_Twin, BlockingTask):  # type: ignore[misc]
+    """An async handler's task, for a thread that the handler has started."""
+
+
+class _TwinInSessionsLoop(_Twin, Task):
+    """The task of a synchronous handler, such as a lambda, that has returned a coroutine."""
+
+
+class _TwinInOtherLoop(_Twin, Task):
+    """
+    A task for an event loop that is not its session's.
+
+    A call that records something blocks that loop briefly, so no cancellation can lose the record.
+    A call that may wait for other steps lets the loop go on.
+    """
+
+    def _record(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:
+        self._require_open_run()
+        return self._call_loop(self._in_callers_step(partial(function, *args, **more)))
+
+    async def _wait_for(self, call: Callable[[], Awaitable[_T]]) -> _T:
+        self._require_open_run()
+        future = self._submit(self._in_callers_step(call))
+        has_ended = threading.Event()
+        future.add_done_callback(lambda _: has_ended.set())
+        try:
+            # Under the default limiter, waiting questions could take the threads that tools need.
+            await anyio.to_thread.run_sync(
+                has_ended.wait, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1)
+            )
+        finally:
+            future.cancel()
+        return self._outcome(future)
+
+    async def _halting(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
+        return await super()._halting(partial(self._wait_for, call), at_once=at_once)
+
+    async def _compute(self, scope: Scope, function: Callable[[], Any], returns: Any) -> Any:
+        steps = self._steps
+        computed = NOT_COMPUTED
+        cancellation = None
+        with self._run.halting():
+            try:
+                if (text := await self._wait_for(partial(steps.begin, scope))) is None:
+                    with scope.entered():
+                        computed = function()
+                        if inspect.isawaitable(computed):
+                            computed = await computed
+                    text = self._record(steps.store_result, scope, computed, returns)
+            except anyio.get_cancelled_exc_class() as error:
+                cancellation = error
+                raise
+            finally:
+                if not self._run.is_settled:
+                    self._call_loop(steps.end_in_thread, scope, cancellation)
+        return steps.value(scope, text, returns, computed)
+
+    async def _spend(
+        self, model: str | None, provider: str | None, *, last: bool, **amounts: Any
+    ) -> None:
+        self._record(super()._spend, model, provider, last=last, **amounts)
+
+    async def _progress(self, percent: int, note: str | None) -> None:
+        self._record(super()._progress, percent, note)
+
+    async def _send_report(self, percent: int) -> None:
+        self._record(super()._send_report, percent)
+
+    async def _add_to_log(self, text: object) -> None:
+        self._record(super()._add_to_log, text)
