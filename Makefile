@@ -90,7 +90,15 @@ test: lint
 	  $(PYTEST) --quick-files --dist worksteal -m 'not ($(LATER))'; status=$$?; \
 	  wait $$types || { echo "mypy failed; its errors are above" >&2; exit 1; }; exit $$status
 
-test-full: $(READY)
+# The agent frameworks of `mesh.integrations`, which the quick tests do without.
+FRAMEWORKS := $(VENV)/.frameworks
+
+$(FRAMEWORKS): $(READY)
+	@echo "Installing the agent frameworks (once) ..."
+	@$(PIP) install --no-compile --editable '.[dev,langchain,openai-agents,pydantic-ai,framework-tests]'
+	@touch $@
+
+test-full: $(FRAMEWORKS)
 	$(PYTEST) --dist worksteal --longest-first -m 'full and not (slow or bench)'
 
 # TESTS has paths and options for pytest. CHANGED=1 leaves out what the two tiers above run anyway.
@@ -160,7 +168,7 @@ $(VENV)/.fuzz: $(READY)
 
 # Tests are handed out one by one and in order, so that the campaigns come last (tests/tiers.py).
 # A separate cache, so that `pytest --last-failed` reruns only the other tiers.
-slow: $(READY) $(VENV)/.fuzz forge-tools sandbox-tools newest-python
+slow: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools newest-python
 	$(PYTEST) --dist load --maxschedchunk=1 -m 'slow or hypothesis' --hypothesis-profile=slow \
 	  --minutes=$(MINUTES) --timeout=3600 --ignore=tests/mutants \
 	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml

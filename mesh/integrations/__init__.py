@@ -1,0 +1,15 @@
+"""
+Durable, metered runs of agents that are written in other frameworks.
+
+A handler starts again from its first line after a retry, an answer or the death of its machine. A
+framework's loop would then repeat every model request, and the model would propose another action
+than the one that a person has approved. So each integration hooks into the two places where its
+framework pays: a model request and a tool call each become a `task.step`. In a later run the loop
+gets the stored replies, and takes the same way.
+
+| Module | Job |
+| --- | --- |
+| `pydantic_ai`, `langchain`, `openai_agents` | The hooks of one framework, which it imports |
+| `agent_run` | The names of a run's steps, and how they are called |
+| `objects` | The stored form of the objects that tools and structured outputs return |
+"""

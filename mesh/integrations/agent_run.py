@@ -1,0 +1,173 @@
+"""
+One run of an agent, as steps of the current task.
+
+The steps' names are stored data:
+
+| Step | Name |
+| --- | --- |
+| The beginning, whose argument is the prompt and whose result is a random tag | `agent support` |
+| The second model request | `support 3fa2c1d0: request 2` |
+| The first tool call in the reply to that request | `support 3fa2c1d0: tool 2.1 refund` |
+
+The beginning is numbered and checked like any step, which tells an agent's runs apart. The other
+names are unique, so the framework may call those steps from any task or thread, in any order.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from functools import cache
+from typing import Any, Final, Self
+
+import anyio
+
+from crdt.classes import frozen
+from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
+from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported, log_warning
+from mesh.api.sdk.failures import with_causes
+from mesh.api.sdk.step_digests import digests_of
+from mesh.api.sdk.steps import SIBLINGS_S_MAX
+from mesh.api.sdk.work import Task
+
+UNNAMED: Final = "unnamed"
+_TAG_BYTES: Final = 4
+_SIBLINGS_POLL_S: Final = 0.05
+_PROVIDERS_ERROR: Final = "An agent's model request has raised this error."
+#: What the step that is being called has to do. If a framework retries a request, it passes new
+#: objects. Hidden here, they do not keep `task.step` from recognizing a repeat of the failed call.
+_WORK: Final[ContextVar[Callable[[], Any]]] = ContextVar("mesh agent step")
+#: The label of each tool call's run, for as long as the call is under way.
+_running_tools: Final[list[str]] = []
+
+
+@frozen
+class AgentRun:
+    """*label* begins the names of the run's steps."""
+
+    label: str
+
+    @classmethod
+    async def begin(cls, agent: str, prompt: object) -> Self:
+        tag = await async_task().step(f"agent {agent}", _new_tag, prompt)
+        return cls(f"{agent} {tag}")
+
+    @classmethod
+    def begin_blocking(cls, agent: str, prompt: object) -> Self:
+        tag = current_task().step(f"agent {agent}", _new_tag, prompt)
+        return cls(f"{agent} {tag}")
+
+    async def step(self, name: str, work: Callable[[], Awaitable[Any]]) -> Any:
+        with setting(_WORK, work):
+            return await async_task().step(f"{self.label}: {name}", _do_work)
+
+    def step_blocking(self, name: str, work: Callable[[], Any]) -> Any:
+        with setting(_WORK, work):
+            return current_task().step(f"{self.label}: {name}", _do_work)
+
+    async def tool_step(self, name: str, work: Callable[[], Awaitable[Any]]) -> Any:
+        """Like `step`, but hold an error back until the tool calls beside this one have ended."""
+        try:
+            with self._running_a_tool():
+                return await self.step(name, work)
+        except Exception:
+            # The framework would cancel them, perhaps between a payment and its record.
+            with anyio.move_on_after(SIBLINGS_S_MAX):
+                while self.label in _running_tools:  # noqa: ASYNC110 - rare
+                    await anyio.sleep(_SIBLINGS_POLL_S)
+            raise
+
+    @contextmanager
+    def _running_a_tool(self) -> Iterator[None]:
+        _running_tools.append(self.label)
+        try:
+            yield
+        finally:
+            _running_tools.remove(self.label)
+
+
+def request_name(request: int) -> str:
+    return f"request {request}"
+
+
+def tool_name(request: int, position: int, tool: str) -> str:
+    """A call is known by its *position* in the reply, since a model's ids can repeat."""
+    return f"tool {request}.{position} {tool}"
+
+
+def _new_tag(_prompt: object) -> str:
+    return os.urandom(_TAG_BYTES).hex()
+
+
+def _do_work() -> Any:
+    return _WORK.get()()
+
+
+@contextmanager
+def setting(variable: ContextVar[Any], value: object) -> Iterator[None]:
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        variable.reset(token)
+
+
+# -- the task --------------------------------------------------------------------------------------
+
+
+def async_task() -> Task:
+    return asynchronous(current_task())
+
+
+def has_task(agent: str) -> bool:
+    """Whether the caller belongs to a task. Warn if it may have lost its handler's context."""
+    if current_task() is not None:
+        return True
+    if is_any_task_running():
+        warn_once(
+            f"agent {agent!r} runs outside any task, so its calls are neither stored nor counted; "
+            "if a handler has started its thread, use "
+            "pool.submit(contextvars.copy_context().run, function, …)"
+        )
+    return False
+
+
+@contextmanager
+def warning_of_changes(shared: object) -> Iterator[None]:
+    """Around a tool call: warn if the data in *shared*, which all tools of the run get, changes."""
+    before, _ = digests_of(None, [shared], {}, salt="")
+    yield
+    after, _ = digests_of(None, [shared], {}, salt="")
+    if after != before:
+        warn_once(
+            f"a tool has changed its agent's {type(shared).__name__}, but a resumed run skips that "
+            "tool and lacks the change; let the tool return the data, or write it to your database"
+        )
+
+
+@cache
+def warn_once(text: str) -> None:
+    log_warning(text)
+
+
+# -- errors that are not for the model ------------------------------------------------------------
+
+
+def mark_as_providers(error: BaseException) -> None:
+    with suppress(Exception):  # The error may be frozen.
+        if not _is_providers(error):
+            error.add_note(_PROVIDERS_ERROR)
+
+
+def _is_providers(error: BaseException) -> bool:
+    return _PROVIDERS_ERROR in getattr(error, "__notes__", ())
+
+
+def error_for_handler(error: BaseException) -> BaseException | None:
+    """Return the part of a tool's *error* that must reach the handler, and not the model."""
+    for cause in with_causes(error):
+        if isinstance(cause, Stopped | Snooze | Fail | Unsupported) or _is_providers(cause):
+            return cause
+    return None

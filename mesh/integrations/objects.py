@@ -1,0 +1,135 @@
+"""
+The stored form of a tool's result or a structured output, from which the same object comes back.
+
+A framework passes such objects on to the user's code and shows their `str()` to the model, and no
+declaration gives their class. So whatever is not JSON is stored as `{"$class": …, "value": …}`.
+Reading imports nothing, and runs neither a model's validators nor a dataclass's constructor.
+"""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import math
+import sys
+from collections.abc import Iterable
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from pathlib import PurePath
+from typing import Any, Final
+from uuid import UUID
+
+from pydantic import AnyUrl, BaseModel, TypeAdapter
+
+from mesh.api.sdk.errors import Fail
+
+_CLASS: Final = "$class"
+_COLLECTIONS: Final = (tuple, set, frozenset)
+#: The classes that can be made from their own `str()`.
+_TEXTUAL: Final = (float, Decimal, UUID, PurePath, AnyUrl)
+_TIMES: Final = (date, datetime, time, timedelta)
+
+
+class NotStorable(Fail):
+    """A value has no stored form. Another run would end the same way."""
+
+
+def stored(value: Any) -> Any:
+    """Return *value* as JSON. Raises NotStorable."""
+    if isinstance(value, Enum):
+        return _with_class(type(value), stored(value.value))
+    if isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value)):
+        return value
+    if isinstance(value, list):
+        return [stored(member) for member in value]
+    if not isinstance(value, dict):
+        return _with_class(type(value), _content(value))
+    if all(type(key) is str and key != _CLASS for key in value):
+        return {key: stored(member) for key, member in value.items()}
+    return _with_class(dict, [[stored(key), stored(member)] for key, member in value.items()])
+
+
+def _with_class(kind: type, content: object) -> dict[str, object]:
+    return {_CLASS: _name_of(kind), "value": content}
+
+
+def _content(value: Any) -> Any:
+    kind = type(value)
+    if isinstance(value, BaseModel):
+        return stored(dict(value))
+    if dataclasses.is_dataclass(kind):
+        return stored({it.name: getattr(value, it.name) for it in dataclasses.fields(kind)})
+    if kind in _COLLECTIONS:
+        return stored(list(value))
+    if kind is bytes:
+        return base64.b64encode(value).decode()
+    if kind in _TIMES:
+        return [TypeAdapter(kind).dump_python(value, mode="json"), getattr(value, "fold", 0)]
+    if isinstance(value, _TEXTUAL):
+        return str(value)
+    raise NotStorable(
+        f"a tool or model has returned a {kind.__name__}, which cannot be stored; return JSON "
+        "values, dataclasses or Pydantic models"
+    )
+
+
+def restored(data: Any) -> Any:
+    """Return the value whose stored form is *data*. Raises Fail if a class is missing."""
+    if isinstance(data, list):
+        return [restored(member) for member in data]
+    if not isinstance(data, dict):
+        return data
+    if _CLASS not in data:
+        return {key: restored(member) for key, member in data.items()}
+    return _instance(_loaded_class(data[_CLASS]), restored(data["value"]))
+
+
+def _instance(kind: Any, content: Any) -> Any:
+    if kind in (dict, *_COLLECTIONS) or issubclass(kind, (Enum, *_TEXTUAL)):
+        return kind(content)
+    if issubclass(kind, BaseModel):
+        return kind.model_construct(**content)
+    if kind is bytes:
+        return base64.b64decode(content)
+    if kind in _TIMES:
+        text, fold = content
+        value = TypeAdapter(kind).validate_python(text)
+        return value.replace(fold=fold) if fold else value
+    if not hasattr(kind, "__dataclass_fields__"):
+        raise _missing(_name_of(kind))
+    instance = object.__new__(kind)
+    for name, member in content.items():
+        object.__setattr__(instance, name, member)
+    return instance
+
+
+def _name_of(kind: type) -> str:
+    return f"{getattr(kind, '__module__', '')}:{kind.__qualname__}"
+
+
+def _loaded_class(name: str) -> type:
+    module, _, own_name = name.partition(":")
+    listed = getattr(sys.modules.get(module), "__dict__", {}).get(own_name)
+    if isinstance(listed, type):
+        return listed
+    # A module does not list the classes that a function has defined. The newest comes last.
+    found = [it for it in _all_classes() if it.__qualname__ == own_name and _name_of(it) == name]
+    if not found:
+        raise _missing(name)
+    return found[-1]
+
+
+def _all_classes() -> Iterable[type]:
+    classes: list[type] = [object]
+    for kind in classes:
+        subclasses: list[type] = type.__subclasses__(kind)
+        classes += (it for it in subclasses if it.__base__ is kind)
+    return classes
+
+
+def _missing(name: str) -> Fail:
+    return Fail(
+        f"a stored step has an object of the class {name}, which this program has not loaded; "
+        "import or restore that class, and then run: mesh redrive TASK"
+    )

@@ -1,0 +1,19 @@
+"""
+`MeshRunner`: the model requests and tool calls of the OpenAI Agents SDK, as steps.
+
+The SDK has no hook around either call. And an agent that serves as a tool is out of reach: it
+inherits only the `RunConfig`. So the runner adds two hooks to that configuration, which see each
+model just before its request. They wrap the model's methods, and a request wraps the tools that it
+offers. Outside a run of `MeshRunner`, those wrappers only pass their calls on.
+
+| Module | Job |
+| --- | --- |
+| `runner` | The entry points, and the hooks in the configuration |
+| `turns` | The run and the request that the calling code belongs to |
+| `models` | Requests as steps, also streamed ones |
+| `tools` | Tool calls as steps, and the tools that are refused |
+"""
+
+from mesh.integrations.openai_agents.runner import MeshRunner
+
+__all__ = ["MeshRunner"]

@@ -1,0 +1,156 @@
+"""The entry points of `MeshRunner`, and the hooks that they add to a run's configuration."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, Final
+
+from agents import (
+    Agent,
+    Model,
+    ModelProvider,
+    RunConfig,
+    Runner,
+    RunResult,
+    RunResultStreaming,
+    RunState,
+)
+from agents.run import CallModelData, ModelInputData
+
+from crdt.classes import frozen
+from mesh.api.sdk.errors import Fail
+from mesh.integrations.agent_run import AgentRun, has_task, setting
+from mesh.integrations.openai_agents.models import wrap_model
+from mesh.integrations.openai_agents.tools import check_agent
+from mesh.integrations.openai_agents.turns import ACTIVE, PREPARED, Turns
+
+#: The event loop keeps only weak references to its tasks.
+_closings: Final[set[asyncio.Task[None]]] = set()
+
+
+class MeshRunner:
+    """
+    Store an agent's model requests and tool calls as steps of the current task, with their cost.
+
+        result = await MeshRunner.run(agent, task.input)
+
+    The methods take the arguments of the SDK's `Runner`. Outside a task, they only call it.
+    """
+
+    @classmethod
+    async def run(cls, starting_agent: Agent[Any], input: Any, **options: Any) -> RunResult:  # noqa: A002 - as in Runner
+        if not has_task(starting_agent.name):
+            return await Runner.run(starting_agent, input, **options)
+        with _prepared(starting_agent, input, options) as (turns, provider):
+            # In the caller's own async task, the step can tell whether runs are parallel.
+            turns.run = await AgentRun.begin(starting_agent.name, _prompt(input))
+            try:
+                return await Runner.run(starting_agent, input, **options)
+            finally:
+                await provider.aclose()
+
+    @classmethod
+    def run_sync(cls, starting_agent: Agent[Any], input: Any, **options: Any) -> RunResult:  # noqa: A002 - likewise
+        if not has_task(starting_agent.name):
+            return Runner.run_sync(starting_agent, input, **options)
+        with _prepared(starting_agent, input, options) as (turns, provider):
+            try:
+                return Runner.run_sync(starting_agent, input, **options)
+            finally:
+                if turns.run is not None:
+                    # The SDK has left its event loop open, as the default one of this thread.
+                    asyncio.get_event_loop().run_until_complete(provider.aclose())
+
+    @classmethod
+    def run_streamed(
+        cls,
+        starting_agent: Agent[Any],
+        input: Any,  # noqa: A002 - likewise
+        context: Any = None,
+        **options: Any,
+    ) -> RunResultStreaming:
+        if not has_task(starting_agent.name):
+            return Runner.run_streamed(starting_agent, input, context, **options)
+        with _prepared(starting_agent, input, options) as (_, provider):
+            result = Runner.run_streamed(starting_agent, input, context, **options)
+        assert result.run_loop_task is not None
+        result.run_loop_task.add_done_callback(lambda _: _close_soon(provider))
+        return result
+
+
+@contextmanager
+def _prepared(
+    agent: Agent[Any], given: object, options: dict[str, Any]
+) -> Iterator[tuple[Turns, _Provider]]:
+    """Check a run, and add the hooks to its *options*."""
+    if isinstance(given, RunState):
+        raise Fail("MeshRunner cannot continue a RunState; pass the input, and the steps resume it")
+    if options.get("session") is not None:
+        raise Fail(
+            "MeshRunner cannot use a session, to which a resumed run would add its items again; "
+            "pass the conversation as the input, as with result.to_input_list()"
+        )
+    check_agent(agent)
+    chosen = options.get("run_config") or {}
+    config = RunConfig(**chosen) if isinstance(chosen, dict) else chosen
+    is_own = isinstance(chosen, dict) and "model_provider" not in chosen
+    provider = _Provider(config.model_provider, is_own=is_own)
+    hook = _BeforeRequest(config.model, config.call_model_input_filter)
+    options["run_config"] = replace(config, model_provider=provider, call_model_input_filter=hook)
+    turns = Turns()
+    with setting(PREPARED, turns), setting(ACTIVE, None):
+        yield turns, provider
+
+
+class _Provider(ModelProvider):
+    """Wraps the models that agents give by name. With *is_own*, *inner* is for this run only."""
+
+    def __init__(self, inner: ModelProvider, *, is_own: bool) -> None:
+        self._inner = inner
+        self._is_own = is_own
+
+    def get_model(self, model_name: str | None) -> Model:
+        model = self._inner.get_model(model_name)
+        wrap_model(model)
+        return model
+
+    async def aclose(self) -> None:
+        if self._is_own:
+            await self._inner.aclose()
+
+
+def _close_soon(provider: _Provider) -> None:
+    closing = asyncio.create_task(provider.aclose())
+    _closings.add(closing)
+    closing.add_done_callback(_closings.discard)
+
+
+@frozen
+class _BeforeRequest:
+    """Begins the run, wraps a model that is given as an object, and calls the user's filter."""
+
+    model_of_run: object
+    users_filter: Callable[[Any], Any] | None
+
+    async def __call__(self, request: CallModelData[Any]) -> ModelInputData:
+        turns = PREPARED.get()
+        if turns is not None and turns.run is None:
+            turns.run = await AgentRun.begin(request.agent.name, _prompt(request.model_data.input))
+        model = self.model_of_run or request.agent.model
+        if isinstance(model, Model):
+            wrap_model(model)
+        filtered = self.users_filter(request) if self.users_filter else request.model_data
+        data: ModelInputData = await filtered if inspect.isawaitable(filtered) else filtered
+        ACTIVE.set(turns)
+        return data
+
+
+def _prompt(given: Any) -> object:
+    if isinstance(given, str):
+        return given
+    from_user = [it for it in given if isinstance(it, dict) and it.get("role") == "user"]
+    return from_user[-1].get("content") if from_user else None

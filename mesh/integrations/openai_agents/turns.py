@@ -1,0 +1,35 @@
+"""The run and the request that the calling code belongs to."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from typing import Any, Final
+
+from crdt.classes import define, field
+from mesh.integrations.agent_run import AgentRun
+
+
+@define
+class Turns:
+    """
+    How far one run has come. A handoff continues the run, and an agent in a tool has its own.
+
+    Attributes:
+        run: None until the run has begun.
+        replies: The requests that were answered. A retry keeps the number of the failed request.
+        tool_calls: Those of the last reply.
+    """
+
+    run: AgentRun | None = None
+    replies: int = 0
+    tool_calls: list[Any] = field(factory=list)
+
+    def note_reply(self, output: list[Any]) -> None:
+        self.replies += 1
+        self.tool_calls = [item for item in output if item.type == "function_call"]
+
+
+#: Where a run that has the runner's hooks keeps its progress.
+PREPARED: Final[ContextVar[Turns | None]] = ContextVar("mesh prepared run", default=None)
+#: The same, from a request's hook onwards. A plain `Runner` in a guardrail does not inherit it.
+ACTIVE: Final[ContextVar[Turns | None]] = ContextVar("mesh active run", default=None)

@@ -1,0 +1,175 @@
+"""
+`MeshDurability`: a backend for PydanticAI's durable execution.
+
+PydanticAI itself divides a run into operations, and gives each result a JSON form. This module
+names the operations, runs them as steps, and records the cost of each response.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from dataclasses import replace
+from typing import Any, Final
+
+from pydantic_ai import AgentRunResult, RunContext
+from pydantic_ai.agent import AbstractAgent
+from pydantic_ai.capabilities import AbstractCapability, WrapRunHandler
+from pydantic_ai.durable_exec import (
+    JSON_CODEC,
+    BaseDurabilityCapability,
+    BoundDurableOperation,
+    DurabilityEngineSpec,
+    DurableOperation,
+    DurableOperationId,
+    JournalCallableOperationBackend,
+    ModelCompactMessagesId,
+    ModelRequestId,
+    RoleBasedOperationConfig,
+    ToolsetCallToolId,
+)
+from pydantic_ai.messages import ModelResponse
+
+from mesh.api.sdk.current import current_task
+from mesh.api.sdk.errors import Fail
+from mesh.integrations.agent_run import (
+    UNNAMED,
+    AgentRun,
+    async_task,
+    has_task,
+    mark_as_providers,
+    request_name,
+    setting,
+    tool_name,
+    warning_of_changes,
+)
+
+__all__ = ["MeshDurability"]
+
+#: The run that the calling code is in, after the name of its agent.
+_RUN: Final[ContextVar[tuple[str, AgentRun] | None]] = ContextVar("mesh agent run", default=None)
+
+
+def _unstorable(error: Exception) -> Fail:
+    return Fail(
+        f"a tool's result cannot be stored: {error}; return JSON values, dataclasses or Pydantic "
+        "models"
+    )
+
+
+class MeshDurability(BaseDurabilityCapability[Any]):
+    """
+    Store an agent's model requests and tool calls as steps of the current task, with their cost.
+
+        agent = Agent("openai:gpt-4o", tools=[refund], capabilities=[MeshDurability()])
+
+    Outside a task, the agent runs as it would without this capability.
+    """
+
+    engine_spec = DurabilityEngineSpec(
+        engine_name="worknode-mesh",
+        durable_unit_noun="step",
+        durable_container_noun="task",
+        codec=JSON_CODEC,
+        serialization_failure=_unstorable,
+        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
+    )
+
+    @property
+    def in_durable_context(self) -> bool:
+        return current_task() is not None
+
+    def for_agent(self, agent: AbstractAgent[Any, Any]) -> AbstractCapability[Any]:
+        # Other engines need a unique name. Here an agent's runs are also told apart by their order.
+        named = copy.copy(self)
+        named.name = self.name or agent.name or UNNAMED
+        return super(MeshDurability, named).for_agent(agent)
+
+    def get_durable_operation_backend(self) -> _Backend:
+        return _Backend(self.name, self.default_model_id)
+
+    async def wrap_run(
+        self, ctx: RunContext[Any], *, handler: WrapRunHandler
+    ) -> AgentRunResult[Any]:
+        if not has_task(self.name):
+            return await handler()
+        run = await AgentRun.begin(self.name, ctx.prompt)
+        with setting(_RUN, (self.name, run)):
+            return await super().wrap_run(ctx, handler=handler)
+
+
+class _Parameters:
+    """Passes an operation's parameters to `execute`, as its `cache_key`."""
+
+    def project(self, params: object) -> tuple[object, ...]:
+        return (params,)
+
+
+class _Backend(JournalCallableOperationBackend[None]):
+    def __init__(self, agent: str, default_model_id: str | None) -> None:
+        config = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
+        super().__init__(agent_name=agent, default_model_id=default_model_id, config=config)
+        self._agent = agent
+
+    def bind(
+        self, operation: DurableOperation[Any, Any, Any]
+    ) -> BoundDurableOperation[Any, Any, Any]:
+        if isinstance(operation.operation_id, ModelRequestId | ModelCompactMessagesId):
+            operation = replace(operation, handler=_metered(operation.handler))
+        return super().bind(replace(operation, cache_identity=_Parameters()))
+
+    async def execute(
+        self,
+        *,
+        operation_id: DurableOperationId,
+        name: str,
+        body: Callable[[], Awaitable[object]],
+        cache_key: tuple[Any, ...],
+        config: None,  # noqa: ARG002 - steps have no options
+    ) -> object:
+        (params,) = cache_key
+        context = getattr(params, "ctx", None) or getattr(params, "run_context", None)
+        operation = name.removeprefix(f"{self._agent}__")
+        run = self._run()
+        if context is None:
+            return await run.step(operation, body)
+        request = request_name(context.run_step)
+        if isinstance(operation_id, ModelRequestId):
+            return await run.step(request, body)
+        if isinstance(operation_id, ToolsetCallToolId):
+            with warning_of_changes(context.deps):
+                return await run.tool_step(_tool_name(context, params.name), body)
+        place = _tool_name(context, context.tool_name) if context.tool_call_id else request
+        return await run.step(f"{place}, {operation}", body)
+
+    def _run(self) -> AgentRun:
+        match _RUN.get():
+            case (self._agent, AgentRun() as run):
+                return run
+        # Other capabilities act before `wrap_run` and after it.
+        return AgentRun(self._agent)
+
+
+def _metered(request: Callable[[Any], Awaitable[Any]]) -> Callable[[Any], Awaitable[Any]]:
+    async def metered(params: object) -> Any:
+        try:
+            result = await request(params)
+        except Exception as error:
+            mark_as_providers(error)
+            raise
+        # A stream's result may enclose its response.
+        await async_task().spend(getattr(result, "response", result))
+        return result
+
+    return metered
+
+
+def _tool_name(context: RunContext[Any], tool: str) -> str:
+    replies = [it for it in context.messages if isinstance(it, ModelResponse)]
+    # PydanticAI sees to it that the calls of one reply have distinct ids.
+    ids = [call.tool_call_id for call in replies[-1].tool_calls] if replies else []
+    if context.tool_call_id in ids:
+        return tool_name(context.run_step, ids.index(context.tool_call_id) + 1, tool)
+    # Another tool has made this call, with an id that may be random. So it is known by its order.
+    return tool_name(context.run_step, 0, tool)

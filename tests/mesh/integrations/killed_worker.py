@@ -1,0 +1,46 @@
+"""
+Serves the guide's agent once for each line of its input, in a fork that may kill itself.
+
+A line has the home, the swarm, `before` or `after`, and the number of the step around whose storing
+the fork dies. Forks save the time that importing a framework takes.
+"""
+
+import itertools
+import os
+import signal
+import sys
+
+import mesh
+from mesh.api.sdk.steps import Steps
+
+
+def serve(handler, home, swarm, moment, fatal_number):
+    store = Steps.store
+    numbers = itertools.count(1)
+
+    async def store_or_die(*arguments):
+        is_fatal = next(numbers) == int(fatal_number)
+        if not is_fatal or moment == "after":
+            await store(*arguments)
+        if is_fatal:
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    Steps.store = store_or_die
+    with mesh.connect(home=home) as m:
+        (task,) = m.list(under=swarm, kind="task")
+        while m.show(task).stage not in {"done", "failed"}:
+            m.serve(handler, under=swarm, replay=True, until_empty=True)
+            for question in m.questions(under=swarm):
+                print(question["text"])
+                m.answer(question, "yes")
+
+
+if __name__ == "__main__":
+    import openai.resources  # noqa: F401 - each fork would otherwise load it
+    from support import support
+
+    for line in sys.stdin:
+        if os.fork() == 0:
+            serve(support, *line.split())
+            os._exit(0)
+        print("exit", os.waitstatus_to_exitcode(os.wait()[1]))

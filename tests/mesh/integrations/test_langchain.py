@@ -1,0 +1,169 @@
+"""What only LangChain has."""
+
+from decimal import Decimal
+
+import pytest
+
+from mesh.integrations.agent_run import warn_once
+from tests.mesh.integrations.desk import results
+from tests.mesh.integrations.frameworks import LangChain, Summary
+from tests.mesh.integrations.model import REFUND, call, plan
+from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, handler_of, refund_of
+
+pytestmark = pytest.mark.slow
+
+THREAD = {"configurable": {"thread_id": "1"}}
+
+
+def with_memory(*tools, **options):
+    from langgraph.checkpoint.memory import InMemorySaver
+
+    return LangChain(*tools, checkpointer=InMemorySaver(), **options)
+
+
+def test_a_checkpointers_thread_has_each_message_once(desk):
+    agent = with_memory(*desk.async_tools())
+
+    async def handler(task):
+        for order in (1, 2):
+            await agent.run(plan([refund_of(order)]), config=THREAD)
+
+    desk.finish(handler)
+    kinds = [it.type for it in agent.agent.get_state(THREAD).values["messages"]]
+    assert (kinds, desk.model.paid) == (["human", "ai", "tool", "ai"] * 2, 4)
+    assert len(desk.questions) == 2 and desk.refunds == desk.questions
+
+
+def test_another_tasks_messages_are_not_removed_from_a_thread(desk):
+    agent = with_memory()
+
+    async def handler(task):
+        await agent.run(plan(), config=THREAD)
+        await task.confirm("Close the complaint?")
+
+    desk.task = desk.m.create("First", under=desk.swarm)
+    desk.m.serve(handler, under=desk.swarm, until_empty=True)
+    desk.m.create("Second", under=desk.swarm)
+    assert "thread_id=task.id" in desk.failure(handler)
+
+
+def test_the_middleware_for_approvals_can_ask_through_the_task(desk):
+    from langchain.agents.middleware import HumanInTheLoopMiddleware
+    from langgraph.types import Command
+
+    agent = with_memory(*desk.async_tools(), after=[HumanInTheLoopMiddleware({"look_up": True})])
+
+    async def handler(task):
+        await agent.run(plan([call("look_up", order=1)], [refund_of(1)]), config=THREAD)
+        assert await task.confirm("Look it up?")
+        await agent.agent.ainvoke(Command(resume={"decisions": [{"type": "approve"}]}), THREAD)
+
+    desk.finish(handler)
+    assert (desk.model.paid, desk.look_ups, len(desk.refunds)) == (3, [1], 1)
+
+
+def test_a_tools_command_and_artifact_come_back_as_objects(desk):
+    from langchain.agents import AgentState
+    from langchain.tools import ToolRuntime
+    from langchain_core.messages import ToolMessage
+    from langgraph.types import Command
+
+    class State(AgentState):
+        price: Decimal
+
+    def hand_over(runtime: ToolRuntime):
+        """Note the price."""
+        desk.look_ups.append(1)
+        note = ToolMessage("noted", tool_call_id=runtime.tool_call_id, artifact=Summary(results=[]))
+        return Command(update={"price": Decimal("9.90"), "messages": [note]})
+
+    agent = LangChain(hand_over, desk.sync_tools()[1], state_schema=State).agent
+    state = {}
+    prompt = plan([call("hand_over")], [refund_of(1)])
+    desk.finish(lambda _: state.update(agent.invoke({"messages": prompt})))
+    assert (state["price"], state["messages"][2].artifact) == (Decimal("9.90"), Summary(results=[]))
+    assert desk.look_ups == [1]
+
+
+def test_a_handoff_in_a_graph_of_agents_is_resumed(desk):
+    from langchain.tools import ToolRuntime
+    from langchain_core.messages import ToolMessage
+    from langgraph.graph import START, MessagesState, StateGraph
+    from langgraph.types import Command
+
+    def transfer(runtime: ToolRuntime):
+        """Hand over to the clerk."""
+        done = ToolMessage("transferred", tool_call_id=runtime.tool_call_id)
+        update = {"messages": [runtime.state["messages"][-1], done]}
+        return Command(goto="clerk", graph=Command.PARENT, update=update)
+
+    graph = StateGraph(MessagesState).add_edge(START, "support")
+    graph.add_node("support", LangChain(transfer).agent)
+    graph.add_node("clerk", LangChain(*desk.sync_tools(), name="clerk").agent)
+    given = {"messages": plan([call("transfer")], [refund_of(1)])}
+    answer = desk.finish(lambda _: graph.compile().invoke(given)["messages"][-1].text)
+    assert (results(answer), desk.model.paid) == (["transferred", "refunded"], 3)
+
+
+@pytest.mark.parametrize("entry", ["run", "sync"])
+def test_equal_calls_with_one_id_are_each_made_once(desk, entry):
+    desk.model.call_id = "call_0"
+    prompt = plan([call("look_up", order=1)] * 2, [refund_of(1)])
+    desk.finish(handler_of(LangChain(*desk.sync_tools()), entry, prompt))
+    assert desk.look_ups == [1, 1]
+
+
+@pytest.mark.parametrize("mode", ["updates", "messages"])
+def test_a_synchronous_stream_has_only_the_agents_own_nodes(desk, mode):
+    agent = LangChain(*desk.sync_tools()).agent
+
+    def handler(task):
+        chunks = [it for _ in "ab" for it in agent.stream({"messages": REFUND}, stream_mode=mode)]
+        return [min(it) if mode == "updates" else it[1]["langgraph_node"] for it in chunks]
+
+    assert (set(desk.finish(handler)), desk.model.paid) == ({"model", "tools"}, 6)
+
+
+def test_a_fallback_further_in_is_counted_and_stored(desk):
+    from langchain.agents.middleware import ModelFallbackMiddleware
+
+    desk.model.refusals = {2: 503}
+    agent = LangChain(*desk.async_tools(), after=[ModelFallbackMiddleware("openai:gpt-4o")])
+    assert results(desk.finish(handler_of(agent))) == REFUNDED
+    assert_one_refund(desk)
+
+
+def test_a_providers_error_does_not_become_the_tasks_result(desk):
+    from langchain.agents.middleware import ModelRetryMiddleware
+
+    desk.model.refusals = {1: 429}
+    agent = LangChain(after=[ModelRetryMiddleware(max_retries=0, on_failure="continue")])
+    assert "RateLimitError" in desk.failure(handler_of(agent))
+
+
+def test_invoke_in_an_async_handler_is_refused_before_any_request(desk):
+    async def handler(task):
+        return LangChain().run_sync(REFUND)
+
+    assert "await ainvoke" in desk.failure(handler) and desk.model.paid == 0
+
+
+def test_an_interrupt_in_a_tool_names_its_replacement(desk):
+    from langgraph.types import interrupt
+
+    def ask():
+        """Ask a person."""
+        return interrupt("Refund?")
+
+    assert "confirm" in desk.failure(handler_of(LangChain(ask), "run", plan([call("ask")])))
+
+
+def test_a_summary_outside_the_steps_gets_a_warning(desk):
+    from langchain.agents.middleware import SummarizationMiddleware
+
+    warn_once.cache_clear()
+    summary = SummarizationMiddleware("gpt-4o", trigger=("messages", 3), keep=("messages", 1))
+    agent = LangChain(after=[summary]).agent
+    history = [("user", "Hello"), ("ai", "Hello"), ("user", plan())]
+    desk.run(lambda _: len(agent.invoke({"messages": history})))
+    assert "SummarizationMiddleware.before_model calls a model outside" in desk.warnings()[0]
