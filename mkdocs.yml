@@ -18,6 +18,9 @@ theme:
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
 
+extra_css:
+  - site.css
+
 # The navigation follows docs/index.md: link a new page there.
 hooks:
   - tools/docs_navigation.py
