@@ -195,20 +195,38 @@ REASONS: Final = {
         "test_no_event_is_missed_or_duplicated_at_any_pace",
         "TooSlowError",
     ),
-    "a failed check is not run again": ("test_nights_with_one_fault", "world.Violation"),
+    "a failed check is not run again": (
+        "test_nights_with_one_fault",
+        "Violation: only a task's own fault uses an attempt",
+    ),
     "a task is blamed without a run on the target": (
         "test_nights_with_one_fault",
-        "world.Violation",
+        "Violation: only a task's own fault uses an attempt",
     ),
-    "any earlier pass authorizes a push": ("test_nights_with_one_fault", "world.Violation"),
+    "any earlier pass authorizes a push": (
+        "test_nights_with_one_fault",
+        "Violation: work that fails its check is not reviewed as passing",
+    ),
     "a lander does not look for its task on the target": (
         "test_nights_with_one_fault",
-        "world.Violation",
+        "Violation: a checked landing reads as checked",
     ),
-    "an obstacle is not reported": ("test_nights_with_one_fault", "world.Violation"),
-    "a machine's trouble uses attempts": ("test_nights_with_one_fault", "world.Violation"),
-    "a crash's lock files stay": ("test_nights_with_one_fault", "world.Violation"),
-    "a protected file lands without a person": ("test_nights_with_one_fault", "world.Violation"),
+    "an obstacle is not reported": (
+        "test_nights_with_one_fault",
+        "Violation: a delivery that is not landing shows why",
+    ),
+    "a machine's trouble uses attempts": (
+        "test_nights_with_one_fault",
+        "Violation: only a task's own fault uses an attempt",
+    ),
+    "a crash's lock files stay": (
+        "test_nights_with_one_fault",
+        "Violation: nothing is left behind: the branch",
+    ),
+    "a protected file lands without a person": (
+        "test_nights_with_one_fault",
+        "Violation: what needs a person's approval waits for it",
+    ),
     "jobs of one session take over the same task": (
         "test_swarms_keep",
         "each call of a handler is a recorded run",
