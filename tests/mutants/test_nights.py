@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 import pytest
+from attrs import evolve
 
 from tests.nights.night import Night
 from tests.nights.swarm import invariants
@@ -25,6 +26,14 @@ SWARM_KINDS = {
 }
 
 
+def with_a_costly_task(batch):
+    """Few seeds draw a task that is costly for long, beside cheap work and within its budget."""
+    plain = evolve(batch.inputs[0], quirk=None, has_retries=True)
+    costly = evolve(plain, name="x0", steps=(1,) * 30)
+    cheap = evolve(plain, name="x1", steps=(40,))
+    return evolve(batch, region="", limit=40, inputs=(costly, cheap))
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", KINDS)
@@ -42,6 +51,8 @@ def test_swarms_keep(name, tmp_path):
     invariant, kinds = SWARM_KINDS[name]
     for seed in range(20):
         night = SwarmNight(seed, tmp_path / str(seed), kinds)
+        if name == "cause":
+            night.batches = [with_a_costly_task(night.batches[0])]
         with suppress(Violation):
             night.run()
         assert not (night.violation or "").startswith(invariant), f"seed {seed}: {night.violation}"
