@@ -122,7 +122,7 @@ class _Twin(ClaimedTask):
         )
 
 
-class _TwinInThread(_Twin, BlockingTask):  # type: ignore[misc]
+class _TwinInThread(_Twin, BlockingTask):
     """An async handler's task, for a thread that the handler has started."""
 
 
