@@ -135,15 +135,16 @@ def has_task(agent: str) -> bool:
 
 
 @contextmanager
-def warning_of_changes(shared: object) -> Iterator[None]:
+def warning_of_changes(shared: object, tool: str) -> Iterator[None]:
     """Around a tool call: warn if the data in *shared*, which all tools of the run get, changes."""
     before, _ = digests_of(None, [shared], {}, salt="")
     yield
     after, _ = digests_of(None, [shared], {}, salt="")
     if after != before:
         warn_once(
-            f"a tool has changed its agent's {type(shared).__name__}, but a resumed run skips that "
-            "tool and lacks the change; let the tool return the data, or write it to your database"
+            f"tool {tool!r}, or one beside it, has changed its agent's {type(shared).__name__}. A "
+            "resumed run skips that tool and lacks the change, so let the tool return the data; "
+            "see: mesh help --page use-a-framework"
         )
 
 

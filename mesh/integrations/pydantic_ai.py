@@ -138,7 +138,7 @@ class _Backend(JournalCallableOperationBackend[None]):
         if isinstance(operation_id, ModelRequestId):
             return await run.step(request, body)
         if isinstance(operation_id, ToolsetCallToolId):
-            with warning_of_changes(context.deps):
+            with warning_of_changes(context.deps, params.name):
                 return await run.tool_step(_tool_name(context, params.name), body)
         place = _tool_name(context, context.tool_name) if context.tool_call_id else request
         return await run.step(f"{place}, {operation}", body)

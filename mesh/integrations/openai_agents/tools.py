@@ -111,7 +111,7 @@ class _Calls:
             with (
                 setting(PREPARED, inner),
                 setting(ACTIVE, None),
-                warning_of_changes(context.context),
+                warning_of_changes(context.context, context.tool_name),
             ):
                 output = await _invoke(self._in_step, context, arguments)
         finally:

@@ -1,11 +1,14 @@
 """What only the OpenAI Agents SDK has."""
 
 import asyncio
+import re
+from types import SimpleNamespace
 
 import pytest
 
 import mesh
 from mesh.integrations.agent_run import warn_once
+from tests.manual import page
 from tests.mesh.integrations.desk import results
 from tests.mesh.integrations.frameworks import OpenAiAgents, Summary
 from tests.mesh.integrations.model import REFUND, call, plan
@@ -116,6 +119,33 @@ def test_a_tool_that_changes_its_context_gets_a_warning(desk):
     warn_once.cache_clear()
     desk.run(lambda _: OpenAiAgents(note).run(plan([call("note")]), context=Summary(results=[])))
     assert "has changed its agent's Summary" in desk.warnings()[0]
+
+
+def test_the_guides_hooks_give_each_run_the_same_context(desk):
+    from agents import handoff
+
+    recipes = {"mesh": mesh}
+    text = page("guides/use-a-framework.md").partition("## Get the same prompt")[2]
+    exec("\n".join(re.findall(r"(?ms)^```python\n(.*?)^```", text)), recipes)
+    contexts = []
+
+    def update_seat() -> str:
+        """Book a seat."""
+        desk.look_ups.append(1)
+        return "7A"
+
+    clerk = OpenAiAgents(update_seat, desk.async_tools()[1], name="clerk").agent
+    triage = OpenAiAgents(handoffs=[handoff(clerk, on_handoff=recipes["on_handoff"])])
+    prompt = plan([call("transfer_to_clerk")], [call("update_seat")], [refund_of(1)])
+
+    async def handler(task):
+        contexts.append(SimpleNamespace())
+        await triage.run(prompt, context=contexts[-1], hooks=recipes["KeepSeat"]())
+
+    warn_once.cache_clear()
+    desk.finish(handler)
+    first, resumed = contexts
+    assert (resumed.flight, resumed.seat, desk.look_ups) == (first.flight, "7A", [1])
 
 
 @pytest.mark.parametrize("feature", ["session", "needs_approval", "output_type", "ShellTool"])
