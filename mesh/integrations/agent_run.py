@@ -26,7 +26,7 @@ import anyio
 
 from crdt.classes import frozen
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
-from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported, log_warning
+from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import with_causes
 from mesh.api.sdk.step_digests import digests_of
 from mesh.api.sdk.steps import SIBLINGS_S_MAX
@@ -72,7 +72,7 @@ class AgentRun:
         try:
             with self._running_a_tool():
                 return await self.step(name, work)
-        except Exception:
+        except (Exception, Halted):
             # The framework would cancel them, perhaps between a payment and its record.
             with anyio.move_on_after(SIBLINGS_S_MAX):
                 while self.label in _running_tools:  # noqa: ASYNC110 - rare

@@ -28,8 +28,8 @@ from mesh.core.errors import Conflict
 from mesh.core.workers import ClaimState
 from mesh.operations.arguments import ITEMS_MAX
 
-#: How long a question from a thread without the handler's context waits for the running steps. One
-#: of them may be waiting for that thread, and would never finish. A guess.
+#: How long a question waits for the running steps, if its thread lacks the handler's context or is
+#: an executor's. One of them may be waiting for that thread, and would never finish. A guess.
 UNKNOWN_THREAD_WAIT_S: Final = 30.0
 
 
@@ -121,7 +121,12 @@ class Questions:
 
     def plain_question(self) -> Scope:
         """Return the scope of a `task.ask` that is no step. This may be called in any thread."""
-        return Scope(self._run.scope.innermost(), has_context=CURRENT.get() is self._run)
+        parent = self._run.scope.innermost()
+        return Scope(
+            parent,
+            has_context=CURRENT.get() is self._run,
+            is_in_executor=parent.is_caller_in_executor(),
+        )
 
     async def answer_to_text(self, scope: Scope, text: str) -> str:
         """Return the answer that *text* has had on this task. Otherwise ask, and stop the run."""
@@ -136,7 +141,9 @@ class Questions:
                 return str(question["answer"]["text"])
         traffic = self._steps.traffic
         try:
-            async with traffic.turn_of_question(scope, math.inf if scope.has_context else 0):
+            async with traffic.turn_of_question(
+                scope, _wait_s_max(scope) if scope.has_context else 0
+            ):
                 run.raise_if_stopped()
                 await run.link.repeated("ask", node=run.id, text=text)
                 self._note_asked()
@@ -154,7 +161,7 @@ class Questions:
 
 
 def _wait_s_max(scope: Scope) -> float:
-    return math.inf if scope.has_context else UNKNOWN_THREAD_WAIT_S
+    return math.inf if scope.has_context and not scope.is_in_executor else UNKNOWN_THREAD_WAIT_S
 
 
 def _has_answer_in_words(question: dict[str, Any]) -> bool:

@@ -17,7 +17,7 @@ from contextvars import ContextVar
 from typing import Final
 
 from crdt.classes import define, field
-from mesh.api.sdk.step_branches import Moment, enter_step, moment_of_call
+from mesh.api.sdk.step_branches import Moment, enter_step, moment_of_call, task_or_thread
 from mesh.api.sdk.step_digests import Fingerprint
 
 QUESTION_KINDS: Final = frozenset({"confirm", "ask"})
@@ -39,6 +39,7 @@ class Scope:
         arguments: The digest of its explicit arguments; empty if none of them is data.
         handled: The exception that its caller was handling, in an `except` or `finally`.
         has_context: Its caller had the handler's context variables, which a pool's thread lacks.
+        is_in_executor: Its caller is a thread to which an async step has handed its work.
         is_doubtful: Another run could give this call's number to another call.
         era: Set for a `task.map` while it creates its children.
         error: What its function has raised, or the cancellation that has ended it.
@@ -58,6 +59,7 @@ class Scope:
     fingerprint: Fingerprint = field(factory=Fingerprint)
     handled: BaseException | None = None
     has_context: bool = False
+    is_in_executor: bool = False
     is_doubtful: bool = False
     began_s: float = 0.0
     era: str | None = None
@@ -84,10 +86,17 @@ class Scope:
                 kind=kind,
                 given_name=name,
                 moment=moment_of_call(),
+                is_in_executor=self.is_caller_in_executor(),
                 previous=self._latest.get((kind, name)),
             )
             self._latest[kind, name] = scope
         return scope
+
+    def is_caller_in_executor(self) -> bool:
+        """Whether the caller is a thread, although this step or one around it is async."""
+        owners = (it.moment.branch.owner for it in self.lineage() if it.moment is not None)
+        is_in_async_step = not all(isinstance(owner, threading.Thread) for owner in owners)
+        return is_in_async_step and isinstance(task_or_thread(), threading.Thread)
 
     @property
     def called_at(self) -> Moment:

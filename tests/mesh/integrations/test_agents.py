@@ -4,9 +4,11 @@ import asyncio
 import re
 from concurrent.futures import ThreadPoolExecutor
 
+import anyio.to_thread
 import pytest
 
 import mesh
+from mesh.api.sdk import step_questions
 from mesh.integrations.agent_run import warn_once
 from tests.mesh.integrations.desk import cost_of, results
 from tests.mesh.integrations.frameworks import LangChain, OpenAiAgents, Summary
@@ -226,6 +228,20 @@ def test_a_tool_that_fails_cuts_off_no_payment_beside_it(framework, desk):
     handler = handler_of(framework(pay, notify), "run", plan([call("pay"), call("notify")]))
     assert desk.failure(handler) == "the mail server is down"
     assert (results(desk.finish(handler)), desk.refunds) == (["paid", "sent"], ["paid"])
+
+
+def test_questions_that_fill_the_executor_do_not_wait_for_ever(framework, desk, monkeypatch):
+    monkeypatch.setattr(step_questions, "UNKNOWN_THREAD_WAIT_S", 1)
+    agent = framework(*desk.sync_tools())
+
+    async def handler(task):
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(2))
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 2
+        await agent.run(plan([*map(refund_of, (1, 2, 3)), call("look_up", order=4)]))
+
+    desk.finish(handler)
+    assert (desk.model.paid, desk.look_ups, len(desk.questions)) == (2, [4], 3)
+    assert sorted(desk.refunds) == sorted(desk.questions)
 
 
 def test_sub_agents_in_parallel_repeat_nothing(framework, desk):
