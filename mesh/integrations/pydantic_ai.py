@@ -8,6 +8,7 @@ names the operations, runs them as steps, and records the cost of each response.
 from __future__ import annotations
 
 import copy
+import threading
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import replace
@@ -30,6 +31,7 @@ from pydantic_ai.durable_exec import (
     ToolsetCallToolId,
 )
 from pydantic_ai.messages import ModelResponse
+from pydantic_ai.models import Model
 
 from mesh.api.sdk.current import current_task
 from mesh.api.sdk.errors import Fail
@@ -42,6 +44,7 @@ from mesh.integrations.agent_run import (
     request_name,
     setting,
     tool_name,
+    warn_once,
     warning_of_changes,
 )
 
@@ -75,6 +78,7 @@ class MeshDurability(BaseDurabilityCapability[Any]):
         serialization_failure=_unstorable,
         unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
     )
+    _first_thread: threading.Thread | None = None
 
     @property
     def in_durable_context(self) -> bool:
@@ -94,9 +98,20 @@ class MeshDurability(BaseDurabilityCapability[Any]):
     ) -> AgentRunResult[Any]:
         if not has_task(self.name):
             return await handler()
+        self._warn_of_shared_client()
         run = await AgentRun.begin(self.name, ctx.prompt)
         with setting(_RUN, (self.name, run)):
             return await super().wrap_run(ctx, handler=handler)
+
+    def _warn_of_shared_client(self) -> None:
+        self._first_thread = self._first_thread or threading.current_thread()
+        has_model_object = self.agent is not None and isinstance(self.agent.model, Model)
+        if has_model_object and self._first_thread is not threading.current_thread():
+            warn_once(
+                f"agent {self.name!r} uses one model object in several threads, where its HTTP "
+                "client can lose replies that were paid for; await agent.run in an async handler, "
+                "or give the model by its name"
+            )
 
 
 class _Parameters:

@@ -9,6 +9,7 @@ offers. Outside a run of `MeshRunner`, those wrappers only pass their calls on.
 | Module | Job |
 | --- | --- |
 | `runner` | The entry points, and the hooks in the configuration |
+| `shared_loop` | The event loop of `run_sync` |
 | `turns` | The run and the request that the calling code belongs to |
 | `models` | Requests as steps, also streamed ones |
 | `tools` | Tool calls as steps, and the tools that are refused |

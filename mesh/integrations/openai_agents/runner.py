@@ -22,9 +22,11 @@ from agents import (
 from agents.run import CallModelData, ModelInputData
 
 from crdt.classes import frozen
+from mesh.api.sdk.current import can_block, current_task
 from mesh.api.sdk.errors import Fail
 from mesh.integrations.agent_run import AgentRun, has_task, setting
 from mesh.integrations.openai_agents.models import wrap_model
+from mesh.integrations.openai_agents.shared_loop import run_in_shared_loop
 from mesh.integrations.openai_agents.tools import check_agent
 from mesh.integrations.openai_agents.turns import ACTIVE, PREPARED, Turns
 
@@ -48,22 +50,17 @@ class MeshRunner:
         with _prepared(starting_agent, input, options) as (turns, provider):
             # In the caller's own async task, the step can tell whether runs are parallel.
             turns.run = await AgentRun.begin(starting_agent.name, _prompt(input))
-            try:
-                return await Runner.run(starting_agent, input, **options)
-            finally:
-                await provider.aclose()
+            return await _run(starting_agent, input, options, provider)
 
     @classmethod
     def run_sync(cls, starting_agent: Agent[Any], input: Any, **options: Any) -> RunResult:  # noqa: A002 - likewise
         if not has_task(starting_agent.name):
             return Runner.run_sync(starting_agent, input, **options)
+        if not can_block(current_task()):
+            raise Fail("async code has called MeshRunner.run_sync; await MeshRunner.run")
         with _prepared(starting_agent, input, options) as (turns, provider):
-            try:
-                return Runner.run_sync(starting_agent, input, **options)
-            finally:
-                if turns.run is not None:
-                    # The SDK has left its event loop open, as the default one of this thread.
-                    asyncio.get_event_loop().run_until_complete(provider.aclose())
+            turns.run = AgentRun.begin_blocking(starting_agent.name, _prompt(input))
+            return run_in_shared_loop(_run(starting_agent, input, options, provider))
 
     @classmethod
     def run_streamed(
@@ -80,6 +77,15 @@ class MeshRunner:
         assert result.run_loop_task is not None
         result.run_loop_task.add_done_callback(lambda _: _close_soon(provider))
         return result
+
+
+async def _run(
+    agent: Agent[Any], given: Any, options: dict[str, Any], provider: _Provider
+) -> RunResult:
+    try:
+        return await Runner.run(agent, given, **options)
+    finally:
+        await provider.aclose()
 
 
 @contextmanager

@@ -39,6 +39,7 @@ class Model:
     Attributes:
         refusals: The HTTP statuses for requests, by their numbers. Refused ones cost nothing.
         call_id: The id of every tool call, as some providers give; None for unique ones.
+        keeps_alive: Clients may use a connection again, and leave it open after the test.
     """
 
     def __init__(self):
@@ -47,6 +48,7 @@ class Model:
         self.received = 0
         self.refusals = {}
         self.call_id = None
+        self.keeps_alive = False
         self.lock = threading.Lock()
 
     @property
@@ -187,6 +189,8 @@ def serving_model():
     model = Model()
 
     class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
         def do_POST(self):
             request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             with model.lock:
@@ -199,6 +203,8 @@ def serving_model():
                 self.send_header("Content-Type", kind)
                 # Both clients obey this header, so that a refusal reaches the framework at once.
                 self.send_header("x-should-retry", "false")
+                self.send_header("Content-Length", len(body.encode()))
+                self.send_header("Connection", "keep-alive" if model.keeps_alive else "close")
                 self.end_headers()
                 self.wfile.write(body.encode())
 

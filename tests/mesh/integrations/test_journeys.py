@@ -12,6 +12,7 @@ import mesh
 from mesh.testing import Cluster
 from tests.cli.machine import ROOT
 from tests.mesh.integrations.desk import Desk, cost_of, results
+from tests.mesh.integrations.model import call, plan
 from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, handler_of
 from tests.released.mixed import mixed_mesh
 from tests.transcripts import follow
@@ -84,6 +85,30 @@ def test_another_machine_finishes_after_a_kill_at_each_step(work, model, moment)
             cluster.restart("a")
             cluster.converge()
             assert cost_of(m, swarm) == pytest.approx(model.bill.usd - usd, rel=0.01), step
+
+
+SYNCHRONOUS_JOBS = """
+import sys, mesh
+from tests.mesh.integrations.frameworks import FRAMEWORKS
+
+def look_up(order: int):
+    "Look an order up."
+
+agent = FRAMEWORKS[sys.argv[1]](look_up)
+with mesh.connect(home=sys.argv[2]) as m:
+    m.serve(lambda task: agent.run_sync(task.input), under=sys.argv[3], jobs=6, until_empty=True)
+"""
+
+
+@pytest.mark.slow
+def test_synchronous_jobs_share_a_clients_open_connections(framework, model, m, node_home):
+    model.keeps_alive = True
+    swarm = m.create("Support", kind="swarm")
+    prompt = plan([call("look_up", order=1)], [call("look_up", order=2)])
+    tasks = [m.create(f"Complaint {n}", under=swarm, retries=0, input=prompt) for n in range(12)]
+    argv = [sys.executable, "-c", SYNCHRONOUS_JOBS, framework.package, node_home, swarm.id]
+    subprocess.run(argv, cwd=ROOT, check=True)
+    assert ({m.show(task).stage for task in tasks}, model.paid) == ({"done"}, 36)
 
 
 @pytest.mark.slow
