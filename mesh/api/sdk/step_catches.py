@@ -107,7 +107,8 @@ class Catches:
         is_same_clean_up = is_clean_up and current["handles"] in {None, stored["handles"]}
         is_other_call = stored["digest"] != current["digest"] and not is_same_clean_up
         is_early_question = "after" in stored and stored["after"] not in self._reached
-        if is_other_call or is_early_question:
+        is_other_function = stored["functions"] != current["functions"]
+        if is_other_call or is_other_function or is_early_question:
             self._checks.note_shifted(call)
 
     def _refuse_after_caught_end(self, call: Scope) -> None:
@@ -273,7 +274,11 @@ class Catches:
         if call.handled is not None:
             failed = self._by_error.get(id(call.handled))
             handles = failed.call.key if failed else ""
-        return {"digest": call.arguments or call.fingerprint.digest, "handles": handles}
+        return {
+            "digest": call.arguments or call.fingerprint.digest,
+            "functions": call.fingerprint.functions,
+            "handles": handles,
+        }
 
 
 def _identity(call: Scope) -> tuple[Scope | None, str, Fingerprint]:

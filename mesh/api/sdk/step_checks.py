@@ -202,8 +202,8 @@ class Checks:
             self.refuse(
                 Fail(
                     f"step {call.name!r} was called after an error in an earlier run, and seems to "
-                    "be for another item now; put the item into its name or text, and pass it as "
-                    f"an argument; {_START_AFRESH}"
+                    "be for another item or action now; put both into its name or text, and pass "
+                    f"the item as an argument; {_START_AFRESH}"
                 )
             )
 

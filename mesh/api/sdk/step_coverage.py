@@ -15,7 +15,7 @@ from collections import defaultdict
 from mesh.api.sdk.step_checks import Checks
 from mesh.api.sdk.step_line import Line
 from mesh.api.sdk.step_scopes import Scope
-from mesh.core.step_keys import RUN_KEY
+from mesh.core.step_keys import RUN_KEY, is_beginning, step_key_of
 
 
 class Coverage:
@@ -79,5 +79,13 @@ class Coverage:
         if not self._checks.policy.replay:
             return
         for key, name in self._line.members.get(scope.key or RUN_KEY, {}).items():
-            if key not in self._called:
+            if self._is_missed(key):
                 self._checks.note_missed(name)
+
+    def _is_missed(self, key: str) -> bool:
+        """An unfinished step counts only if a step inside it is stored."""
+        if not is_beginning(key):
+            return key not in self._called
+        unfinished = step_key_of(key)
+        inner = self._line.members.get(unfinished, {})
+        return unfinished not in self._called and any(map(self._is_missed, inner))

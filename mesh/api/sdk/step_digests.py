@@ -41,11 +41,13 @@ class Fingerprint:
         digest: Covers the data, and is the same in any process.
         identities: The ids of all other objects, which mean something only within one run.
         objects: Those objects, so that no other gets their ids.
+        functions: Covers the names of the function, and of those among its arguments.
     """
 
     digest: str = ""
     identities: tuple[int, ...] = ()
     objects: tuple[object, ...] = field(default=(), eq=False)
+    functions: str = field(default="", eq=False)
 
 
 def digests_of(
@@ -66,7 +68,8 @@ def digests_of(
         args = (*function.args, *args)
         kwargs = {**function.keywords, **kwargs}
         function = function.func
-    for place, value in _by_place(args, kwargs):
+    arguments = _by_place(args, kwargs)
+    for place, value in arguments:
         objects_before = len(reader.objects)
         text = reader.read(value, _ARGUMENT_MEMBERS_MAX)
         everything.append(f"{place}={text}")
@@ -78,8 +81,23 @@ def digests_of(
     if function is not None:
         everything.append(reader.read_function(function))
     identities = tuple(map(id, reader.objects))
-    fingerprint = Fingerprint(_digest([salt, *everything]), identities, tuple(reader.objects))
+    given = (function, *(value for _, value in arguments))
+    functions = _digest([salt, *map(_name_of_function, filter(callable, given))])
+    digest = _digest([salt, *everything])
+    fingerprint = Fingerprint(digest, identities, tuple(reader.objects), functions)
     return _digest([salt, *data]) if data else "", fingerprint
+
+
+def _name_of_function(function: object) -> str:
+    """A lambda has no name of its own, so it is known by the names and texts that it uses."""
+    if isinstance(function, partial):
+        return _name_of_function(function.func)
+    if isinstance(function, FunctionType) and function.__name__ == "<lambda>":
+        code = function.__code__
+        texts = [it for it in code.co_consts if isinstance(it, str)]
+        return " ".join([*code.co_names, *code.co_freevars, *texts])
+    is_named = isinstance(function, FunctionType | MethodType | BuiltinMethodType | type)
+    return str(getattr(function if is_named else type(function), "__qualname__", ""))
 
 
 def _by_place(args: Iterable[Any], kwargs: Mapping[str, Any]) -> list[tuple[int | str, Any]]:

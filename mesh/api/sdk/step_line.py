@@ -21,10 +21,12 @@ class Follower(TypedDict):
 
     `handles` is set for a call in an `except` or `finally`. It is the key of the step whose error
     was being handled, or "" for any other exception. A question has no arguments to show its item,
-    so `after` has the key of the stored step that has led to it.
+    so `after` has the key of the stored step that has led to it. `functions` tells a clean-up from
+    another call for the same item.
     """
 
     digest: str
+    functions: str
     handles: str | None
     after: NotRequired[str]
 
@@ -76,7 +78,8 @@ class Line:
         characters: The size of those results.
         arguments: The digest of each step's arguments, if it has one; for an answer, its ticket.
         begun: The same for the steps whose inner steps are stored.
-        members: The names of the stored steps by their keys, for the step around them.
+        members: The names of the stored steps by their keys, for the step around them. An
+            unfinished step is there under the key of its beginning.
         doubtful: The steps that were stored by a call whose number is in doubt.
         errors: The notes that earlier runs have left, by their steps' keys.
         tickets: The random value of each question, by its step's key.

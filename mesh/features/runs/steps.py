@@ -41,7 +41,7 @@ class Loaded(TypedDict):
         results: Each step's result as JSON, by its key.
         notes: The same for the line's notes, of which the last with each key counts.
         arguments: The digests of the steps that have one.
-        members: The keys and names of the steps within each step, or within the run.
+        members: The keys and names of the records within each step, or within the run.
         doubtful: The steps whose keys another run could have given to other calls.
         recovered: The steps whose result is newer than their error.
         older_members: The connected members whose workers know nothing of notes.
@@ -84,7 +84,7 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
     line = continued_line(replica, task, confirmation_steps(replica, task))
     steps = [it for it in line.steps if not step_keys.is_note(it.key)]
     members: dict[str, dict[str, str]] = {}
-    for step in steps:
+    for step in line.steps:
         if step.within:
             members.setdefault(step.within, {})[step.key] = step.name
     hellos = context.node.hellos().values()

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import operator
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -453,6 +454,52 @@ def test_a_list_may_shrink_after_retries_that_fail_as_before(m, task, approve, l
     approve(handler, replay=True)
     assert stages(m, [task]) == [stage]
     assert provider.ledger() == (["refund B", "refund C"] if stage == "done" else ["refund B"])
+
+
+@pytest.mark.parametrize("form", ["function", "lambda", "argument"])
+def test_a_clean_up_gives_its_result_to_no_other_call_for_its_item(m, task, form):
+    def ticket(order):
+        return 4711
+
+    def fee(order):
+        return 5
+
+    clean_up, later = {
+        "function": [(ticket, "A"), (fee, "A")],
+        "lambda": [(lambda: ticket("A"),), (lambda: fee("A"),)],
+        "argument": [(operator.call, ticket, "A"), (operator.call, fee, "A")],
+    }[form]
+
+    def handler(task):
+        try:
+            task.step("api", provider.pay, "A")
+        except ConnectionError:
+            task.step("api", *clean_up)
+            raise
+        return task.step("api", *later)
+
+    provider = Provider("A")
+    serve(m, handler, task, replay=True)
+    m.redrive(task)
+    serve(m, handler, task, replay=True)
+    assert "another item or action" in failure(m, task)
+
+
+@pytest.mark.parametrize("has_paid", [False, True])
+def test_a_run_that_leaves_an_unfinished_step_is_flagged_if_that_has_paid(
+    m, task, approve, has_paid
+):
+    def handler(task):
+        def batch():
+            if has_paid:
+                task.step("refund", provider.pay, "A")
+            return task.attempt > 1 or task.confirm("Go on?")
+
+        task.step(f"batch {task.attempt}", lambda: task.step("inner", batch))
+
+    provider = Provider()
+    approve(handler, replay=True)
+    assert (stages(m, [task]), flags(m, task)) == (["done"], ["steps_mixed"] * has_paid)
 
 
 @pytest.mark.parametrize("is_nested", [False, True])
