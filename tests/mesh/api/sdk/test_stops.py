@@ -504,7 +504,9 @@ def leave(code, number, frame):
     sys.exit(code)
 async def compute():
     print("started", flush=True)
-    time.sleep(600)
+    # Python handles a signal that arrives just before a sleep only when that sleep has ended.
+    while True:
+        time.sleep(0.05)
 async def handler(task):
     if task.title == "0":
         sys.exit(3)
