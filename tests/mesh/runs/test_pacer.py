@@ -196,6 +196,18 @@ def test_a_loop_spares_tasks_for_as_long_as_that_can_help(patience_s, outlook, s
     assert spared == list(range(120, spared_until_s, 60))
 
 
+@pytest.mark.parametrize(("patience_s", "is_waited_out"), [(None, False), (600, True)])
+def test_tasks_that_arrive_a_few_at_a_time_outlast_an_outage_only_with_patience(
+    patience_s, is_waited_out
+):
+    pacer = new_pacer(patience_s)
+    spared = []
+    for task in range(40):
+        outlook = Outlook(others=Others.NONE, open=task + 1, untried=1)
+        spared.append(is_spared(pacer, task, task, LIMITED, outlook))
+    assert spared == [False] * 2 + [is_waited_out] * 38
+
+
 def test_a_success_gives_the_next_outage_its_ten_minutes():
     pacer = new_pacer()
     for began_s in (0, 1_000):
