@@ -67,7 +67,7 @@ def linked_project() -> str | None:
 
 def is_set_up() -> bool:
     """Whether `mesh setup` has prepared the current clone."""
-    from mesh.worker.git.project_values import STATE_FILE  # noqa: PLC0415 - rarely needed
+    from mesh.worker.git.clones.project_values import STATE_FILE  # noqa: PLC0415 - rarely needed
 
     return bool(_shared_line(STATE_FILE))
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from mesh.core.errors import MeshError, NotFound
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 
 #: The merges after a commit that are tried. The one that landed it is nearly always the first.
 _MERGES_MAX: Final = 20

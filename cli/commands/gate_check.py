@@ -13,8 +13,8 @@ from cli.worker.sandbox_options import SandboxOptions
 from mesh.core.errors import MeshError, Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.gates import run_gates
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.transports import fetch_delivery
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.transports import fetch_delivery
 from mesh.worker.plain import LATER
 
 if TYPE_CHECKING:

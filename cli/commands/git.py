@@ -25,9 +25,9 @@ from cli.output.render import short
 from cli.parsing.options import command
 from mesh.core.errors import LocalError, MeshError, PlanViolation, Precondition
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.git import hooks
-from mesh.worker.git.process import Git
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones import hooks
+from mesh.worker.git.clones.process import Git
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.process import REDIRECTING
 from mesh.worker.shell import mask

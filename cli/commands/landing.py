@@ -29,11 +29,11 @@ from mesh.core.errors import (
     UsageError,
 )
 from mesh.worker.connection import Connection
-from mesh.worker.git.bundles import BundleRemote
-from mesh.worker.git.evidence import PATCH_OPTIONS
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.remote import VIA_MESH
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.branches.evidence import PATCH_OPTIONS
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.bundles import BundleRemote
+from mesh.worker.git.remotes.remote import VIA_MESH
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.role import RoleHolder

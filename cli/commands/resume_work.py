@@ -10,7 +10,7 @@ from cli.client.invoke import execute
 from cli.output.render import one_line
 from mesh.core.errors import MeshError
 from mesh.features.coding_agents.briefing import text_of
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 
 if TYPE_CHECKING:
     from cli.app import App

@@ -32,7 +32,7 @@ from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.take_over import checked_out, find_confined
 from mesh.worker.clock import SYSTEM
 from mesh.worker.confinement import Resident, Seat
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.process import REDIRECTING
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.setup import confining, open_sandbox

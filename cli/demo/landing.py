@@ -16,7 +16,7 @@ from attrs import define, field
 from cli.demo import scripted_agent as agent
 from cli.demo.machines import STEP_TIMEOUT_S, DemoFailed, Machine, heading, wait, wait_until_equal
 from cli.output.tasks import subtask_lines
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 
 _CHECK: Final = "./check"
 _LANDING: Final = ("main", "--via", "mesh", "--check", _CHECK)

@@ -29,7 +29,7 @@ from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.confinement import is_confined
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.attempts.workspace import GitWorkspace
 from mesh.worker.programs import find_program
 from mesh.worker.project.setting import Group
 from mesh.worker.protocols import Workspace

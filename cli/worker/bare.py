@@ -11,8 +11,8 @@ from cli.worker.setting_options import clone_settings
 from mesh.core.errors import Conflict, Denied, MeshError
 from mesh.runs.breaker import Breaker
 from mesh.worker.connection import Connection
-from mesh.worker.git import preflight
-from mesh.worker.git.bundles import BundleRemote
+from mesh.worker.git.remotes import preflight
+from mesh.worker.git.remotes.bundles import BundleRemote
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.role import RoleHolder
 from mesh.worker.protocols import Workspace

@@ -14,10 +14,10 @@ from cli.worker.agent_options import stall_seconds
 from cli.worker.setting_options import clone_settings
 from mesh.core.errors import MeshError
 from mesh.worker.connection import Connection
-from mesh.worker.git.remote import DEFAULT_REMOTE
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.transports import open_remote
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.attempts.workspace import GitWorkspace
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.remote import DEFAULT_REMOTE
+from mesh.worker.git.remotes.transports import open_remote
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.project.clone import CloneSettings
 from mesh.worker.project.follower import Follower

@@ -10,7 +10,7 @@ from click.core import ParameterSource
 from cli.client.repository import linked_project
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.worker.connection import Connection
-from mesh.worker.git.remote import VIA_MESH
+from mesh.worker.git.remotes.remote import VIA_MESH
 from mesh.worker.landing.lander import Lander
 from mesh.worker.project import validation
 

@@ -19,8 +19,9 @@ from mesh.core.errors import MeshError
 from mesh.worker import confinement
 from mesh.worker.awake import kept_awake
 from mesh.worker.connection import Connection
-from mesh.worker.git import copies, preflight
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.attempts.workspace import GitWorkspace
+from mesh.worker.git.remotes import preflight
+from mesh.worker.git.worktrees import copies
 from mesh.worker.landing.lander import Lander
 from mesh.worker.project.file import PATH
 from mesh.worker.runner import Worker

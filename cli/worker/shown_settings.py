@@ -11,7 +11,7 @@ from attrs import evolve
 from cli.app import App
 from cli.worker.setting_options import clone_settings
 from mesh.core.errors import MeshError
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.acceptance import Accepted, target_tip
 from mesh.worker.project.changes import examine
 from mesh.worker.project.clone import CloneSettings, Resolved, Source

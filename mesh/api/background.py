@@ -42,7 +42,8 @@ def services(
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
     from mesh.features.runs import claim_reaper, metering  # noqa: PLC0415
-    from mesh.features.tasks import delegation, reconciler  # noqa: PLC0415
+    from mesh.features.tasks.claiming import delegation  # noqa: PLC0415
+    from mesh.features.tasks.finishing import reconciler  # noqa: PLC0415
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
     def setting(name: str, default: Any = "") -> Any:

@@ -10,7 +10,7 @@ import trio
 
 from mesh.features.index.service import index_of
 from mesh.features.runs.claim_reaper import release_dead_claims
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS

@@ -10,10 +10,10 @@ from typing import Any
 
 from mesh.core.errors import LocalError, Precondition, Unavailable
 from mesh.worker.code_metrics import failure, findings, is_measured
-from mesh.worker.git.change import Change
-from mesh.worker.git.preparation import prepare, throwaway, try_start
-from mesh.worker.git.process import Git, is_commit_id
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.branches.change import Change
+from mesh.worker.git.clones.process import Git, is_commit_id
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.preparation import prepare, throwaway, try_start
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.shell import Shell
 

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from mesh.features.runs.claim_status import WorkerStatus
     from mesh.features.runs.metering import Allowance
     from mesh.features.runs.worker_queue import WorkerClaim
-    from mesh.features.tasks.ready import BacklogCounts
-    from mesh.features.tasks.steering import Instructions
+    from mesh.features.tasks.claiming.ready import BacklogCounts
+    from mesh.features.tasks.steering.steering import Instructions
     from mesh.worknode.names import WorknodeRef
 
 Args = Mapping[str, Any]

@@ -22,7 +22,7 @@ from mesh.worker.protocols import Assignment
 
 if TYPE_CHECKING:
     from mesh.features.agents.claim_views import WorkView
-    from mesh.features.tasks.steering import Instructions, NewCorrection
+    from mesh.features.tasks.steering.steering import Instructions, NewCorrection
 
 #: Further turns in one attempt, so that a stream of comments cannot keep it from ending.
 TURNS_MAX: Final = 3

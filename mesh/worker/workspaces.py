@@ -1,4 +1,4 @@
-"""The default workspace: the current folder. `git.workspace` has the one for worktrees."""
+"""The default workspace: the current folder. `git.attempts` has the one for worktrees."""
 
 from __future__ import annotations
 

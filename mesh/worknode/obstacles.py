@@ -1,7 +1,7 @@
 """
 Why a task cannot be started: typed reasons, and the rules that replica and solo mode share.
 
-The backlog adds what follows from other items, and `mesh.features.tasks.eligibility` what
+The backlog adds what follows from other items, and `mesh.features.tasks.claiming.eligibility` what
 depends on the caller.
 """
 

@@ -17,9 +17,9 @@ from unittest.mock import patch
 
 from cli.commands.clone_setup.checking import check_worktree, confined, git_settings
 from mesh.storage.home import Home
-from mesh.worker.git.environments import Environment, Use
-from mesh.worker.git.preparation import prepare, throwaway
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.environments import Environment, Use
+from mesh.worker.git.worktrees.preparation import prepare, throwaway
 from mesh.worker.landing.lander import Lander
 from mesh.worker.project.clone import CloneSettings
 

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from mesh import Pruned, connect
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from tests.cli.coding_agents.test_mcp_stdio import lines
 from tests.cli.commands.test_clone_setup import PUSH, _isolated, set_up, shop, work
 from tests.cli.commands.test_ui import call

@@ -4,7 +4,7 @@ import pytest
 
 from cli.group import COMMANDS
 from cli.parsing.suggestions import no_command
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 from tests.cli.machine import Machine
 
 pytestmark = pytest.mark.integration

@@ -12,7 +12,7 @@ import pytest
 
 from cli.main import main
 from mesh.core.decoding import decode_typed
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.acceptance import accept
 from tests.mesh.node.test_node import founded
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh

@@ -5,7 +5,7 @@ import pytest
 
 from cli.worker.setting_options import setting_option
 from mesh.core.errors import UsageError
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.acceptance import accept
 from tests.mesh.worker.git.projects import sh
 

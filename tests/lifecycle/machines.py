@@ -10,7 +10,7 @@ from capability.bodies import CAVEAT_FIELDS
 from capability.keys import SeedSigner
 from capability.pruning import Order, Pruning
 from mesh.features.pruning.plan import plan
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.gossip.catch_up import CatchUps
 from mesh.node.node import Node
 from mesh.operations.context import Context

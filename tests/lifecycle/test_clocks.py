@@ -4,8 +4,8 @@ import pytest
 
 from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.landing.corrections import missed_rejections
-from mesh.features.tasks.breakdown import planning_of
-from mesh.features.tasks.judgement import judgement_of
+from mesh.features.tasks.goals.breakdown import planning_of
+from mesh.features.tasks.goals.judgement import judgement_of
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.facts import Fact
 from mesh.worknode.lifecycle.writer import HistoryWriter

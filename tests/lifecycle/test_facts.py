@@ -8,7 +8,7 @@ from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK
 from mesh.core.writes import Append
 from mesh.features.landing.revert_records import merges_of
 from mesh.features.reporting.outcomes import outcome_of
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.operations.context import Context
 from mesh.worknode.lifecycle.encoding import HISTORY, Kind, encode_fact
 from mesh.worknode.lifecycle.history import History

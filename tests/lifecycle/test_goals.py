@@ -6,7 +6,7 @@ import pytest
 
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_breakdown import propose, stages, subtask
 from tests.mesh.features.tasks.test_judgement import fail, plan

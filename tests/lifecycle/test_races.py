@@ -2,7 +2,8 @@
 
 import pytest
 
-from mesh.features.tasks import reconciler, rival_plans
+from mesh.features.tasks.finishing import reconciler
+from mesh.features.tasks.goals import rival_plans
 from mesh.worknode.lifecycle import endings
 from mesh.worknode.lifecycle.endings import ENDINGS, Ending, was_unknown_to_it
 from mesh.worknode.lifecycle.facts import Accepted, Delivered, Objected, Returned

@@ -11,7 +11,7 @@ from mesh.features.agents import questions
 from mesh.features.policy import budget_registers
 from mesh.features.policy.spending import budget_of
 from mesh.features.reporting import incidents
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.worknode import stops, withdrawals
 from mesh.worknode.task import BUDGET
 from mesh.worknode.text import from_json, id_bytes

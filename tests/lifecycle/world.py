@@ -15,9 +15,9 @@ from mesh.core.errors import Conflict
 from mesh.features.landing.delivered import delivered_change
 from mesh.features.landing.pull_requests import is_proposed
 from mesh.features.landing.records import landing_key, target_of
-from mesh.features.tasks import judgement
-from mesh.features.tasks.claims import prepare_claim
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.claiming.claims import prepare_claim
+from mesh.features.tasks.finishing.reconciler import reconcile
+from mesh.features.tasks.goals import judgement
 from mesh.operations.context import Context
 from mesh.worknode.gates import check_id, checked_task
 from mesh.worknode.text import id_bytes, id_text

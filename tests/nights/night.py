@@ -14,7 +14,7 @@ from attrs import evolve
 
 from cli import main
 from cli.app import App
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.mesh.worker.git.projects import ENVIRONMENT
 from tests.nights.batch import audit_batch

@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH, render
 from mesh.worker.project.setting import Change, Kind

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from unittest.mock import patch
 
-from mesh.worker.git import spares
+from mesh.worker.git.worktrees import spares
 
 _KEPT = "as committed\n"
 

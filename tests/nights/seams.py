@@ -35,7 +35,7 @@ from mesh.storage.home import Home
 from mesh.worker import execution, services, shell
 from mesh.worker.clock import Clock
 from mesh.worker.forge import http
-from mesh.worker.git.process import Git, Result
+from mesh.worker.git.clones.process import Git, Result
 from mesh.worker.setup import login
 from mesh.worker.watchdog import Watchdog
 from tests.mesh.worker.forge import github_stand_in

@@ -12,7 +12,7 @@ import pytest
 from attrs import asdict
 
 from mesh.features.index.subtrees import Where
-from mesh.worker.git.change import Change
+from mesh.worker.git.branches.change import Change
 from tests.nights.corrections import Correction
 from tests.nights.draw import Options, Task
 from tests.nights.faults import FAULTS, draw_faults
@@ -108,7 +108,7 @@ def test_a_landing_under_another_check_without_its_flag_is_noticed(tmp_path, mon
 
 @pytest.mark.full
 def test_a_spare_that_keeps_ignored_files_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.worker.git.spares._delete_untracked", lambda *_: None)
+    monkeypatch.setattr("mesh.worker.git.worktrees.spares._delete_untracked", lambda *_: None)
     night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
     night.reuse.is_drawn = True
     with pytest.raises(Violation, match="a worktree has nothing of another task or check"):
@@ -168,7 +168,7 @@ def test_an_agents_commit_that_is_flagged_as_left_out_is_noticed(tmp_path, monke
 @pytest.mark.full
 def test_a_revert_that_changes_nothing_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        "mesh.worker.git.revert._since_parent",
+        "mesh.worker.git.attempts.revert._since_parent",
         lambda repository, _, last: Change(repository, last, (last,), last),
     )
     night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
@@ -179,7 +179,7 @@ def test_a_revert_that_changes_nothing_is_noticed(tmp_path, monkeypatch):
 
 @pytest.mark.full
 def test_a_worker_that_exceeds_its_push_rate_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.worker.git.push_rate.WINDOW_S", 5.0)
+    monkeypatch.setattr("mesh.worker.git.remotes.push_rate.WINDOW_S", 5.0)
     night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
     night.push_rates.rate = 1
     with pytest.raises(Violation, match="no minute has more pushes than the rate"):
@@ -242,8 +242,8 @@ def test_a_costly_task_yields_stops_at_its_limit_and_returns_to_its_session(tmp_
     ("rule", "tasks", "invariant"),
     [
         ("runs.run_stops.work_ahead", 2, "a costly task yields"),
-        ("tasks.hard_budgets.per_task_micros", 1, "a limit per task holds"),
-        ("tasks.claims.awaits_its_machine", 1, "a stopped task returns to its session"),
+        ("tasks.claiming.hard_budgets.per_task_micros", 1, "a limit per task holds"),
+        ("tasks.claiming.claims.awaits_its_machine", 1, "a stopped task returns to its session"),
     ],
 )
 def test_a_missing_rule_for_costly_tasks_is_noticed(rule, tasks, invariant, tmp_path, monkeypatch):
@@ -272,7 +272,7 @@ def test_a_weakened_test_that_reads_as_checked_is_noticed(tmp_path, monkeypatch)
 
 @pytest.mark.parametrize("kind", tiered(("database", "modules"), quick=0, full=1))
 def test_a_check_over_a_kept_environment_is_noticed(kind, tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.worker.git.environments.Use.gives_verdict", False)
+    monkeypatch.setattr("mesh.worker.git.worktrees.environments.Use.gives_verdict", False)
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False, setup=True)
     night.project.is_drawn, night.project.change, night.reviews.is_drawn = True, None, False
     # On one machine, the second task's check finds the environment of the first.

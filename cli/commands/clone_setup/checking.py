@@ -10,9 +10,9 @@ from attrs import evolve
 from mesh.storage.home import Home
 from mesh.worker import confinement
 from mesh.worker.agents.driver import AGENTS
-from mesh.worker.git.leftovers import LANDING_LOCK
-from mesh.worker.git.preparation import throwaway
-from mesh.worker.git.repository import Busy, Repository
+from mesh.worker.git.branches.leftovers import LANDING_LOCK
+from mesh.worker.git.clones.repository import Busy, Repository
+from mesh.worker.git.worktrees.preparation import throwaway
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
 from mesh.worker.landing.settings import GitSettings

@@ -22,10 +22,10 @@ from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker import outside
 from mesh.worker.agents.driver import AGENTS, PROFILES
-from mesh.worker.git.committed_files import Files
-from mesh.worker.git.parts import patterns_of_tests
-from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
-from mesh.worker.git.repository import WORKTREES, Repository
+from mesh.worker.git.clones.committed_files import Files
+from mesh.worker.git.clones.parts import patterns_of_tests
+from mesh.worker.git.clones.repository import WORKTREES, Repository
+from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH
 from mesh.worker.programs import find_program
 from mesh.worker.project import acceptance
 from mesh.worker.project.acceptance import Grant

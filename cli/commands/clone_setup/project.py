@@ -10,7 +10,7 @@ from attrs import evolve, frozen
 from cli.app import App
 from cli.client.repository import LINK_FILE, linked_project
 from mesh.core.errors import Denied, MeshError, NotFound, Precondition
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 
 _REVIEW: Final = (
     "Check that the change does what its task asks and nothing else, that its logic is right, and "

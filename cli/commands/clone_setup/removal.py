@@ -17,10 +17,11 @@ from mesh.observe.processes import folder_of, is_running
 from mesh.storage import setup_notices
 from mesh.storage.worker_registry import registrations
 from mesh.worker import outside
-from mesh.worker.git import leftovers, spares
-from mesh.worker.git.installed_files import STORE
-from mesh.worker.git.project_values import STATE_FILE
-from mesh.worker.git.repository import WORKTREES, Repository
+from mesh.worker.git.branches import leftovers
+from mesh.worker.git.clones.project_values import STATE_FILE
+from mesh.worker.git.clones.repository import WORKTREES, Repository
+from mesh.worker.git.worktrees import spares
+from mesh.worker.git.worktrees.installed_files import STORE
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH
 from mesh.worker.project.table import SETTINGS

@@ -23,7 +23,7 @@ from cli.commands.up_down import start_node
 from cli.output import diagnostics
 from mesh.core.errors import Denied, LocalError, MeshError, UsageError
 from mesh.worker import outside
-from mesh.worker.git.repository import WORKTREES, Repository
+from mesh.worker.git.clones.repository import WORKTREES, Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH, Values, render
 from mesh.worker.project.setting import as_git

@@ -31,12 +31,13 @@ from mesh.worker.agents.transcript import Launch
 from mesh.worker.confinement import Seat
 from mesh.worker.connection import Connection
 from mesh.worker.forge.settings import withhold_tokens
-from mesh.worker.git import copies, local_files, preflight
-from mesh.worker.git.committed_files import Files
-from mesh.worker.git.preparation import throwaway
-from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.worktree import name_files
+from mesh.worker.git.clones.committed_files import Files
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes import preflight
+from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH
+from mesh.worker.git.worktrees import copies, local_files
+from mesh.worker.git.worktrees.preparation import throwaway
+from mesh.worker.git.worktrees.worktree import name_files
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
 from mesh.worker.programs import find_program

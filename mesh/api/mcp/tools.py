@@ -16,8 +16,8 @@ from typing import Any, Final, TypedDict
 from mesh.api.mcp.protocol import TOOLS, Call, answer, read
 from mesh.core.errors import UsageError
 from mesh.features.coding_agents.briefing import text_of
-from mesh.features.tasks.eligibility import TaskFilter
-from mesh.features.tasks.ready import offered
+from mesh.features.tasks.claiming.eligibility import TaskFilter
+from mesh.features.tasks.claiming.ready import offered
 from mesh.operations.args import McpArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform

@@ -13,7 +13,7 @@ from mesh.features.landing.pull_requests import is_proposed, record_write
 from mesh.features.landing.queue import return_delivery
 from mesh.features.landing.waits import lander_claim
 from mesh.features.policy.authorship import reviewer_writes
-from mesh.features.tasks.answers import record_answer
+from mesh.features.tasks.steering.answers import record_answer
 from mesh.operations.args import PullRequestResumeArgs, PullRequestReturnArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import short_id

@@ -34,9 +34,10 @@ from mesh.features.agents.questions import (
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
-from mesh.features.tasks import file_requests, step_questions
-from mesh.features.tasks.answers import is_waiting, record_answer
-from mesh.features.tasks.claim_outcomes import claim_state
+from mesh.features.tasks.goals import file_requests
+from mesh.features.tasks.outcomes.claim_outcomes import claim_state
+from mesh.features.tasks.steering import step_questions
+from mesh.features.tasks.steering.answers import is_waiting, record_answer
 from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs, StepsQuestionArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog

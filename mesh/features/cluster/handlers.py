@@ -33,7 +33,7 @@ from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import resolve_writes
 from mesh.features.pruning.status import PruningStatus, pruning_status
-from mesh.features.tasks.unattended import warn_of_lesser_role
+from mesh.features.tasks.managing.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import (
     DownArgs,

@@ -19,11 +19,11 @@ from mesh.features.memory.index import knowledge_index
 from mesh.features.policy.authorship import gate_texts
 from mesh.features.policy.gates import NamedGate, gates_of
 from mesh.features.policy.plans import plan_at, plans_over
-from mesh.features.tasks.approvals import is_unattended
-from mesh.features.tasks.breakdown import Planning, planning_of
-from mesh.features.tasks.file_requests import HOW_TO_ASK
-from mesh.features.tasks.results import BODY
-from mesh.features.tasks.trust import Trust
+from mesh.features.tasks.goals.approvals import is_unattended
+from mesh.features.tasks.goals.breakdown import Planning, planning_of
+from mesh.features.tasks.goals.file_requests import HOW_TO_ASK
+from mesh.features.tasks.outcomes.results import BODY
+from mesh.features.tasks.steering.trust import Trust
 from mesh.features.tree.task_history import TaskHistory, history_of
 from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.args import BriefArgs

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from capability.ids import WorknodeId
-from mesh.features.tasks.trust import Trust
+from mesh.features.tasks.steering.trust import Trust
 from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.context import Context
 from mesh.worknode.gates import checked_task

@@ -32,9 +32,9 @@ from mesh.features.memory.handlers import (
 from mesh.features.memory.index import MemoryIndex, memory_index
 from mesh.features.memory.messages import MessageView, message_view, unread
 from mesh.features.policy.plans import may_plan, open_violations
-from mesh.features.tasks.eligibility import TaskFilter
-from mesh.features.tasks.ready import offered
-from mesh.features.tasks.trust import LocalTrust, Trust
+from mesh.features.tasks.claiming.eligibility import TaskFilter
+from mesh.features.tasks.claiming.ready import offered
+from mesh.features.tasks.steering.trust import LocalTrust, Trust
 from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context

@@ -33,11 +33,11 @@ from mesh.features.landing.records import (
 from mesh.features.landing.revert_records import Original, Reverted, original_of, reverted
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of
-from mesh.features.tasks.change import CHANGE
-from mesh.features.tasks.claims import branch_writes
-from mesh.features.tasks.early_result import expect_commit, notes_writes
-from mesh.features.tasks.returns import last_return
-from mesh.features.tasks.stacking import Layer, layer_write, layers_of, stackable_commit
+from mesh.features.tasks.claiming.claims import branch_writes
+from mesh.features.tasks.claiming.stacking import Layer, layer_write, layers_of, stackable_commit
+from mesh.features.tasks.outcomes.change import CHANGE
+from mesh.features.tasks.outcomes.early_result import expect_commit, notes_writes
+from mesh.features.tasks.outcomes.returns import last_return
 from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, LANDED, reopened_hlc

@@ -12,7 +12,7 @@ from mesh.features.agents.usage import runs_of
 from mesh.features.landing.pull_requests import record_of
 from mesh.features.landing.receipts import receipt_of, receipts_of
 from mesh.features.landing.records import landing_of, target_of
-from mesh.features.tasks.instructions import (
+from mesh.features.tasks.steering.instructions import (
     Correction,
     corrections_of,
     is_persons,

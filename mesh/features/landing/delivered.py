@@ -18,9 +18,9 @@ from mesh.features.landing.records import (
 from mesh.features.landing.revert_records import latest_revert, reverted
 from mesh.features.policy.gates import review_gates
 from mesh.features.policy.plans import LISTED_MAX, first_violation, plans_over
-from mesh.features.tasks import review
-from mesh.features.tasks.returns import returns_of
-from mesh.features.tasks.stacking import layers_of
+from mesh.features.tasks.claiming.stacking import layers_of
+from mesh.features.tasks.finishing import review
+from mesh.features.tasks.outcomes.returns import returns_of
 from mesh.operations.args import ChangeCheckArgs, GateCheckArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica

@@ -23,7 +23,7 @@ from mesh.features.landing.records import (
     mapping_at,
     target_of,
 )
-from mesh.features.tasks.change import CHANGE
+from mesh.features.tasks.outcomes.change import CHANGE
 from mesh.operations.args import DiffArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica

@@ -9,7 +9,7 @@ from mesh.features.agents.claim_views import writer_for
 from mesh.features.landing.pull_requests import ISSUE, IssueLink, issue_of
 from mesh.features.landing.records import require_commit
 from mesh.features.policy.authorship import UNKNOWN_AUTHOR
-from mesh.features.tasks.eligibility import REPOSITORY
+from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.operations.args import IssueTaskArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import WorknodeRef, reference

@@ -5,7 +5,7 @@ from __future__ import annotations
 from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister
 from mesh.features.landing.records import commit_in, require_commit
-from mesh.features.tasks.eligibility import REPOSITORY
+from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.operations.args import LinkArgs, LinkShowArgs
 from mesh.operations.context import Context
 from mesh.worknode.reading import read_fields

@@ -17,7 +17,7 @@ from mesh.features.agents.claim_views import current_delivery
 from mesh.features.landing.delivered import delivered_change
 from mesh.features.landing.pull_requests import is_empty, is_proposed, record_of
 from mesh.features.landing.records import commit_in, landing_of, texts_in
-from mesh.features.tasks.stacking import layers_of
+from mesh.features.tasks.claiming.stacking import layers_of
 from mesh.operations.context import Context
 from mesh.worknode.names import short_id
 from mesh.worknode.stage import Stage

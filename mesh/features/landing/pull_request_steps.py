@@ -42,8 +42,8 @@ from mesh.features.landing.records import (
 )
 from mesh.features.landing.stops import record_landing
 from mesh.features.landing.waits import clear_writes, lander_claim, wait_of
-from mesh.features.tasks.eligibility import REPOSITORY
-from mesh.features.tasks.review import release_delivery
+from mesh.features.tasks.claiming.eligibility import REPOSITORY
+from mesh.features.tasks.finishing.review import release_delivery
 from mesh.operations.args import (
     PullRequestBriefArgs,
     PullRequestMergedArgs,

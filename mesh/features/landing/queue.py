@@ -46,14 +46,14 @@ from mesh.features.landing.records import (
 from mesh.features.landing.repair import is_repair
 from mesh.features.landing.waits import lander_claim, wait_of
 from mesh.features.runs.attempt_end import perform_all
-from mesh.features.tasks.claims import require_claim_not_lost
-from mesh.features.tasks.returns import is_free, return_write
-from mesh.features.tasks.review import (
+from mesh.features.tasks.claiming.claims import require_claim_not_lost
+from mesh.features.tasks.finishing.review import (
     claim_delivery,
     closing_checks,
     reject_delivery,
     release_delivery,
 )
+from mesh.features.tasks.outcomes.returns import is_free, return_write
 from mesh.operations.args import (
     LandingAcceptArgs,
     LandingClaimArgs,

@@ -11,7 +11,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER
 from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister, Write
-from mesh.features.tasks.change import CHANGE
+from mesh.features.tasks.outcomes.change import CHANGE
 from mesh.worknode.delivery import LAND, LANDED
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import Readable, read_fields

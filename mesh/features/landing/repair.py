@@ -15,7 +15,7 @@ from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery, writer_for
 from mesh.features.landing.marked_tasks import MarkedTasks
 from mesh.features.landing.records import commit_in, target_of
-from mesh.features.tasks.eligibility import REPAIR, REPOSITORY
+from mesh.features.tasks.claiming.eligibility import REPAIR, REPOSITORY
 from mesh.operations.args import LandingTargetRecordArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica

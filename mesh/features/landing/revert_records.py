@@ -17,8 +17,8 @@ from mesh.features.landing.records import (
     text_in,
     texts_in,
 )
-from mesh.features.tasks.change import CHANGE
-from mesh.features.tasks.eligibility import REVERT
+from mesh.features.tasks.claiming.eligibility import REVERT
+from mesh.features.tasks.outcomes.change import CHANGE
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import LAND
 from mesh.worknode.lifecycle.history import history_of

@@ -46,10 +46,11 @@ from mesh.features.landing.revert_records import (
 from mesh.features.landing.role import VIA_MESH
 from mesh.features.policy.authorship import source_write
 from mesh.features.policy.gates import copied_gates, gates_of
-from mesh.features.tasks import batches, shortcuts
-from mesh.features.tasks.batches import CancelledBatch
-from mesh.features.tasks.eligibility import REPOSITORY, REVERT, is_unprepared_revert
-from mesh.features.tasks.stacking import layers_of
+from mesh.features.tasks.batches import batches
+from mesh.features.tasks.batches.batches import CancelledBatch
+from mesh.features.tasks.claiming.eligibility import REPOSITORY, REVERT, is_unprepared_revert
+from mesh.features.tasks.claiming.stacking import layers_of
+from mesh.features.tasks.managing import shortcuts
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import CancelArgs, LandingRevertsArgs, ReopenArgs
 from mesh.operations.context import Context

@@ -24,7 +24,7 @@ from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.receipts import receipts_of
 from mesh.features.landing.records import Landing
 from mesh.features.policy.objections import Objection, is_approved_by_person, objections_to
-from mesh.features.tasks.review import accept_delivery, check_writes, release_delivery
+from mesh.features.tasks.finishing.review import accept_delivery, check_writes, release_delivery
 from mesh.operations.args import LandingHoldArgs
 from mesh.operations.context import Context
 from mesh.worknode.backlog import landing_obstacle

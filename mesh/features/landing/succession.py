@@ -28,7 +28,7 @@ from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.policy.gates import GUARDED, guard_writes
 from mesh.features.policy.plans import plan_at
-from mesh.features.tasks.eligibility import REPOSITORY
+from mesh.features.tasks.claiming.eligibility import REPOSITORY
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import gates_at, lineage

@@ -14,7 +14,7 @@ from mesh.features.landing.queue import return_delivery
 from mesh.features.landing.records import target_of
 from mesh.features.memory import messages
 from mesh.features.policy.edits import speaks_for_person
-from mesh.features.tasks.instructions import is_workers, version_of
+from mesh.features.tasks.steering.instructions import is_workers, version_of
 from mesh.operations.args import TellArgs
 from mesh.operations.context import Context
 from mesh.worknode.gates import checked_task

@@ -47,7 +47,8 @@ EVERYBODY: Final = "all"
 PEOPLE: Final = "people"
 SENDER: Final = "sender"
 READ_BY: Final = "read_by"
-#: Of a message to a task: how it bears on its instructions (`mesh.features.tasks.instructions`).
+#: Of a message to a task: how it bears on its instructions
+#: (`mesh.features.tasks.steering.instructions`).
 CORRECTION: Final = "_correction"
 #: The reply address: the sender's agent id, even if it has not claimed anything yet.
 _REPLY_TO: Final = "_answers_to"

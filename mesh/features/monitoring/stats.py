@@ -18,7 +18,7 @@ from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.metric_formats import influx, prometheus
 from mesh.features.monitoring.node_status import node_status
 from mesh.features.processes.handlers import ps
-from mesh.features.tasks.ready import BacklogCounts, count
+from mesh.features.tasks.claiming.ready import BacklogCounts, count
 from mesh.observe.processes import own_memory
 from mesh.operations.args import StatsArgs
 from mesh.operations.context import Context

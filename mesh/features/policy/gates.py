@@ -1,9 +1,9 @@
 """
 Gates: defining them, and finding those that apply to a task.
 
-`mesh.features.tasks.review` runs a delivery through them, and `transitions` keeps other writes from
-bypassing them. Gates need PLAN and verdicts need APPROVE, so a member that may only work can
-neither change a gate nor approve a result.
+`mesh.features.tasks.finishing.review` runs a delivery through them, and `transitions` keeps other
+writes from bypassing them. Gates need PLAN and verdicts need APPROVE, so a member that may only
+work can neither change a gate nor approve a result.
 """
 
 from __future__ import annotations

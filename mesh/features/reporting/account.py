@@ -26,8 +26,8 @@ from mesh.features.reporting.outcomes import (
 )
 from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_on
-from mesh.features.tasks.judgement import Judgement, judgement_of
-from mesh.features.tasks.returns import returns_of
+from mesh.features.tasks.goals.judgement import Judgement, judgement_of
+from mesh.features.tasks.outcomes.returns import returns_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
 from mesh.replica.replica import Replica

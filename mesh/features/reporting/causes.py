@@ -25,7 +25,7 @@ from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.slowed_workers import slowed_workers
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import HELD, KINDS, Found, Waits, target_subject
-from mesh.features.tasks.mapped_tasks import children_left_open
+from mesh.features.tasks.batches.mapped_tasks import children_left_open
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, refresh_backlog
 from mesh.operations.token_scope import is_within

@@ -41,7 +41,7 @@ from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.takeovers import Takeover, takeover_of
 from mesh.features.reporting.waits import Waits
 from mesh.features.reporting.work import Work, work
-from mesh.features.tasks import shortcuts
+from mesh.features.tasks.managing import shortcuts
 from mesh.features.tree import handlers as items
 from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.args import (

@@ -22,8 +22,8 @@ from mesh.features.landing import changed_checks
 from mesh.features.landing.corrections import missed_corrections, missed_rejections
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
-from mesh.features.tasks.rival_plans import built_twice
-from mesh.features.tasks.stray_handlers import empty_stray_results
+from mesh.features.tasks.claiming.stray_handlers import empty_stray_results
+from mesh.features.tasks.goals.rival_plans import built_twice
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices

@@ -21,11 +21,11 @@ from mesh.features.landing.receipts import (
 )
 from mesh.features.landing.records import expected_tests, landing_of, target_of
 from mesh.features.landing.revert_records import original_of
-from mesh.features.tasks.judgement import Judgement, judgement_of
-from mesh.features.tasks.reruns import was_cut_off
-from mesh.features.tasks.rival_plans import built_twice
-from mesh.features.tasks.step_questions import discarded_yeses, late_answers
-from mesh.features.tasks.stray_handlers import empty_stray_results
+from mesh.features.tasks.claiming.stray_handlers import empty_stray_results
+from mesh.features.tasks.goals.judgement import Judgement, judgement_of
+from mesh.features.tasks.goals.rival_plans import built_twice
+from mesh.features.tasks.outcomes.reruns import was_cut_off
+from mesh.features.tasks.steering.step_questions import discarded_yeses, late_answers
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of

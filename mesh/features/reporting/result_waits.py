@@ -10,7 +10,7 @@ from mesh.core.durations import span
 from mesh.features.agents.claim_views import describe_obstacle, standing_failure
 from mesh.features.reporting.waits import Waits
 from mesh.features.runs.takers import Takers
-from mesh.features.tasks import values
+from mesh.features.tasks.batches import values
 from mesh.operations.args import ValuesResultsArgs, ValuesWaitsArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog

@@ -9,7 +9,7 @@ from capability.ids import WorknodeId
 from crdt.hlc import milliseconds
 from mesh.core import step_keys
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
-from mesh.features.tasks.step_questions import confirmation_steps
+from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.worknode.made_tasks import mapped_tasks
 from mesh.worknode.stage import Stage

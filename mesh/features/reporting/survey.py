@@ -9,7 +9,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.index.subtrees import inside
 from mesh.features.reporting.waits import Found, Waits
-from mesh.features.tasks.breakdown import proposing_goal
+from mesh.features.tasks.goals.breakdown import proposing_goal
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, read_children, refresh_backlog
 from mesh.worknode.gates import checked_task

@@ -9,7 +9,7 @@ from mesh.features.agents.assignment import assignees
 from mesh.features.files.reach import out_of_reach
 from mesh.features.landing.waits import LASTING_MS
 from mesh.features.runs.takers import Takers
-from mesh.features.tasks.stray_handlers import linked_project
+from mesh.features.tasks.claiming.stray_handlers import linked_project
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import checked_task, lineage

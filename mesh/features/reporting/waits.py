@@ -34,16 +34,16 @@ from mesh.features.runs.paused_workers import (
     stopped_workers,
 )
 from mesh.features.runs.takers import Takers
-from mesh.features.tasks import file_requests, follow_ups, judgement
-from mesh.features.tasks.breakdown import is_settling, proposing_goal
-from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
-from mesh.features.tasks.hard_budgets import whole_limits
-from mesh.features.tasks.instructions import conflicting_fields
-from mesh.features.tasks.mapped_tasks import open_children_note
-from mesh.features.tasks.pacing import ReachedRates
-from mesh.features.tasks.precedence import work_ahead
-from mesh.features.tasks.replanning import goes_to_planner
-from mesh.features.tasks.review import subject_of
+from mesh.features.tasks.batches.mapped_tasks import open_children_note
+from mesh.features.tasks.claiming.eligibility import is_unprepared_revert, over_budget
+from mesh.features.tasks.claiming.hard_budgets import whole_limits
+from mesh.features.tasks.claiming.precedence import work_ahead
+from mesh.features.tasks.claiming.rates import ReachedRates
+from mesh.features.tasks.finishing.review import subject_of
+from mesh.features.tasks.goals import file_requests, follow_ups, judgement
+from mesh.features.tasks.goals.breakdown import is_settling, proposing_goal
+from mesh.features.tasks.goals.replanning import goes_to_planner
+from mesh.features.tasks.steering.instructions import conflicting_fields
 from mesh.operations.context import Context
 from mesh.storage.worker_registry import resumes_at_ms
 from mesh.worknode import stops

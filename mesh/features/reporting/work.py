@@ -9,7 +9,7 @@ from mesh.features.index.service import current_index
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.query.work_totals import Contribution, WorkTotals, percent
 from mesh.features.reporting.survey import Survey
-from mesh.features.tasks.review import subject_of
+from mesh.features.tasks.finishing.review import subject_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
 from mesh.worknode.gates import checked_task

@@ -32,15 +32,15 @@ from mesh.features.files.retention import is_present
 from mesh.features.runs import takers
 from mesh.features.runs.own_claims import ClaimWatch
 from mesh.features.runs.running_tasks import RunningTasks
-from mesh.features.tasks.claim_outcomes import (
+from mesh.features.tasks.claiming.refusals import RefusalIndex
+from mesh.features.tasks.outcomes.claim_outcomes import (
     claim_state,
     deadline_ms,
     end_unfinished,
     max_duration_s,
     release_count,
 )
-from mesh.features.tasks.refusals import RefusalIndex
-from mesh.features.tasks.reruns import CRASHED, rerun_writes
+from mesh.features.tasks.outcomes.reruns import CRASHED, rerun_writes
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.node.sleeps import Sleeps

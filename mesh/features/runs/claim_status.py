@@ -12,10 +12,10 @@ from mesh.core.workers import ClaimState
 from mesh.features.agents.claim_views import Caller
 from mesh.features.runs.run_stops import stop_reason
 from mesh.features.runs.running_tasks import RunningTasks
-from mesh.features.tasks.claim_outcomes import claim_state
-from mesh.features.tasks.early_result import has_result
-from mesh.features.tasks.hard_budgets import is_costly
-from mesh.features.tasks.instructions import corrections_of
+from mesh.features.tasks.claiming.hard_budgets import is_costly
+from mesh.features.tasks.outcomes.claim_outcomes import claim_state
+from mesh.features.tasks.outcomes.early_result import has_result
+from mesh.features.tasks.steering.instructions import corrections_of
 from mesh.operations.args import WorkerStatusArgs, WorkerWatchArgs
 from mesh.operations.context import Context
 from mesh.worknode.resolve import resolve_run

@@ -31,7 +31,7 @@ from mesh.features.policy.when_apart import absences
 from mesh.features.runs import takers
 from mesh.features.runs.run_stops import is_unmetered, stop_reason
 from mesh.features.runs.running_tasks import RunningTasks
-from mesh.features.tasks.claim_outcomes import claim_state
+from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.observe.processes import is_running

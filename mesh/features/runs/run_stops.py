@@ -2,7 +2,7 @@
 Why a run must stop although its claim holds: the brake, or a hard budget.
 
 `_STOPS` is the table of these causes, for every kind of worker. A cancellation is not among them,
-because it ends the claim; see `mesh.features.tasks.claim_outcomes`.
+because it ends the claim; see `mesh.features.tasks.outcomes.claim_outcomes`.
 """
 
 from __future__ import annotations
@@ -19,10 +19,15 @@ from mesh.core.errors import MeshError
 from mesh.core.workers import is_job_session
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import one_reading
-from mesh.features.tasks.eligibility import TaskFilter
-from mesh.features.tasks.hard_budgets import hard_spending, is_costly, is_free, whole_limits
-from mesh.features.tasks.precedence import work_ahead
-from mesh.features.tasks.ready import offers
+from mesh.features.tasks.claiming.eligibility import TaskFilter
+from mesh.features.tasks.claiming.hard_budgets import (
+    hard_spending,
+    is_costly,
+    is_free,
+    whole_limits,
+)
+from mesh.features.tasks.claiming.precedence import work_ahead
+from mesh.features.tasks.claiming.ready import offers
 from mesh.node.node import Node
 from mesh.operations import provisional
 from mesh.operations.context import Context

@@ -23,8 +23,8 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.policy.budget_shares import Share
 from mesh.features.policy.spending import budget_of, spending_on
-from mesh.features.tasks.claim_outcomes import claim_state
-from mesh.features.tasks.item_watch import ItemWatch
+from mesh.features.tasks.batches.item_watch import ItemWatch
+from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.gates import lineage

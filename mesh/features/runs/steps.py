@@ -16,8 +16,8 @@ from mesh.core.errors import Denied, UsageError
 from mesh.core.json_values import checked_input
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import permission_filter
-from mesh.features.tasks.claims import confirm
-from mesh.features.tasks.step_questions import confirmation_steps
+from mesh.features.tasks.claiming.claims import confirm
+from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.args import StepsLoadArgs, StepsWaitArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context

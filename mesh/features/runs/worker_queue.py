@@ -30,11 +30,11 @@ from mesh.features.runs import takers
 from mesh.features.runs.metering import note_worker
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunningTasks
-from mesh.features.tasks.claim_outcomes import is_called_off, release_count
-from mesh.features.tasks.claims import ClaimOptions, claim_best
-from mesh.features.tasks.eligibility import Eligibility, TaskFilter
-from mesh.features.tasks.ready import count, offered
-from mesh.features.tasks.trust import LocalTrust
+from mesh.features.tasks.claiming.claims import ClaimOptions, claim_best
+from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.claiming.ready import count, offered
+from mesh.features.tasks.outcomes.claim_outcomes import is_called_off, release_count
+from mesh.features.tasks.steering.trust import LocalTrust
 from mesh.node.first_sync import CatchingUp, catch_up, is_catching_up, why_claims_wait
 from mesh.node.node import Node
 from mesh.node.subscriptions import Subscription

@@ -18,7 +18,7 @@ _FIELDS: Final = "`name, session, may, under, created_at, expires_at`"
 
 _REVOKE: Final = Operation(
     "revoke",
-    "mesh.features.tasks.revoked_tasks:revoke",
+    "mesh.features.tasks.managing.revoked_tasks:revoke",
     (
         Argument(
             "who",

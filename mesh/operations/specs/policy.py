@@ -154,7 +154,7 @@ GATES: Final = Family(
         ),
         Operation(
             "gate_verdict",
-            "mesh.features.tasks.review:gate_verdict",
+            "mesh.features.tasks.finishing.review:gate_verdict",
             (
                 Argument(
                     "node",

@@ -135,7 +135,7 @@ _REASON: Final = Argument(
 
 _READY: Final = Operation(
     "ready",
-    "mesh.features.tasks.claims:ready",
+    "mesh.features.tasks.claiming.claims:ready",
     (
         Argument(
             "claim",
@@ -185,7 +185,7 @@ _READY: Final = Operation(
 
 _CLAIM: Final = Operation(
     "claim",
-    "mesh.features.tasks.claims:claim",
+    "mesh.features.tasks.claiming.claims:claim",
     (_NODES, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
     effect="write",
     acts=True,
@@ -202,7 +202,7 @@ _CLAIM: Final = Operation(
 
 _RENEW: Final = Operation(
     "renew",
-    "mesh.features.tasks.claims:renew",
+    "mesh.features.tasks.claiming.claims:renew",
     (_NODES,),
     effect="read",
     acts=True,
@@ -216,7 +216,7 @@ _RENEW: Final = Operation(
 
 _RELEASE: Final = Operation(
     "release",
-    "mesh.features.tasks.claims:release",
+    "mesh.features.tasks.claiming.claims:release",
     (
         _NODES,
         Argument("later", value="TIME", help="Do not offer the task again for this long: 5m, 2h."),
@@ -240,7 +240,7 @@ _RELEASE: Final = Operation(
 
 _PROGRESS: Final = Operation(
     "progress",
-    "mesh.features.tasks.progress:progress",
+    "mesh.features.tasks.claiming.progress:progress",
     (
         _NODES._replace(is_multiple=False),
         Argument(
@@ -270,7 +270,7 @@ _PROGRESS: Final = Operation(
 
 _DONE: Final = Operation(
     "done",
-    "mesh.features.tasks.completion:done",
+    "mesh.features.tasks.finishing.completion:done",
     (
         _NODES,
         Argument(
@@ -334,7 +334,7 @@ _DONE: Final = Operation(
 
 _FAIL: Final = Operation(
     "fail",
-    "mesh.features.tasks.completion:fail",
+    "mesh.features.tasks.finishing.completion:fail",
     (
         _NODES,
         Argument("reason", value="TEXT", help="What went wrong."),
@@ -356,7 +356,7 @@ _FAIL: Final = Operation(
 
 _AGENTS: Final = Operation(
     "agents",
-    "mesh.features.tasks.progress:agents",
+    "mesh.features.tasks.claiming.progress:agents",
     (),
     effect="read",
     help="Show what each agent is working on.",
@@ -370,7 +370,7 @@ _AGENTS: Final = Operation(
 
 _BACKLOG: Final = Operation(
     "backlog",
-    "mesh.features.tasks.ready:backlog_counts",
+    "mesh.features.tasks.claiming.ready:backlog_counts",
     (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _TRUST, _RUNS_AGENT, _STACK, _REPOSITORY),
     effect="read",
     help="Count the open tasks by state.",
@@ -384,7 +384,7 @@ _BACKLOG: Final = Operation(
 
 _STEAL: Final = Operation(
     "steal",
-    "mesh.features.tasks.claims:steal",
+    "mesh.features.tasks.claiming.claims:steal",
     (
         *(_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
         Argument(
@@ -416,7 +416,7 @@ _STEAL: Final = Operation(
 
 _REGIONS: Final = Operation(
     "regions",
-    "mesh.features.tasks.regions:regions",
+    "mesh.features.tasks.claiming.regions:regions",
     effect="read",
     help="Show the agents and tasks in each region.",
     text="`running` agents have claimed a task, in any region; `idle` ones are waiting for one. "
@@ -453,7 +453,7 @@ BREAKDOWNS: Final = Family(
     (
         Operation(
             "breakdown_approval",
-            "mesh.features.tasks.approvals:set_approval",
+            "mesh.features.tasks.goals.approvals:set_approval",
             (
                 Argument(
                     "setting",
@@ -475,7 +475,7 @@ BREAKDOWNS: Final = Family(
         ),
         Operation(
             "project_mode",
-            "mesh.features.tasks.unattended:mode",
+            "mesh.features.tasks.managing.unattended:mode",
             (
                 Argument("node", value="ITEM", help="The project. Default: the root."),
                 Argument("unattended", "flag", default=False, help="Let it work unattended."),
@@ -489,7 +489,7 @@ BREAKDOWNS: Final = Family(
         ),
         Operation(
             "breakdown_judge",
-            "mesh.features.tasks.judgement:set_judge",
+            "mesh.features.tasks.goals.judgement:set_judge",
             (
                 Argument(
                     "setting",
@@ -511,7 +511,7 @@ BREAKDOWNS: Final = Family(
         ),
         Operation(
             "breakdown_files",
-            "mesh.features.tasks.breakdown:set_files",
+            "mesh.features.tasks.goals.breakdown:set_files",
             (
                 Argument("node", required=True, place="TASK", help="A proposed subtask."),
                 Argument("patterns", required=True, help="Its files, separated by commas."),
@@ -528,7 +528,7 @@ BREAKDOWNS: Final = Family(
         ),
         Operation(
             "breakdown_check",
-            "mesh.features.tasks.breakdown:check",
+            "mesh.features.tasks.goals.breakdown:check",
             (
                 Argument("node", required=True, place="TASK", help="The goal."),
                 _SUBTASKS._replace(required=True, help="The subtasks to validate."),
@@ -545,7 +545,7 @@ BREAKDOWNS: Final = Family(
 
 _DEP_ADD: Final = Operation(
     "dep_add",
-    "mesh.features.tasks.dependencies:add",
+    "mesh.features.tasks.managing.dependencies:add",
     (_TASK, _ON),
     effect="write",
     help="Make a task depend on other tasks.",
@@ -558,7 +558,7 @@ _DEP_ADD: Final = Operation(
 
 _DEP_REMOVE: Final = Operation(
     "dep_remove",
-    "mesh.features.tasks.dependencies:remove",
+    "mesh.features.tasks.managing.dependencies:remove",
     (_TASK, _ON),
     effect="write",
     help="Remove dependencies from a task.",
@@ -571,7 +571,7 @@ _DEP_REMOVE: Final = Operation(
 
 _DEP_WAIVE: Final = Operation(
     "dep_waive",
-    "mesh.features.tasks.dependencies:waive",
+    "mesh.features.tasks.managing.dependencies:waive",
     (_TASK, _ON),
     effect="write",
     help="Let a task start although these dependencies are not done.",
@@ -586,7 +586,7 @@ _DEP_WAIVE: Final = Operation(
 
 _DEP_TREE: Final = Operation(
     "dep_tree",
-    "mesh.features.tasks.dependencies:tree",
+    "mesh.features.tasks.managing.dependencies:tree",
     (_TASK,),
     effect="read",
     help="Show a task's direct and indirect dependencies.",
@@ -597,7 +597,7 @@ _DEP_TREE: Final = Operation(
 
 _ARTIFACTS: Final = Operation(
     "artifacts",
-    "mesh.features.tasks.dependencies:artifacts",
+    "mesh.features.tasks.managing.dependencies:artifacts",
     (
         _TASK,
         Argument(
@@ -627,7 +627,7 @@ _ARTIFACTS: Final = Operation(
 
 _ASSIGN: Final = Operation(
     "assign",
-    "mesh.features.tasks.queue:assign",
+    "mesh.features.tasks.managing.queue:assign",
     (
         _TASK,
         _WHO,
@@ -647,7 +647,7 @@ _ASSIGN: Final = Operation(
 
 _HANDOFF: Final = Operation(
     "handoff",
-    "mesh.features.tasks.queue:handoff",
+    "mesh.features.tasks.managing.queue:handoff",
     (
         _TASK,
         Argument(
@@ -672,7 +672,7 @@ _HANDOFF: Final = Operation(
 
 _REDRIVE: Final = Operation(
     "redrive",
-    "mesh.features.tasks.queue:redrive",
+    "mesh.features.tasks.managing.queue:redrive",
     (
         Argument(
             "node",
@@ -698,7 +698,7 @@ _REDRIVE: Final = Operation(
 
 _WAIT: Final = Operation(
     "wait",
-    "mesh.features.tasks.queue:wait",
+    "mesh.features.tasks.managing.queue:wait",
     (
         _TASK._replace(place="ITEM", help="The item's id, id prefix or path."),
         Argument(
@@ -754,7 +754,7 @@ REVIEW: Final = Family(
     (
         Operation(
             "review",
-            "mesh.features.tasks.review:review",
+            "mesh.features.tasks.finishing.review:review",
             (
                 Argument(
                     "node",
@@ -801,7 +801,7 @@ REVIEW: Final = Family(
         ),
         Operation(
             "pause",
-            "mesh.features.tasks.pause:pause",
+            "mesh.features.tasks.managing.pause:pause",
             (
                 _ITEM,
                 Argument(
@@ -823,7 +823,7 @@ REVIEW: Final = Family(
         ),
         Operation(
             "resume",
-            "mesh.features.tasks.pause:resume",
+            "mesh.features.tasks.managing.pause:resume",
             (_ITEM,),
             effect="write",
             help="Offer the tasks of a paused subtree to agents again.",
@@ -840,7 +840,7 @@ REVIEW: Final = Family(
 def _write(name: str, help_: str, *arguments: Argument, text: str = "") -> Operation:
     return Operation(
         name,
-        f"mesh.features.tasks.shortcuts:{name}",
+        f"mesh.features.tasks.managing.shortcuts:{name}",
         (_ITEMS, *arguments),
         effect="write",
         acts=True,

@@ -197,7 +197,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_instructions",
-            "mesh.features.tasks.steering:instructions",
+            "mesh.features.tasks.steering.steering:instructions",
             (_TASK, next(spec for spec in _READY.arguments if spec.name == "trust")),
             effect="read",
             is_command=False,
@@ -208,7 +208,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_seen",
-            "mesh.features.tasks.steering:seen",
+            "mesh.features.tasks.steering.steering:seen",
             (
                 _TASK,
                 _ATTEMPT,
@@ -234,7 +234,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "worker_abandon",
-            "mesh.features.tasks.claim_outcomes:abandon",
+            "mesh.features.tasks.outcomes.claim_outcomes:abandon",
             (_TASK, Argument("stopped", bytes_max=800, help="Why the run was stopped on purpose.")),
             effect="write",
             acts=True,

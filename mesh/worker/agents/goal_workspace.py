@@ -21,20 +21,20 @@ from mesh.worker.agents.reading import (
     remove_checkouts,
     repository_at,
 )
-from mesh.worker.git.environments import Use
-from mesh.worker.git.preparation import prepare, throwaway
-from mesh.worker.git.process import GitError
-from mesh.worker.git.remote import VIA_MESH, Remote
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.workspace import GitWorkspace
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.attempts.workspace import GitWorkspace
+from mesh.worker.git.clones.process import GitError
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.remote import VIA_MESH, Remote
+from mesh.worker.git.worktrees.environments import Use
+from mesh.worker.git.worktrees.preparation import prepare, throwaway
+from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.plain import brief_of
 from mesh.worker.protocols import Abort, Assignment, Checkout, Client, Workspace
 from mesh.worker.services import Services
 from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
-    from mesh.features.tasks.judgement import EndedSubtask
+    from mesh.features.tasks.goals.judgement import EndedSubtask
 
 #: How long a worker passes over a goal whose work it cannot get. A guess.
 _SKIP_S: Final = 60.0

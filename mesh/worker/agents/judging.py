@@ -16,7 +16,7 @@ from mesh.worker.agents.sizing import item
 from mesh.worker.agents.verdict import JUDGE_WORDS, find_verdict
 
 if TYPE_CHECKING:
-    from mesh.features.tasks.judgement import Judging
+    from mesh.features.tasks.goals.judgement import Judging
 
 #: Shared by the summaries of all subtasks, each of which keeps at least the second number.
 _SUMMARIES_CHARACTERS_MAX: Final = 6_000

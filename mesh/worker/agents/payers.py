@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from mesh.worker import confinement
 from mesh.worker.agents.gemini import auth_type
 from mesh.worker.agents.transcript import Profile
-from mesh.worker.git.project_values import STATE_FILE
+from mesh.worker.git.clones.project_values import STATE_FILE
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.lender import stored_login
 from mesh.worker.sandbox.logins import Document, Login, parse_document

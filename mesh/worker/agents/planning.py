@@ -18,7 +18,7 @@ from mesh.worker.agents.verdict import CODE_BLOCK, find_verdict
 from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
-    from mesh.features.tasks.breakdown import Planning
+    from mesh.features.tasks.goals.breakdown import Planning
 
 _TEMPLATE: Final = Template("""\
 You are planning one goal of a shared backlog, unattended. Read the project, and break the goal \

@@ -15,10 +15,11 @@ from mesh.runs.outcomes import Report
 from mesh.worker.agents.jobs import Job
 from mesh.worker.agents.models import Purpose
 from mesh.worker.clock import SYSTEM, Clock
-from mesh.worker.git import leftovers, local_files
-from mesh.worker.git.environments import Use
-from mesh.worker.git.preparation import prepare, temporary_folder, throwaway
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.branches import leftovers
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees import local_files
+from mesh.worker.git.worktrees.environments import Use
+from mesh.worker.git.worktrees.preparation import prepare, temporary_folder, throwaway
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.services import Services
 from mesh.worker.shell import mask

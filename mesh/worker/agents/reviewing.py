@@ -28,14 +28,14 @@ from mesh.worker.agents.sizing import item
 from mesh.worker.agents.verdict import REVIEW_WORDS, find_verdict
 from mesh.worker.code_metrics import is_measured
 from mesh.worker.gates import run_gates
-from mesh.worker.git.change import Change
-from mesh.worker.git.evidence import PATCH_OPTIONS
-from mesh.worker.git.process import is_commit_id, valid_unicode
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.trailers import standing_landing
-from mesh.worker.git.transports import fetch_delivery
-from mesh.worker.git.workspace import SKIP_S, SKIP_S_MAX
-from mesh.worker.git.worktree import name_files
+from mesh.worker.git.attempts.workspace import SKIP_S, SKIP_S_MAX
+from mesh.worker.git.branches.change import Change
+from mesh.worker.git.branches.evidence import PATCH_OPTIONS
+from mesh.worker.git.branches.trailers import standing_landing
+from mesh.worker.git.clones.process import is_commit_id, valid_unicode
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.transports import fetch_delivery
+from mesh.worker.git.worktrees.worktree import name_files
 from mesh.worker.landing import skips
 from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.old_tests import CheckFinding, Finding, Findings

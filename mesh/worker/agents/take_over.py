@@ -8,9 +8,9 @@ from pathlib import Path
 
 from mesh.storage import agent_sessions
 from mesh.storage.agent_sessions import SessionRecord
-from mesh.worker.git.preparation import THROWAWAY
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.preparation import THROWAWAY
+from mesh.worker.git.worktrees.worktree import Worktree
 
 
 def find_confined(

@@ -13,7 +13,7 @@ from attrs import evolve
 
 from mesh.core.branches import ID_CHARACTERS, STACK_SUFFIX, prefix_of
 from mesh.worker.forge.text import without_closing
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 
 _BRANCH: Final = re.compile(rf"mesh/([a-z0-9]{{{ID_CHARACTERS}}})\.(?:pr|{STACK_SUFFIX})(?:-\d+)?")
 _IDENTITY: Final = [

@@ -21,8 +21,8 @@ from mesh.worker.forge.protocol import (
     Rules,
     Verdict,
 )
-from mesh.worker.git.leftovers import CONFLICTS_LOCK
-from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.branches.leftovers import CONFLICTS_LOCK
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing.merge import Merger
 from mesh.worker.protocols import Client
 

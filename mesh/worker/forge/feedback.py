@@ -10,7 +10,7 @@ from mesh.worker.forge import text
 from mesh.worker.forge.decisions import Observation, Return
 from mesh.worker.forge.evidence import Evidence
 from mesh.worker.forge.protocol import Forge, Note, PullRequest, Verdict
-from mesh.worker.git.worktree import name_files
+from mesh.worker.git.worktrees.worktree import name_files
 from mesh.worker.landing import left_out
 from mesh.worker.protocols import Client
 

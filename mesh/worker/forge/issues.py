@@ -13,7 +13,7 @@ from mesh.core.errors import MeshError, Pruned
 from mesh.worker.forge import text
 from mesh.worker.forge.protocol import Comment, Forge, Issue, Labelling, PullRequest, State
 from mesh.worker.forge.rest import unless
-from mesh.worker.git.task_branch import one_line
+from mesh.worker.git.branches.task_branch import one_line
 from mesh.worker.protocols import Client
 from mesh.worknode.stage import Stage
 

@@ -13,13 +13,13 @@ from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.decisions import SETTLING
 from mesh.worker.forge.protocol import Forge, PullRequest, State
 from mesh.worker.forge.rest import unless
-from mesh.worker.git.change import Change
-from mesh.worker.git.commit_body import publishes_output
-from mesh.worker.git.pull_branch import since_replaced
-from mesh.worker.git.pusher import lease
-from mesh.worker.git.remote import TargetRefused
-from mesh.worker.git.server import ServerRemote
-from mesh.worker.git.worktree import name_files
+from mesh.worker.git.attempts.pull_branch import since_replaced
+from mesh.worker.git.branches.change import Change
+from mesh.worker.git.branches.commit_body import publishes_output
+from mesh.worker.git.remotes.pusher import lease
+from mesh.worker.git.remotes.remote import TargetRefused
+from mesh.worker.git.remotes.server import ServerRemote
+from mesh.worker.git.worktrees.worktree import name_files
 from mesh.worker.landing import vetting
 from mesh.worker.landing.route import Candidate, Proposed
 from mesh.worker.landing.target import TargetJudge

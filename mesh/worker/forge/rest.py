@@ -22,7 +22,7 @@ from mesh.worker.forge.protocol import (
     State,
     Verdict,
 )
-from mesh.worker.git.process import is_commit_id
+from mesh.worker.git.clones.process import is_commit_id
 
 WRITING: Final = frozenset({"write", "admin", "owner"})
 _VERDICTS: Final = {

@@ -22,7 +22,7 @@ from mesh.worker.forge.discovery import (
 from mesh.worker.forge.evidence import Preferences
 from mesh.worker.forge.protocol import Forge
 from mesh.worker.forge.writer import Writer
-from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing.lander import Lander
 
 

@@ -18,11 +18,11 @@ from mesh.worker.forge import text
 from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.proposal import Overtaken, Proposal
 from mesh.worker.forge.protocol import PullRequest, State
-from mesh.worker.git import stack
-from mesh.worker.git.change import Change, bases_of
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.task_branch import one_line
-from mesh.worker.git.worktree import name_files
+from mesh.worker.git.attempts import stack
+from mesh.worker.git.branches.change import Change, bases_of
+from mesh.worker.git.branches.task_branch import one_line
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.worktree import name_files
 from mesh.worker.landing import vetting
 from mesh.worker.landing.route import Candidate, Proposed
 from mesh.worker.landing.turn_runner import PrerequisitePending

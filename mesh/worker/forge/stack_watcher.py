@@ -19,11 +19,11 @@ from mesh.worker.forge import issues
 from mesh.worker.forge.branches import branch_for, task_of
 from mesh.worker.forge.decisions import Leave
 from mesh.worker.forge.protocol import Forge, ForgeDown, PullRequest, State
-from mesh.worker.git import stack
-from mesh.worker.git.change import bases_of
-from mesh.worker.git.pull_branch import merged_as
-from mesh.worker.git.remote import TargetRefused
-from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.attempts import stack
+from mesh.worker.git.attempts.pull_branch import merged_as
+from mesh.worker.git.branches.change import bases_of
+from mesh.worker.git.remotes.remote import TargetRefused
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.protocols import Client
 from mesh.worknode.stage import Stage
 

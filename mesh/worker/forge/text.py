@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from mesh.core.checks import OldCheck, OldTests
-from mesh.worker.git.task_branch import one_line
+from mesh.worker.git.branches.task_branch import one_line
 from mesh.worker.inert_text import BREAK, REFERENCE, inert
 from mesh.worker.shell import mask
 

@@ -35,8 +35,8 @@ from mesh.worker.forge.protocol import (
     State,
 )
 from mesh.worker.forge.stack_watcher import StackWatcher
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing.left_out import report_commits
 from mesh.worker.protocols import Client
 from mesh.worknode.stage import Stage

@@ -20,8 +20,8 @@ from mesh.worker.forge.protocol import Forge
 from mesh.worker.forge.stack_proposal import StackProposal
 from mesh.worker.forge.stack_watcher import StackWatcher
 from mesh.worker.forge.watcher import Watcher
-from mesh.worker.git.checkout import WORKED
-from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.attempts.checkout import WORKED
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing import waits
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.target import TargetJudge

@@ -16,8 +16,8 @@ from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 from typing import Final
 
-from mesh.worker.git.committed_files import MAKEFILES, Files
-from mesh.worker.git.repository import Difference, Repository
+from mesh.worker.git.clones.committed_files import MAKEFILES, Files
+from mesh.worker.git.clones.repository import Difference, Repository
 from mesh.worker.landing import manifests
 from mesh.worker.landing.check_files import NAMES
 

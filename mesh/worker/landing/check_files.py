@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing.manifests import MANIFESTS, only_dependencies_differ
 
 #: Names of files that select or configure tests, in any folder.

@@ -17,10 +17,10 @@ from attrs import evolve, frozen
 from mesh.core.checks import has_passed_text
 from mesh.core.errors import MeshError, Unavailable
 from mesh.runs.outcomes import Outcome, Report
-from mesh.worker.git import evidence
-from mesh.worker.git.change import Change
-from mesh.worker.git.preparation import throwaway
-from mesh.worker.git.repository import Busy
+from mesh.worker.git.branches import evidence
+from mesh.worker.git.branches.change import Change
+from mesh.worker.git.clones.repository import Busy
+from mesh.worker.git.worktrees.preparation import throwaway
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
 from mesh.worker.landing.old_tests import Edits, Findings, run_old_tests

@@ -11,10 +11,10 @@ from attrs import Factory, define, field, frozen
 
 from mesh.core.errors import Conflict, MeshError
 from mesh.worker.connection import Connection
-from mesh.worker.git import leftovers
-from mesh.worker.git.process import GitError
-from mesh.worker.git.remote import VIA_MESH
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.branches import leftovers
+from mesh.worker.git.clones.process import GitError
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.remote import VIA_MESH
 from mesh.worker.landing import other_checks
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.publishing import Publisher

@@ -18,11 +18,11 @@ from attrs import Factory, define, field
 
 from mesh.core.errors import Conflict, MeshError
 from mesh.runs.backoff import Backoff
-from mesh.worker.git.leftovers import LANDING_LOCK
-from mesh.worker.git.process import GitError
-from mesh.worker.git.remote import Remote
-from mesh.worker.git.repository import Busy, Repository
-from mesh.worker.git.trailers import find_landing
+from mesh.worker.git.branches.leftovers import LANDING_LOCK
+from mesh.worker.git.branches.trailers import find_landing
+from mesh.worker.git.clones.process import GitError
+from mesh.worker.git.clones.repository import Busy, Repository
+from mesh.worker.git.remotes.remote import Remote
 from mesh.worker.landing import waits
 from mesh.worker.landing.merge import Merger
 from mesh.worker.landing.predictions import Predictions

@@ -11,9 +11,9 @@ from contextlib import suppress
 
 from mesh.core.branches import ID_CHARACTERS, prefix_of
 from mesh.core.errors import MeshError
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.remote import Remote
-from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.remotes.remote import Remote
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.protocols import Client
 
 

@@ -10,16 +10,17 @@ from typing import Final
 from attrs import define, evolve
 
 from mesh.worker import own_code
-from mesh.worker.git import pre_push, spares
-from mesh.worker.git.answers import content
-from mesh.worker.git.environments import Use
-from mesh.worker.git.installed_files import digest
-from mesh.worker.git.leftovers import CHECK_SHELF, checks_stem
-from mesh.worker.git.merge_tree import merged_tree
-from mesh.worker.git.preparation import prepare
-from mesh.worker.git.process import MECHANICAL
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.branches.leftovers import CHECK_SHELF, checks_stem
+from mesh.worker.git.clones.answers import content
+from mesh.worker.git.clones.merge_tree import merged_tree
+from mesh.worker.git.clones.process import MECHANICAL
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes import pre_push
+from mesh.worker.git.worktrees import spares
+from mesh.worker.git.worktrees.environments import Use
+from mesh.worker.git.worktrees.installed_files import digest
+from mesh.worker.git.worktrees.preparation import prepare
+from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.landing.outcomes import Outcomes, recall, remember
 from mesh.worker.machine import is_full
 from mesh.worker.obstacles import LanderFailed

@@ -17,13 +17,13 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core.checks import OldCheck, OldTests
-from mesh.worker.git.committed_files import Files
-from mesh.worker.git.edited_trees import edited, probes
-from mesh.worker.git.environments import Use
-from mesh.worker.git.parts import sources
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.repository import Difference, Repository
-from mesh.worker.git.touched_tests import TouchedTests, touched_tests
+from mesh.worker.git.branches.touched_tests import TouchedTests, touched_tests
+from mesh.worker.git.clones.committed_files import Files
+from mesh.worker.git.clones.edited_trees import edited, probes
+from mesh.worker.git.clones.parts import sources
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.clones.repository import Difference, Repository
+from mesh.worker.git.worktrees.environments import Use
 from mesh.worker.landing.check_definition import earlier_definition
 from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.target import TargetJudge, quoted

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from mesh.core.checks import differences
-from mesh.worker.git import project_values
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones import project_values
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.shell import command_of
 
 

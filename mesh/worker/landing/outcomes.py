@@ -11,8 +11,8 @@ import json
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from mesh.worker.git.installed_files import read
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.installed_files import read
 
 _FILE: Final = "check-outcomes"
 _KEPT_MAX: Final = 256

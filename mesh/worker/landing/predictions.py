@@ -16,7 +16,7 @@ from attrs import field, frozen
 
 from mesh.core.errors import MeshError
 from mesh.worker.clock import Clock
-from mesh.worker.git.remote import Remote
+from mesh.worker.git.remotes.remote import Remote
 from mesh.worker.landing import vetting
 from mesh.worker.landing.merge import Merger
 from mesh.worker.protocols import Client

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from mesh.core.errors import Conflict
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.task_branch import name_files
+from mesh.worker.git.branches.task_branch import name_files
+from mesh.worker.git.clones.process import valid_unicode
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from attrs import Factory, define, field
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.runs.backoff import Backoff
-from mesh.worker.git.publishing import UNPUBLISHED
-from mesh.worker.git.push_rate import RateReached
-from mesh.worker.git.reference_listing import ReferenceListing
-from mesh.worker.git.remote import ChangeRefused, Remote, TargetVanished
+from mesh.worker.git.clones.reference_listing import ReferenceListing
+from mesh.worker.git.remotes.publishing import UNPUBLISHED
+from mesh.worker.git.remotes.push_rate import RateReached
+from mesh.worker.git.remotes.remote import ChangeRefused, Remote, TargetVanished
 from mesh.worker.landing import waits
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.protocols import Client

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from attrs import define, frozen
 
-from mesh.worker.git.remote import ChangeRefused
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.remotes.remote import ChangeRefused
+from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.landing import vetting
 from mesh.worker.landing.route import Candidate, Ending, Landed
 from mesh.worker.landing.target import TargetJudge

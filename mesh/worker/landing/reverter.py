@@ -11,10 +11,12 @@ from mesh.core.branches import ID_CHARACTERS, branch_of
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.runs.backoff import Backoff
-from mesh.worker.git import evidence, publishing, revert
-from mesh.worker.git.change import Change
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.repository import Busy
+from mesh.worker.git.attempts import revert
+from mesh.worker.git.branches import evidence
+from mesh.worker.git.branches.change import Change
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.clones.repository import Busy
+from mesh.worker.git.remotes import publishing
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.watch import scope_of
 from mesh.worker.protocols import Client

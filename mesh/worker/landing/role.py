@@ -11,11 +11,11 @@ from attrs import define, evolve
 
 from mesh.core.errors import Conflict, MeshError, NotFound
 from mesh.worker.confinement import is_confined
-from mesh.worker.git import filters
-from mesh.worker.git.bundles import BundleRemote
-from mesh.worker.git.preparation import throwaway
-from mesh.worker.git.process import MECHANICAL
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones import filters
+from mesh.worker.git.clones.process import MECHANICAL
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.bundles import BundleRemote
+from mesh.worker.git.worktrees.preparation import throwaway
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:

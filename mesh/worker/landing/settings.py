@@ -13,10 +13,10 @@ from attrs import field, frozen
 
 from mesh.core.errors import LocalError, UsageError
 from mesh.worker.clock import SYSTEM, Clock
-from mesh.worker.git.remote import DEFAULT_REMOTE
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.transports import open_remote
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.attempts.workspace import GitWorkspace
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.remote import DEFAULT_REMOTE
+from mesh.worker.git.remotes.transports import open_remote
 from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander

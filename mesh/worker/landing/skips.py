@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from mesh.worker.git.evidence import PATCH_OPTIONS
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.branches.evidence import PATCH_OPTIONS
+from mesh.worker.git.clones.repository import Repository
 
 _SKIP: Final = re.compile(
     # Python

@@ -13,11 +13,11 @@ from mesh.core.branches import ID_CHARACTERS, is_saved_branch
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.runs.backoff import Backoff
-from mesh.worker.git import leftovers
-from mesh.worker.git.checkout import WORKED
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.server import UNDELETED, ServerRemote
-from mesh.worker.git.trailers import rewritten_deliveries
+from mesh.worker.git.attempts.checkout import WORKED
+from mesh.worker.git.branches import leftovers
+from mesh.worker.git.branches.trailers import rewritten_deliveries
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.server import UNDELETED, ServerRemote
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.left_out import report_commits, task_branches
 from mesh.worker.protocols import Client

@@ -12,8 +12,8 @@ from mesh.core.errors import Precondition
 from mesh.core.excerpts import last_lines
 from mesh.core.workers import Circumstance, environment_hint
 from mesh.worker import confinement
-from mesh.worker.git import trailers
-from mesh.worker.git.remote import Remote
+from mesh.worker.git.branches import trailers
+from mesh.worker.git.remotes.remote import Remote
 from mesh.worker.landing.merge import Merger
 from mesh.worker.obstacles import LandingError
 from mesh.worker.protocols import Client

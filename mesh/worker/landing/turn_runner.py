@@ -13,10 +13,10 @@ from mesh.core.checks import OldCheck, OldTests
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable
 from mesh.core.excerpts import assertion_line
 from mesh.runs.outcomes import Call, as_pairs
-from mesh.worker.git import evidence, trailers
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.remote import Remote
-from mesh.worker.git.task_branch import name_files
+from mesh.worker.git.branches import evidence, trailers
+from mesh.worker.git.branches.task_branch import name_files
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.remotes.remote import Remote
 from mesh.worker.landing import skips, waits
 from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.left_out import report_commits

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 from attrs import frozen
 
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.git import conflicts
-from mesh.worker.git.change import Change
-from mesh.worker.git.process import GitError, valid_unicode
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.task_branch import one_line
-from mesh.worker.git.worktree import name_files
+from mesh.worker.git.branches import conflicts
+from mesh.worker.git.branches.change import Change
+from mesh.worker.git.branches.task_branch import one_line
+from mesh.worker.git.clones.process import GitError, valid_unicode
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.worktree import name_files
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any
 
 from mesh.core.errors import MeshError
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.push_rate import PushRate
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.remotes.push_rate import PushRate
 from mesh.worker.protocols import Client
 from mesh.worker.shell import mask
 

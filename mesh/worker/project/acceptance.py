@@ -12,9 +12,9 @@ from typing import Final
 
 from attrs import asdict, frozen
 
-from mesh.worker.git.project_values import STATE_FILE, read_state
-from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.project_values import STATE_FILE, read_state
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH
 from mesh.worker.project.file import (
     FILE_BYTES_MAX,
     PATH,

@@ -9,8 +9,8 @@ from attrs import evolve
 
 from mesh.core.errors import MeshError, NotFound
 from mesh.storage.setup_notices import Notice
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.trailers import landed_task
+from mesh.worker.git.branches.trailers import landed_task
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing.protection import parse_protected
 from mesh.worker.project.acceptance import Accepted, differences, file_at
 from mesh.worker.project.file import (

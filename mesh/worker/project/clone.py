@@ -11,7 +11,7 @@ from pathlib import Path
 from attrs import field, frozen
 
 from mesh.core.errors import LocalError, UsageError
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 from mesh.worker.project import validation
 from mesh.worker.project.acceptance import Accepted
 from mesh.worker.project.file import PATH, Values

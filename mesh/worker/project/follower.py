@@ -13,8 +13,8 @@ from attrs import define, evolve, field
 from mesh.core.errors import MeshError
 from mesh.storage import setup_notices
 from mesh.storage.setup_notices import Notice
-from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.remote import Remote
+from mesh.worker.git.clones.process import valid_unicode
+from mesh.worker.git.remotes.remote import Remote
 from mesh.worker.project.acceptance import LOCK, Accepted, differences
 from mesh.worker.project.changes import examine
 from mesh.worker.project.clone import CloneSettings

@@ -10,9 +10,9 @@ from __future__ import annotations
 from attrs import define, evolve
 
 from mesh.core.errors import Conflict
-from mesh.worker.git.bundles import BundleRemote
-from mesh.worker.git.server import ServerRemote
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.attempts.workspace import GitWorkspace
+from mesh.worker.git.remotes.bundles import BundleRemote
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.protection import parse_protected
 from mesh.worker.landing.settings import mergers

@@ -15,7 +15,7 @@ from attrs import define, field, frozen
 from mesh.core.errors import Precondition
 from mesh.features.processes.bubblewrap import Mount, mount_options
 from mesh.worker.confinement import Cell
-from mesh.worker.git.process import GIT, Git
+from mesh.worker.git.clones.process import GIT, Git
 from mesh.worker.sandbox import mounts, ports
 from mesh.worker.sandbox.git_view import GitView, config_text, git_settings, named_files
 from mesh.worker.sandbox.installations import is_system

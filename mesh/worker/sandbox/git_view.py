@@ -29,8 +29,8 @@ from mesh.core import reflog
 from mesh.core.branches import stash_prefix
 from mesh.features.processes.bubblewrap import Mount
 from mesh.observe.masking import COPIED_FILE
-from mesh.worker.git.process import GIT, MECHANICAL, Git, GitError, is_commit_id
-from mesh.worker.git.project_values import STATE_FILE
+from mesh.worker.git.clones.process import GIT, MECHANICAL, Git, GitError, is_commit_id
+from mesh.worker.git.clones.project_values import STATE_FILE
 from mesh.worker.sandbox.layout import Layout
 
 #: Where a cell sees the clone's objects.

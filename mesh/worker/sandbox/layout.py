@@ -12,7 +12,7 @@ from attrs import frozen
 from mesh.core.branches import ID_CHARACTERS, prefix_of
 from mesh.features.processes.bubblewrap import Mount
 from mesh.worker import outside
-from mesh.worker.git.repository import WORKTREES
+from mesh.worker.git.clones.repository import WORKTREES
 
 
 @frozen

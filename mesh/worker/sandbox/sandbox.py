@@ -17,8 +17,8 @@ from attrs import define, evolve, field, frozen
 from mesh.core.errors import Precondition
 from mesh.storage.home import Home
 from mesh.worker.confinement import STATE_FOLDER, STATE_VARIABLE, Cell, Confinement, Seat
-from mesh.worker.git import filters
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones import filters
+from mesh.worker.git.clones.process import Git
 from mesh.worker.sandbox import node_socket
 from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.layout import Layout

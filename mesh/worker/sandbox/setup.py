@@ -13,8 +13,8 @@ from mesh.core.errors import UsageError
 from mesh.features.processes.bubblewrap import find_bubblewrap
 from mesh.storage.home import Home
 from mesh.worker.confinement import enforce
-from mesh.worker.git import project_values
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones import project_values
+from mesh.worker.git.clones.process import Git
 from mesh.worker.sandbox.bubblewrap import Bubblewrap
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.logins import Login

@@ -24,7 +24,7 @@ from attrs import define, field, frozen
 from mesh.core.errors import Precondition
 from mesh.storage.home import HIDDEN_HOME
 from mesh.worker.confinement import Cell
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 from mesh.worker.sandbox import launcher, ports
 from mesh.worker.sandbox.git_view import config_text, git_settings
 from mesh.worker.sandbox.sandbox import Room, RoomCell, signal_code

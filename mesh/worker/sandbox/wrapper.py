@@ -13,7 +13,7 @@ from attrs import define, field, frozen
 from mesh.core.errors import Precondition
 from mesh.storage.home import HIDDEN_HOME
 from mesh.worker.confinement import Cell
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 from mesh.worker.sandbox.git_view import git_settings, named_files
 from mesh.worker.sandbox.sandbox import Room, RoomCell, Sandbox
 from mesh.worker.sandbox.visibility import Surroundings

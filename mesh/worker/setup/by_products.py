@@ -7,9 +7,9 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from mesh.worker.git import copies
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees import copies
+from mesh.worker.git.worktrees.worktree import Worktree
 
 #: Folders that appear beside whatever a task adds, and are nobody's work.
 _ANYWHERE: Final = re.compile(r"(?:.*/)?(__pycache__|node_modules|\.venv)/")

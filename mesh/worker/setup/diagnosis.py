@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from mesh.features.policy.file_scopes import is_within
-from mesh.worker.git import copies
-from mesh.worker.git.committed_files import MAKEFILES, Files
-from mesh.worker.git.edited_trees import edited, probes
-from mesh.worker.git.environments import Use
-from mesh.worker.git.parts import manifests, sources
-from mesh.worker.git.preparation import prepare, throwaway
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.clones.committed_files import MAKEFILES, Files
+from mesh.worker.git.clones.edited_trees import edited, probes
+from mesh.worker.git.clones.parts import manifests, sources
+from mesh.worker.git.worktrees import copies
+from mesh.worker.git.worktrees.environments import Use
+from mesh.worker.git.worktrees.preparation import prepare, throwaway
+from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.landing.merge import Merger
 from mesh.worker.landing.protection import parse_protected
 from mesh.worker.project.file import PATH

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.file import Values
 from mesh.worker.setup.omissions import Reason
 from mesh.worker.setup.shell_lists import has_command

@@ -7,7 +7,7 @@ from typing import Final
 
 from attrs import frozen
 
-from mesh.worker.git.committed_files import Files
+from mesh.worker.git.clones.committed_files import Files
 from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
 

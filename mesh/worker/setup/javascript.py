@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.worker.git.committed_files import Files, table
+from mesh.worker.git.clones.committed_files import Files, table
 from mesh.worker.setup.files import Proposal, host_set, hosts_in
 
 #: Of several, the first decides: npm's is the one that gets committed by mistake.

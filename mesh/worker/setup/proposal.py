@@ -12,8 +12,8 @@ from typing import Final
 from attrs import evolve
 
 from mesh.core.errors import Precondition
-from mesh.worker.git.committed_files import MAKEFILES, Files
-from mesh.worker.git.parts import ASIDE
+from mesh.worker.git.clones.committed_files import MAKEFILES, Files
+from mesh.worker.git.clones.parts import ASIDE
 from mesh.worker.sandbox.registries import SETS, registries_in
 from mesh.worker.setup import javascript, python
 from mesh.worker.setup.files import Proposal, host_set, hosts_in

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.worker.git.committed_files import Files, table
+from mesh.worker.git.clones.committed_files import Files, table
 from mesh.worker.setup.files import Proposal, host_set, hosts_in
 
 _TEST_FILE: Final = r"(?:[^.][^/]*/)*(?:test_[^/]*|[^/]*_test|tests?)\.py"

@@ -12,9 +12,9 @@ from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.worker.forge import discovery
 from mesh.worker.forge.discovery import TOKEN_VARIABLES, Location
 from mesh.worker.forge.github import GitHub
-from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, Offline
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.server_link import ServerLink
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH, Offline
+from mesh.worker.git.remotes.server_link import ServerLink
 from mesh.worker.project.clone import CloneSettings
 
 

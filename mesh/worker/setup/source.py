@@ -5,7 +5,7 @@ from __future__ import annotations
 from attrs import frozen
 
 from mesh.core.errors import LocalError
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.acceptance import file_at
 from mesh.worker.project.file import FILE_BYTES_MAX, PATH
 

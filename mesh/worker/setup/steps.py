@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from mesh.worker.git.committed_files import MAKEFILES, Files, table
+from mesh.worker.git.clones.committed_files import MAKEFILES, Files, table
 from mesh.worker.setup import shell_lists
 from mesh.worker.setup.ci import Step
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted

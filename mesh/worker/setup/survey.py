@@ -16,8 +16,8 @@ from typing import Final
 
 from attrs import define, evolve, field, frozen
 
-from mesh.worker.git.committed_files import Files
-from mesh.worker.git.parts import Part, is_aside, parts_of
+from mesh.worker.git.clones.committed_files import Files
+from mesh.worker.git.clones.parts import Part, is_aside, parts_of
 from mesh.worker.project.file import CI_VARIABLE
 from mesh.worker.setup import steps
 from mesh.worker.setup.ci import Ci, Step, read_ci

@@ -12,7 +12,7 @@ import pytest
 
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.acceptance import Accepted
 from mesh.worker.project.file import PATH, parse
 from tests.cli.machine import LOOPBACK_ONLY, ROOT

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from mesh.observe.masking import HIDDEN
-from mesh.worker.git import hooks
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones import hooks
+from mesh.worker.git.clones.repository import Repository
 from tests.cli.machine import ROOT, Machine
 
 Git = Callable[..., subprocess.CompletedProcess[str]]

@@ -22,7 +22,7 @@ from mesh.storage.attempt_logs import LogWriter
 from mesh.worker import machine, uploads
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Toolkit
-from mesh.worker.git import evidence
+from mesh.worker.git.branches import evidence
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.plain import PlainDriver
 from mesh.worker.protocols import Assignment

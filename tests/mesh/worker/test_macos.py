@@ -25,7 +25,7 @@ from mesh.storage.home import Home
 from mesh.worker import process
 from mesh.worker.forge import http
 from mesh.worker.forge.protocol import CertificateRefused
-from mesh.worker.git.case_twins import case_twins
+from mesh.worker.git.worktrees.case_twins import case_twins
 from mesh.worker.sandbox.relay import Relay
 
 

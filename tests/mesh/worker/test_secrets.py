@@ -14,8 +14,8 @@ from mesh.observe.prose import masked_arguments
 from mesh.worker.agents.codex import PROFILE
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.file_secrets import secrets_in, without_forge_tokens
-from mesh.worker.git.local_files import spare_tracked_values
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.local_files import spare_tracked_values
 from tests.mesh.observe.test_masking import SHAPES
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh
 

@@ -22,8 +22,8 @@ from mesh.worker.agents.prompt import DEFAULT_TEMPLATE
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
-from mesh.worker.git.checkout import GitCheckout
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.attempts.checkout import GitCheckout
+from mesh.worker.git.attempts.workspace import GitWorkspace
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.plain import PlainDriver
 from mesh.worker.protocols import Assignment

@@ -1,4 +1,4 @@
-"""Inputs and results on a task file, as `mesh.features.tasks.values` has them on a node."""
+"""Inputs and results on a task file, as `mesh.features.tasks.batches.values` has them on a node."""
 
 from __future__ import annotations
 

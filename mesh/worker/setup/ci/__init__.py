@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.worker.git.committed_files import Files
+from mesh.worker.git.clones.committed_files import Files
 from mesh.worker.setup.ci import github, gitlab
 from mesh.worker.setup.ci.model import Ci, Step
 

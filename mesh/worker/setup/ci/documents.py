@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.worker.git.committed_files import table
+from mesh.worker.git.clones.committed_files import table
 
 #: Of one file, counting each use of an alias. Guesses.
 VALUES_MAX: Final = 50_000

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
-from mesh.worker.git.committed_files import table
+from mesh.worker.git.clones.committed_files import table
 from mesh.worker.setup.ci.documents import items
 from mesh.worker.setup.ci.model import NOT_ON_CHANGES, condition, decisive, unknown_keys
 from mesh.worker.setup.omissions import Omission

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from attrs import define, field
 
-from mesh.worker.git.committed_files import Files, table
+from mesh.worker.git.clones.committed_files import Files, table
 from mesh.worker.setup.ci import events, model
 from mesh.worker.setup.ci.documents import Unreadable, items, load
 from mesh.worker.setup.ci.model import Ci, Step

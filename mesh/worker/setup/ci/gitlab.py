@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from mesh.worker.git.committed_files import Files, table
+from mesh.worker.git.clones.committed_files import Files, table
 from mesh.worker.setup.ci import model
 from mesh.worker.setup.ci.documents import CHARACTERS_MAX, Unreadable, items, load
 from mesh.worker.setup.ci.model import Ci, Step

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
-from mesh.worker.git.committed_files import table
+from mesh.worker.git.clones.committed_files import table
 from mesh.worker.setup.ci.documents import items
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 

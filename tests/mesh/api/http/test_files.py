@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from mesh.features.tasks.instructions import corrections_of
+from mesh.features.tasks.steering.instructions import corrections_of
 from mesh.worknode.files import FILE_BYTES_MAX
 from mesh.worknode.text import id_bytes
 from tests.mesh.api.http.test_listener import Site, open_site

@@ -11,7 +11,7 @@ import mesh
 from cli.output.query import report
 from mesh.api.sdk import mapping
 from mesh.features.reporting import batches
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.testing import Cluster
 from mesh.triggers.effects import Cause, effects
 from mesh.triggers.trigger import read_trigger

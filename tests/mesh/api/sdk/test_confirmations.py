@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 import mesh
-from mesh.features.tasks import step_questions
+from mesh.features.tasks.steering import step_questions
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.test_serve import eventually, stages
 from tests.mesh.api.sdk.test_steps import serve

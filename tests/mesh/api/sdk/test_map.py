@@ -9,7 +9,7 @@ import pytest
 
 import mesh
 from mesh.api.sdk import mapping
-from mesh.features.tasks import values
+from mesh.features.tasks.batches import values
 
 pytestmark = pytest.mark.integration
 

@@ -22,7 +22,7 @@ from mesh.api.sdk.connection import Request, SocketSession
 from mesh.features.policy.budget_shares import workers_of
 from mesh.features.runs import loops, worker_queue
 from mesh.features.runs.takers import Takers
-from mesh.features.tasks import claims, ready
+from mesh.features.tasks.claiming import claims, ready
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text
 from tests.acceptance.machine import wait_until

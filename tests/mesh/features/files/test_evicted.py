@@ -7,7 +7,7 @@ from mesh.core.errors import DamagedRecord
 from mesh.features.files import replication
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
-from mesh.features.tasks import reconciler
+from mesh.features.tasks.finishing import reconciler
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.core.errors import Conflict
 from mesh.features.landing import forge_writer
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import (
     REPOSITORY,

@@ -15,7 +15,7 @@ from mesh.features.agents import claim_views
 from mesh.features.landing import queue_watch, records, waits
 from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.waits import lander_claim
-from mesh.features.tasks import stacking
+from mesh.features.tasks.claiming import stacking
 from mesh.worknode.stage import Stage
 from mesh.worknode.stops import LANDING
 from mesh.worknode.text import id_text

@@ -9,7 +9,7 @@ import trio
 
 from cli.output.query import report as report_text
 from mesh.api.socket.client import NodeError
-from mesh.features.tasks import precedence
+from mesh.features.tasks.claiming import precedence
 from tests.mesh.features.policy import test_hard_budgets
 from tests.mesh.features.policy.test_hard_budgets import Job, budget, part, running
 

@@ -9,7 +9,7 @@ import pytest
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Denied, NotFound, Precondition, UsageError
 from mesh.core.writes import SetRegister
-from mesh.features.tasks.review import CHECKS
+from mesh.features.tasks.finishing.review import CHECKS
 from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.tasks.test_lifecycle import single_node

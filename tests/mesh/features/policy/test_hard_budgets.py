@@ -16,7 +16,7 @@ from mesh.core.workers import job_session
 from mesh.features.agents.prices import UNKNOWN_RATES
 from mesh.features.policy.budget_shares import BudgetShares
 from mesh.features.runs import claim_status, loops, run_stops
-from mesh.features.tasks.reruns import INTERRUPTED, RERUNS_MAX
+from mesh.features.tasks.outcomes.reruns import INTERRUPTED, RERUNS_MAX
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.observe.processes import identity

@@ -12,7 +12,7 @@ from mesh.core.inputs import Confirm
 from mesh.core.writes import AddToSet, Append, ClaimTask, Create
 from mesh.features.cluster.handover import hand_over
 from mesh.features.pruning.plan import plan
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.worknode.record import STUB
 from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.features.members import mesh_of, until

@@ -11,7 +11,7 @@ from mesh.features.index import subtrees, tallies
 from mesh.features.index.tables import Facts
 from mesh.features.query import period_summary, reports
 from mesh.features.reporting import account, batches, causes, incidents
-from mesh.features.tasks import batches as task_batches
+from mesh.features.tasks.batches import batches as task_batches
 from mesh.worknode import families
 from mesh.worknode.store import Store
 from mesh.worknode.text import iso

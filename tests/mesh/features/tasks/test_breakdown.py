@@ -9,8 +9,13 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Denied, PlanViolation, Precondition
-from mesh.features.tasks.proposal import DEPTH_MAX, SUBTASKS_MAX, InvalidProposal, parse_proposal
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
+from mesh.features.tasks.goals.proposal import (
+    DEPTH_MAX,
+    SUBTASKS_MAX,
+    InvalidProposal,
+    parse_proposal,
+)
 from mesh.worker.agents.planning import planning_prompt
 from tests.mesh.features.members import Member, mesh_of
 

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from mesh.features.tasks.criteria import criteria_in
+from mesh.features.tasks.goals.criteria import criteria_in
 
 CRITERIA = "These:\n- It adds `VAT`\n- It adds VAT to fees\n  as well\n3. It is fast"
 

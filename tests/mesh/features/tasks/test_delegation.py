@@ -13,7 +13,7 @@ from attrs import evolve, frozen
 from capability.permissions import CLAIM, DELEGATE
 from mesh.core.errors import Denied, UsageError
 from mesh.core.writes import SetRegister
-from mesh.features.tasks import delegation
+from mesh.features.tasks.claiming import delegation
 from mesh.swarm.delegation import GRANT_MS, OPT_IN, Permissions
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of, until

@@ -9,8 +9,8 @@ import pytest
 
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.features.reporting import waits
-from mesh.features.tasks.judgement import ROUNDS_MAX
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing.reconciler import reconcile
+from mesh.features.tasks.goals.judgement import ROUNDS_MAX
 from mesh.worker.agents.goal_workspace import goal_prompt
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_breakdown import PLANNER, propose, stages, subtask

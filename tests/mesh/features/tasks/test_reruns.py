@@ -9,7 +9,7 @@ from mesh.core.sessions import Process
 from mesh.core.workers import job_session
 from mesh.features.runs import worker_queue
 from mesh.features.runs.claim_reaper import release_dead_claims
-from mesh.features.tasks import reruns
+from mesh.features.tasks.outcomes import reruns
 from mesh.swarm import offers
 from tests.mesh.features.members import Member, mesh_of
 

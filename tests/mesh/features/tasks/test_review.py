@@ -9,8 +9,8 @@ from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.writes import ClaimTask, FinishTask, SetRegister
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.landing.stops import record_landing
-from mesh.features.tasks import review
-from mesh.features.tasks.reconciler import reconcile
+from mesh.features.tasks.finishing import review
+from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.delivery import LAND

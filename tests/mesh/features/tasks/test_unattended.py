@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from mesh.core.errors import Denied, Precondition
-from mesh.features.tasks.file_requests import UNATTENDED_MAX
+from mesh.features.tasks.goals.file_requests import UNATTENDED_MAX
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_breakdown import PLANNER, propose, stages, subtask
 

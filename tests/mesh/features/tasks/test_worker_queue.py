@@ -16,9 +16,9 @@ from mesh.core.errors import Precondition, Unavailable
 from mesh.features.runs import worker_queue
 from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.features.runs.worker_queue import WorkerQueue
-from mesh.features.tasks import claims
-from mesh.features.tasks.eligibility import TaskFilter
-from mesh.features.tasks.ready import offered
+from mesh.features.tasks.claiming import claims
+from mesh.features.tasks.claiming.eligibility import TaskFilter
+from mesh.features.tasks.claiming.ready import offered
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text

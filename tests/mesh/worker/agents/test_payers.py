@@ -10,7 +10,7 @@ import pytest
 
 from mesh.worker.agents.driver import AGENTS, PROFILES
 from mesh.worker.agents.payers import declined, who_pays
-from mesh.worker.git.project_values import STATE_FILE
+from mesh.worker.git.clones.project_values import STATE_FILE
 from tests.mesh.features.members import mesh_of
 from tests.mesh.worker.agents.test_driver import conclude, result_event
 from tests.mesh.worker.git.projects import sh

@@ -25,7 +25,7 @@ from mesh.worker.agents.models import Purpose, Role
 from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.sessions import Sessions
 from mesh.worker.clock import SYSTEM
-from mesh.worker.git.preparation import temporary_folder
+from mesh.worker.git.worktrees.preparation import temporary_folder
 from mesh.worker.protocols import Assignment, Command
 from tests.mesh.features.members import mesh_of
 from tests.mesh.worker.agents.test_turns import STARTED, answer, say

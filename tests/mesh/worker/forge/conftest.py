@@ -9,7 +9,7 @@ import pytest
 from mesh.observe import masking
 from mesh.worker.forge import github
 from mesh.worker.forge.discovery import TOKEN_VARIABLES, Location, connect
-from mesh.worker.git import server_link
+from mesh.worker.git.remotes import server_link
 from mesh.worker.queue import schedule
 from mesh.worker.shell import Shell
 from tests.cli.machine import LOOPBACK_ONLY, Machine

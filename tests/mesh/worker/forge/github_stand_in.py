@@ -36,7 +36,7 @@ from urllib.parse import parse_qsl, urlencode
 
 from attrs import define, field
 
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 from tests.mesh.worker.forge.front import Front, Request, Response
 from tests.mesh.worker.forge.github_actions import Actions
 from tests.mesh.worker.forge.github_rules import Rulebook

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.clone import CloneSettings
 from mesh.worker.setup.server import Target, find_protection
 from tests.cli.machine import Machine

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from mesh.worker.git import checkpoints, server_link
+from mesh.worker.git.attempts import checkpoints
+from mesh.worker.git.remotes import server_link
 from mesh.worker.landing import lander, publishing
 from mesh.worker.queue import schedule
 from mesh.worker.shell import Shell

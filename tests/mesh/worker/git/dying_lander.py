@@ -15,7 +15,7 @@ from typing import Any
 
 from cli.main import main
 from mesh.worker.connection import Connection
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.process import Git
 from mesh.worker.landing import lander
 
 STEPS = {

@@ -20,10 +20,10 @@ from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.clock import SYSTEM, Clock
-from mesh.worker.git.bundles import BundleRemote
-from mesh.worker.git.checkout import GitCheckout
-from mesh.worker.git.process import Git
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.attempts.checkout import GitCheckout
+from mesh.worker.git.attempts.workspace import GitWorkspace
+from mesh.worker.git.clones.process import Git
+from mesh.worker.git.remotes.bundles import BundleRemote
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.role import RoleHolder

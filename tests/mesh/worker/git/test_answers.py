@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from mesh.worker.git import trailers
-from mesh.worker.git.process import Git
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.branches import trailers
+from mesh.worker.git.clones.process import Git
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing.settings import mergers
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import clone, sh

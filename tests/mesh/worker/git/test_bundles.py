@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Conflict
-from mesh.worker.git import bundles
+from mesh.worker.git.remotes import bundles
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, landed_titles, sh
 

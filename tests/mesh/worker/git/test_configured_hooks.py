@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from mesh.worker.git import configured_hooks
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones import configured_hooks
+from mesh.worker.git.clones.process import Git
 from tests.mesh.worker.git.projects import landed_titles, sh
 
 

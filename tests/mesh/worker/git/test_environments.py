@@ -6,10 +6,10 @@ from contextlib import closing
 import pytest
 
 from mesh.worker import confinement, outside
-from mesh.worker.git import copies, environments, path_caches
-from mesh.worker.git.environments import Use
-from mesh.worker.git.preparation import prepare, throwaway
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees import copies, environments, path_caches
+from mesh.worker.git.worktrees.environments import Use
+from mesh.worker.git.worktrees.preparation import prepare, throwaway
 from mesh.worker.project.acceptance import accept
 from mesh.worker.queue import schedule
 from mesh.worker.queue.turn import Check, Checked, Merged, Push, Turn

@@ -19,7 +19,7 @@ from random import Random
 import pytest
 
 from mesh.runs.outcomes import Outcome
-from mesh.worker.git.checkout import GitCheckout
+from mesh.worker.git.attempts.checkout import GitCheckout
 from mesh.worker.protocols import Abort
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.conftest import Workers

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 from mesh.core.errors import NotFound, Unavailable
-from mesh.worker.git.process import Git
-from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.clones.process import Git
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing import job, sweeper, turn_runner, watch
 from mesh.worker.landing.merge import Merger
 from tests.mesh.features.reporting.deliveries import commit_of

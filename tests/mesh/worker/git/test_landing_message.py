@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from mesh.runs.outcomes import Outcome, Report
-from mesh.worker.git.commit_body import credit_text, summary_text
+from mesh.worker.git.branches.commit_body import credit_text, summary_text
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, sh
 from tests.mesh.worker.git.test_change import push

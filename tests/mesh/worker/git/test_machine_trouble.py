@@ -13,13 +13,13 @@ import pytest
 from mesh.core.errors import Unavailable
 from mesh.features.files.storage import FileStorage
 from mesh.runs.outcomes import Fault, Outcome, Report
-from mesh.worker.git import process, references
-from mesh.worker.git.leftovers import CONFLICTS_LOCK, LANDING_LOCK
-from mesh.worker.git.preparation import THROWAWAY, throwaway
-from mesh.worker.git.process import Git, Result
-from mesh.worker.git.remote import Offline
-from mesh.worker.git.server_link import ServerLink
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.branches.leftovers import CONFLICTS_LOCK, LANDING_LOCK
+from mesh.worker.git.clones import process, references
+from mesh.worker.git.clones.process import Git, Result
+from mesh.worker.git.remotes.remote import Offline
+from mesh.worker.git.remotes.server_link import ServerLink
+from mesh.worker.git.worktrees.preparation import THROWAWAY, throwaway
+from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.protocols import Abort
 from mesh.worker.uploads import Outbox

@@ -13,7 +13,7 @@ from cli.output import query
 from mesh.features.reporting import incidents
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.forge.text import on_old_check
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing import skips
 from mesh.worker.landing.check_definition import earlier_definition
 from mesh.worker.landing.early_check import EarlyCheck

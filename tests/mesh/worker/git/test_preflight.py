@@ -10,9 +10,10 @@ import pytest
 
 from mesh.core.errors import MeshError, Precondition
 from mesh.worker.clock import SYSTEM
-from mesh.worker.git import preflight, process
-from mesh.worker.git.remote import NoLander
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones import process
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes import preflight
+from mesh.worker.git.remotes.remote import NoLander
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, sh
 from tests.mesh.worker.git.test_remote import branches, script

@@ -11,12 +11,12 @@ import pytest
 
 from mesh.core.errors import Unavailable
 from mesh.worker.clock import Clock
-from mesh.worker.git import publishing, push_rate
-from mesh.worker.git.process import Git, Result
-from mesh.worker.git.push_rate import PushRate, RateReached
-from mesh.worker.git.reference_listing import ReferenceListing
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.server_link import ServerLink
+from mesh.worker.git.clones.process import Git, Result
+from mesh.worker.git.clones.reference_listing import ReferenceListing
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes import publishing, push_rate
+from mesh.worker.git.remotes.push_rate import PushRate, RateReached
+from mesh.worker.git.remotes.server_link import ServerLink
 from mesh.worker.landing.publishing import Publisher
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 from tests.mesh.worker.git.test_remote import branches, do_and_land, script, wait_of

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from mesh.features.landing import waits
 from mesh.features.landing.receipts import landing_status, receipt_of
-from mesh.worker.git.trailers import landing_message
+from mesh.worker.git.branches.trailers import landing_message
 from mesh.worker.landing import target, turn_runner
 from mesh.worker.landing.check_files import check_files
 from mesh.worknode.resolve import resolve

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from mesh.runs.outcomes import Outcome
-from mesh.worker.git import checkpoints, failures
-from mesh.worker.git.process import Result
-from mesh.worker.git.remote import ChangeRefused, TargetRefused, TargetVanished
+from mesh.worker.git.attempts import checkpoints
+from mesh.worker.git.clones.process import Result
+from mesh.worker.git.remotes import failures
+from mesh.worker.git.remotes.remote import ChangeRefused, TargetRefused, TargetVanished
 from mesh.worker.landing.publishing import Publisher
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, landed_titles, sh

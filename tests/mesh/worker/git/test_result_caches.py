@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 from mesh.worker.gates import run_gates
-from mesh.worker.git.environments import Use
-from mesh.worker.git.preparation import prepare, throwaway
+from mesh.worker.git.worktrees.environments import Use
+from mesh.worker.git.worktrees.preparation import prepare, throwaway
 from mesh.worker.services import Services
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import landed_titles, sh

@@ -15,10 +15,11 @@ from random import Random
 
 import pytest
 
-from mesh.worker.git import leftovers, spares
-from mesh.worker.git.process import Git
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.branches import leftovers
+from mesh.worker.git.clones.process import Git
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees import spares
+from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.landing.settings import mergers
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import clone, sh

@@ -8,8 +8,8 @@ import pytest
 
 from mesh.core.errors import Unavailable
 from mesh.runs.outcomes import Outcome
-from mesh.worker.git import references
-from mesh.worker.git.pusher import Pusher
+from mesh.worker.git.clones import references
+from mesh.worker.git.remotes.pusher import Pusher
 from mesh.worker.landing import sweeper
 from tests.mesh.worker.git.projects import sh
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.runs.outcomes import Outcome
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.worktrees.worktree import Worktree
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.git.test_change import files_on, push

@@ -11,8 +11,8 @@ import pytest
 from mesh.core.errors import Denied
 from mesh.runs.outcomes import Fault
 from mesh.worker import machine
-from mesh.worker.git import repository
-from mesh.worker.git.remote import Offline
+from mesh.worker.git.clones import repository
+from mesh.worker.git.remotes.remote import Offline
 from mesh.worker.landing import merge, waits
 from mesh.worker.landing.job import Host
 from mesh.worker.protocols import Abort

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import parse
 from tests.mesh.worker.git.projects import clone, landed_titles, sh

@@ -5,7 +5,7 @@ from attrs import define
 
 from mesh.core.errors import Precondition
 from mesh.features.reporting import setup_needed
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.changes import followed
 from mesh.worker.project.clone import CloneSettings

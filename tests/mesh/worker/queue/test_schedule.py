@@ -6,7 +6,7 @@ import pytest
 
 from mesh.runs.backoff import Backoff
 from mesh.worker.forge.protocol import ForgeDown, TokenRefused
-from mesh.worker.git.remote import Offline
+from mesh.worker.git.remotes.remote import Offline
 from mesh.worker.queue import turn as steps
 from mesh.worker.queue.schedule import SHARED_RETRY_S, Blame, Entry, Schedule
 

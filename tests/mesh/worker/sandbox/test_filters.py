@@ -7,9 +7,9 @@ import shutil
 
 import pytest
 
-from mesh.worker.git.process import GitError
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.clones.process import GitError
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.worktree import Worktree
 from tests.mesh.worker.sandbox.site import MARKS
 from tests.mesh.worker.sandbox.test_visibility import program
 

@@ -10,10 +10,10 @@ import pytest
 from attrs import evolve
 
 from mesh.worker import confinement
-from mesh.worker.git.process import Git, GitError
-from mesh.worker.git.repository import Repository
-from mesh.worker.git.task_branch import TaskBranch
-from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.branches.task_branch import TaskBranch
+from mesh.worker.git.clones.process import Git, GitError
+from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.worktrees.worktree import Worktree
 from tests.mesh.worker.sandbox.site import MARKS
 
 pytestmark = MARKS

@@ -1,6 +1,6 @@
 """A project file that widens the sandbox, under real confinement."""
 
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH, parse
 from tests.mesh.worker.sandbox.site import MARKS

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.project.acceptance import accept
 from mesh.worker.services import Services

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
-from mesh.worker.git.committed_files import Files
-from mesh.worker.git.process import Git
+from mesh.worker.git.clones.committed_files import Files
+from mesh.worker.git.clones.process import Git
 from mesh.worker.project.file import parse, render
 from mesh.worker.setup.proposal import propose
 from tests.mesh.worker.git.projects import sh

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from mesh.worker.git.committed_files import Files
-from mesh.worker.git.parts import patterns_of_tests, sources
+from mesh.worker.git.clones.committed_files import Files
+from mesh.worker.git.clones.parts import patterns_of_tests, sources
 from mesh.worker.project.file import InvalidFile, parse, render
 from mesh.worker.setup import diagnosis, draft, dropped, omissions
 from mesh.worker.setup.omissions import Reason

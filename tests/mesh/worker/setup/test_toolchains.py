@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from mesh.worker.git.committed_files import Files
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.clones.committed_files import Files
+from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.setup.proposal import propose
 from tests.mesh.worker.sandbox.site import MARKS, opened_site

@@ -1,0 +1,1 @@
+"""Tasks that a program creates from values, and waits for."""

@@ -1,0 +1,86 @@
+"""
+What the children of `task.map` share with their task: its cancellation and its redrive.
+
+They lie outside the task's subtree, since subtasks would block it, so nothing else reaches them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.features.agents.claim_views import writer_for
+from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
+from mesh.operations.context import Context
+from mesh.worknode.lifecycle.writer import REASON
+from mesh.worknode.made_tasks import has_mapped, mapped_tasks
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import register
+from mesh.worknode.stage import END_STAGES, Stage
+from mesh.worknode.steps import era_of
+
+_PASSED_ON: Final = "the task that waited for it was cancelled"
+_NAMED_MAX: Final = 3
+
+
+def _stage(context: Context, task: WorknodeId) -> Stage | None:
+    return context.node.tasks.stage(task, context.node.now().wall_ms)
+
+
+async def pass_cancellation_on(context: Context, task: WorknodeId) -> None:
+    """Cancel the open children of a task that is cancelled, archived or called off."""
+    node = context.node
+    record = node.replica.store.worknodes.get(task)
+    if record is None or not has_mapped(record):
+        return
+    if _stage(context, task) is not Stage.CANCELLED and not is_called_off(node, task):
+        return
+    async with node.one_entry():
+        for child in mapped_tasks(record):
+            await node.settled()
+            if _stage(context, child) not in {None, *END_STAGES.values()}:
+                # Another node may have the right, and a child may end meanwhile.
+                with suppress(Denied, Conflict, Precondition):
+                    await context.submit(writer_for(context, child).cancelled(_PASSED_ON))
+
+
+async def reopen_passed_on(context: Context, children: Iterable[WorknodeId]) -> None:
+    """Reopen those children that were cancelled only with their task, which needs them again."""
+    for child in children:
+        reason = register(context.node.replica, child, NS_PLAIN, REASON)
+        if reason == _PASSED_ON and _stage(context, child) is Stage.CANCELLED:
+            await context.submit(writer_for(context, child).queued())
+
+
+def failed_children(context: Context, task: WorknodeId) -> list[WorknodeId]:
+    """Return the children that have failed since the task's last fresh start."""
+    replica = context.node.replica
+    record = replica.store.worknodes[task]
+    children = mapped_tasks(record, era_of(replica, task)) if has_mapped(record) else []
+    return [child for child in children if _stage(context, child) is Stage.FAILED]
+
+
+def children_left_open(context: Context, task: WorknodeId) -> list[WorknodeId]:
+    """Return the children that go on although *task* has failed, and will not be retried."""
+    record = context.node.replica.store.worknodes.get(task)
+    if record is None or not has_mapped(record) or _stage(context, task) is not Stage.FAILED:
+        return []
+    children = filter(context.can_see, mapped_tasks(record))
+    return [it for it in children if _stage(context, it) not in {None, *END_STAGES.values()}]
+
+
+def open_children_note(context: Context, task: WorknodeId) -> str | None:
+    """Name the children that a failed *task* has left open, and the command that cancels them."""
+    if not (children := children_left_open(context, task)):
+        return None
+    replica = context.node.replica
+    names = ", ".join(short_id(replica, child) for child in children[:_NAMED_MAX])
+    more = f" and {len(children) - _NAMED_MAX:,} more" if len(children) > _NAMED_MAX else ""
+    return (
+        f"its open children go on ({names}{more}); "
+        f"to cancel them with it: mesh cancel {short_id(replica, task)}"
+    )

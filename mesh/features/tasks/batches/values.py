@@ -1,0 +1,226 @@
+"""Values in and out: creating tasks with inputs in batches, and waiting for their results."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Any, Final, NotRequired, TypedDict
+
+import trio
+
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from crdt.classes import define, field
+from mesh.core.errors import MeshError, Precondition
+from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
+from mesh.features.agents.claim_views import standing_failure
+from mesh.features.tasks.batches.item_watch import ItemWatch
+from mesh.features.tasks.batches.mapped_tasks import reopen_passed_on
+from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
+from mesh.features.tasks.outcomes.results import whole_result
+from mesh.features.tree.made_items import maker_of, note_made
+from mesh.operations.args import (
+    ValuesCreateArgs,
+    ValuesInputArgs,
+    ValuesResultsArgs,
+    ValuesRunningArgs,
+)
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.envelope import failure, status_of
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode import stops
+from mesh.worknode.batches import cancelled_batches, stored_key
+from mesh.worknode.compose import shared_key
+from mesh.worknode.inputs import input_of
+from mesh.worknode.names import short_id
+from mesh.worknode.pruned import require_unpruned
+from mesh.worknode.record import STUB
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import END_STAGES, Stage
+from mesh.worknode.text import id_bytes, id_text
+from mesh.worknode.view import kind_of
+
+#: Watches that are kept between calls. The owner of a dropped one names its tasks again.
+_KEPT_MAX: Final = 64
+#: Results in one response, so that reading them does not hold up the node.
+_ENDED_MAX: Final = 200
+
+
+class CreatedMany(TypedDict):
+    """The responses of `create`, up to the first task that `differs` or meets a `refusal`."""
+
+    created: list[Any]
+    differs: bool
+    refusal: dict[str, Any] | None
+    #: Present if the next task would be a new one of a cancelled batch.
+    is_batch_cancelled: NotRequired[bool]
+
+
+class Ended(TypedDict):
+    """
+    A task that has ended; `text` is its whole result, or the reason for its failure.
+
+    A task below a cancelled `swarm` counts as cancelled.
+    """
+
+    id: str
+    stage: Stage
+    text: str | None
+    is_json: bool
+    swarm: NotRequired[str]
+
+
+class Why(TypedDict):
+    """Why no task has ended, and the next step if that may need a person."""
+
+    text: str
+    hint: str | None
+
+
+class Results(TypedDict):
+    """The tasks that have ended, the name under which the rest are watched, and why they wait."""
+
+    ended: list[Ended]
+    watch: str | None
+    why: Why | None
+
+
+@define
+class _Kept:
+    """Watches between two calls. A name is good for one call, whose response may be lost."""
+
+    by_name: dict[str, ItemWatch] = field(factory=dict)
+
+    def keep(self, watch: ItemWatch) -> str:
+        if len(self.by_name) >= _KEPT_MAX:
+            self.by_name.pop(next(iter(self.by_name))).close()
+        name = os.urandom(8).hex()
+        self.by_name[name] = watch
+        return name
+
+
+async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
+    response = CreatedMany(created=[], differs=False, refusal=None)
+    common = {"session": context.session or None, "answer": "short" if context.is_short else None}
+    async with context.node.one_entry():
+        for title, more in args["tasks"]:
+            arguments = {**more, **common, "title": title} if isinstance(more, dict) else more
+            try:
+                if _is_too_late(context, arguments):
+                    response["is_batch_cancelled"] = True
+                    break
+                task = await perform(context, OPERATIONS["create"], arguments)
+            except MeshError as error:
+                response["refusal"] = {**failure(error), "status": status_of(error)}
+                break
+            if task["existed"] and task["kind"] != STUB:
+                replica = context.node.replica
+                stored = input_of(replica, resolve(replica, task["id"]))
+                response["differs"] = not is_same_input(stored, more.get("input"))
+            response["created"].append(task)
+            if response["differs"]:
+                break
+        if (maker := maker_of(context, args["made_by"])) is not None:
+            pairs = zip(response["created"], args["tasks"], strict=False)
+            keyed = (id_bytes(task["id"]) for task, (_, more) in pairs if more.get("key"))
+            items = list(filter(None, keyed))
+            await note_made(context, maker, items, args["era"])
+            if args["era"] is not None:
+                await reopen_passed_on(context, items)
+    return response
+
+
+def _is_too_late(context: Context, arguments: Any) -> bool:
+    """Whether these arguments of `create` would add a task to a cancelled batch."""
+    match arguments:
+        case {"batch": str(batch), "key": str(key), "under": str() | None as under}:
+            store, parent = context.node.replica.store, context.subtree(under)
+            is_cancelled = stored_key(batch) in cancelled_batches(store, parent)
+            task = worknode_id(parent, CLASS_SHARED, shared_key(key)) if is_cancelled else None
+            return task is not None and not store.exists(task)
+    return False
+
+
+async def input_(context: Context, args: ValuesInputArgs) -> str | None:
+    replica = context.node.replica
+    task = resolve(replica, args["node"])
+    if (text := input_of(replica, task)) is None:
+        require_unpruned(replica.store, task)
+    return text
+
+
+async def running(context: Context, args: ValuesRunningArgs) -> int:
+    await refresh_backlog(context.node, TimeSlices(context.node))
+    return context.node.tasks.claimed_children(context.subtree(args["under"]))
+
+
+async def results(
+    context: Context, args: ValuesResultsArgs, explain: Callable[[set[WorknodeId]], Why]
+) -> Results:
+    """Wait until some of the tasks have ended. Cost: O(tasks that are new or have changed)."""
+    node, kept = context.node, context.services.get(_Kept)
+    await refresh_backlog(node, TimeSlices(node))
+    added = [resolve(node.replica, name) for name in args["nodes"]]
+    watch = kept.by_name.pop(args["watch"], None) if args["watch"] else ItemWatch(node)
+    if watch is None:
+        return {"ended": [], "watch": None, "why": None}
+    deadline_s = trio.current_time() + (args["seconds"] if context.has_listener else 0)
+    name = why = None
+    try:
+        watch.add(added)
+        for task in added:
+            watch.note(task)
+        while not (ended := _take_ended(context, watch, await watch.changes(deadline_s))):
+            if trio.current_time() >= deadline_s:
+                break
+        # After a wait in vain the caller names its tasks again, since a task also ends without a
+        # change of its own: when it expires, or when an ancestor is archived.
+        if watch.items and (ended or not args["seconds"]):
+            name = kept.keep(watch)
+        elif watch.items:
+            why = explain(watch.items)
+    finally:
+        if name is None:
+            watch.close()
+    return {"ended": ended, "watch": name, "why": why}
+
+
+def _take_ended(context: Context, watch: ItemWatch, changed: set[WorknodeId]) -> list[Ended]:
+    ended: list[Ended] = []
+    room = VALUE_BYTES_MAX
+    for task in changed:
+        if room <= 0 or len(ended) >= _ENDED_MAX:
+            watch.note(task)
+        elif (end := _end_of(context, task)) is not None:
+            ended.append(end)
+            watch.remove(task)
+            room -= len(end["text"] or "")
+    return ended
+
+
+def _end_of(context: Context, task: WorknodeId) -> Ended | None:
+    replica = context.node.replica
+    require_unpruned(replica.store, task)
+    stage = context.node.tasks.stage(task, context.node.now().wall_ms)
+    if stage is None:
+        raise Precondition(
+            f"{short_id(replica, task)} is a {kind_of(replica.store, task)}, which has no result",
+            hint="name a task",
+        )
+    if stage not in END_STAGES.values():
+        return _end_with_swarm(context, task, stage)
+    text, is_json = None, False
+    if stage is Stage.DONE:
+        text, is_json = whole_result(replica, task)
+    elif stage is Stage.FAILED:
+        text = standing_failure(replica, task)
+    return {"id": id_text(task), "stage": stage, "text": text, "is_json": is_json}
+
+
+def _end_with_swarm(context: Context, task: WorknodeId, stage: Stage) -> Ended | None:
+    stop = context.node.tasks.barrier(task, stops.RUN, stops.CancelledSwarm)
+    if stop is None or (stage is Stage.RUNNING and not is_called_off(context.node, task)):
+        return None
+    return Ended(
+        id=id_text(task), stage=Stage.CANCELLED, text=None, is_json=False, swarm=id_text(stop.item)
+    )

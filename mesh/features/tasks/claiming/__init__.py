@@ -1,0 +1,1 @@
+"""Who may start which task, and the claim that records the start."""

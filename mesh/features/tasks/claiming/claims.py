@@ -1,0 +1,620 @@
+"""
+Claims: selecting a task, claiming it, checking that the claim is still valid, and releasing it.
+
+This module decides whether the caller may write a claim. Concurrent claims from different nodes are
+resolved by `mesh.worknode.task_state`; `claim_reaper` releases the claims of ended sessions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from typing import Final
+
+import trio
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.permissions import CLAIM
+from crdt.classes import frozen
+from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
+from mesh.core.inputs import Confirm
+from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
+from mesh.features.agents.assignment import assignees, ownership_filter
+from mesh.features.agents.authority import has_anywhere, is_person
+from mesh.features.agents.claim_views import (
+    LEASE_BEATS,
+    Caller,
+    WorkView,
+    claim_outcome,
+    current_delivery,
+    describe_obstacle,
+    holder_name,
+    is_lease_expired,
+    is_unresponsive,
+    next_step_hint,
+    work_view,
+    writer_for,
+)
+from mesh.features.agents.registry import (
+    agent_of,
+    agent_writes,
+    cross_region_writes,
+    region_of,
+    register_locally,
+)
+from mesh.features.memory.handlers import comment_on
+from mesh.features.policy.spending import hard_budgets
+from mesh.features.query.listing import Brief, brief, filter_of
+from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_grant
+from mesh.features.tasks.claiming.eligibility import TaskFilter, over_budget
+from mesh.features.tasks.claiming.hard_budgets import is_costly
+from mesh.features.tasks.claiming.precedence import awaits_its_machine, work_ahead
+from mesh.features.tasks.claiming.rates import ReachedRates, paced
+from mesh.features.tasks.claiming.ready import (
+    explain,
+    list_ready,
+    offered,
+    offers,
+    warn_if_unable_to_validate,
+)
+from mesh.features.tasks.claiming.stacking import may_stack, stackable
+from mesh.features.voting.voters import claim_writes, voter_names
+from mesh.node.first_sync import (
+    CatchingUp,
+    is_catching_up,
+    missing_entries,
+    require_caught_up,
+    why_claims_wait,
+)
+from mesh.operations import provisional
+from mesh.operations.args import (
+    ClaimArgs,
+    ReadyArgs,
+    ReleaseArgs,
+    RenewArgs,
+    StealArgs,
+)
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.swarm.head_starts import HeadStarts
+from mesh.swarm.offers import Choice
+from mesh.worknode.names import short_id
+from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.pruned import require_unpruned
+from mesh.worknode.reading import read_fields
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import instant_value, parse_duration
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+#: Claims that one `ready --claim` may lose to other agents before it gives up. A guess.
+_ATTEMPTS_MAX: Final = 16
+
+
+@frozen(kw_only=True)
+class ClaimOptions:
+    """
+    The caller's options for a new claim on a task.
+
+    Attributes:
+        offline: How long the claim survives without heartbeats, such as "8h".
+        branch: The git branch to record on the task.
+    """
+
+    offline: str | None = None
+    branch: str | None = None
+
+
+# -- claiming -----------------------------------------------------------------------------------
+
+
+async def ready(
+    context: Context, args: ReadyArgs
+) -> WorkView | Sequence[WorknodeSummary] | Brief | None:
+    await refresh_backlog(context.node, TimeSlices(context.node))
+    task_filter = evolve(TaskFilter.of(args), accept=filter_of(context, args))
+    if args["claim"]:
+        options = ClaimOptions(offline=args["offline"], branch=args["branch"])
+        try:
+            return await claim_best(context, task_filter, options, will_retry=args["waits"])
+        except CatchingUp as error:
+            if not args["waits"]:
+                raise
+            # A polling loop would end at an error. It asks `backlog` whether work remains.
+            context.warn(
+                why_claims_wait(context.node) if is_catching_up(context.node) else error.message
+            )
+            return None
+    if missing_entries(context.node):
+        context.warn(why_claims_wait(context.node))
+    if args["brief"] and not args["explain"]:
+        return brief(context, list(offered(context, task_filter)), args["limit"])
+    return await (explain if args["explain"] else list_ready)(context, task_filter, args["limit"])
+
+
+async def claim_best(
+    context: Context,
+    task_filter: TaskFilter,
+    options: ClaimOptions,
+    *,
+    will_retry: bool = False,
+    is_stealing: bool = False,
+    may_wait: bool = True,
+    on_selected: Callable[[WorknodeId], None] | None = None,
+    on_head_start: Callable[[float], None] | None = None,
+) -> WorkView | None:
+    """
+    Claim the most urgent task available to the caller, or return None if there is none.
+
+    *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
+    tasks meant for other regions are considered. With *on_head_start*, the call does not sleep
+    while the tasks are left to other nodes: it reports the seconds that remain, and returns None.
+    Without *may_wait*, the caller handles provisional readings.
+
+    Raises:
+        CatchingUp: The node lacks what it has missed, even after a wait if *may_wait*.
+    """
+    node, session = context.node, context.session
+    await require_caught_up(node, may_wait=may_wait)
+    if not has_anywhere(context, CLAIM) and not node.beats.region:
+        raise Denied(
+            "you may not claim tasks",
+            hint=(
+                "ask an administrator of the mesh for the permission: mesh grant NODE --role worker"
+            ),
+        )
+    warn_if_unable_to_validate(context, task_filter)
+    head_starts = None if on_head_start is None else node.services.get(HeadStarts)
+    choose = partial(_best, context, head_starts, will_retry=will_retry, is_stealing=is_stealing)
+    select = partial(_select, context, task_filter, choose, will_retry=will_retry)
+    for _ in range(_ATTEMPTS_MAX):
+        await node.settled()
+        await require_caught_up(node, may_wait=may_wait)
+        task, pause = await provisional.exactly(context, select) if may_wait else select()
+        if task is None:
+            now_ms = node.now().mono_ms
+            node.waiting.found_none(session, now_ms)
+            await node.idle(node.waiting.count(now_ms))
+            if pause and on_head_start is not None:
+                on_head_start(pause)
+            elif (will_retry or is_stealing) and await wait_for_grant(context, task_filter.under):
+                continue
+            break
+        if on_selected is not None:
+            on_selected(task)
+        with suppress(Conflict, Precondition):  # Another agent claimed it first.
+            if await _claim_selected(context, task, pause, options, task_filter.stack):
+                node.waiting.found(session)
+                return work_view(context, task)
+    return None
+
+
+async def _claim_selected(
+    context: Context, task: WorknodeId, pause_s: float, options: ClaimOptions, stack: str | None
+) -> bool:
+    """
+    Begin a new attempt at a task and have that confirmed; False if something now prevents it.
+
+    Many jobs may share a session, for which a repeated claim would succeed and name the same
+    attempt. So one job at a time claims a task, and never one that this node holds.
+    """
+    node, promised = context.node, context.node.tasks.promised
+    if task in promised:
+        return False
+    async with AsyncExitStack() as until_confirmed:
+        promised.add(task)
+        try:
+            if pause_s:
+                await trio.sleep(pause_s)
+                await node.settled()
+            await until_confirmed.enter_async_context(paced(node, task))
+            _reject_manually_started(context, task)
+            if is_catching_up(node) or _is_held_here(context, task):
+                return False
+            if _limit_error(context, task) is not None:
+                return False
+            await _claim(context, task, options, stack)
+        finally:
+            promised.discard(task)
+        if node.beats.links:
+            await confirm(context)
+            require_claim_not_lost(context, task)
+            if node.tasks.exceeds_limit(task):
+                # Another machine has claimed another task for the same slot, a moment earlier.
+                await context.submit([ReleaseTask(task)])
+                return False
+    return True
+
+
+def _is_held_here(context: Context, task: WorknodeId) -> bool:
+    replica = context.node.replica
+    holder = replica.store.task_state(task).holder
+    return holder is not None and replica.author_of(holder.at) == context.node.node_key
+
+
+async def confirm(context: Context) -> None:
+    """Wait until peers have received our task claim, and their competing claims have arrived."""
+    # The claim is durable, so the caller must learn of it even if the node is too busy to ask.
+    with suppress(MeshError):
+        await context.node.request(Confirm)
+    await context.node.settled()
+
+
+def _select(
+    context: Context,
+    task_filter: TaskFilter,
+    choose: Callable[[TaskFilter], Choice],
+    *,
+    will_retry: bool,
+) -> Choice:
+    """Choose the task to try to claim next, and the seconds to wait before claiming it."""
+    node, accept = context.node, task_filter.accept or (lambda _: True)
+    has_budgets = bool(hard_budgets(node))
+
+    def is_due(task: WorknodeId) -> bool:
+        if not accept(task):
+            return False
+        if not will_retry:
+            # This caller would conclude that no work is left.
+            return True
+        return not ((has_budgets and work_ahead(node, task)) or awaits_its_machine(context, task))
+
+    if has_budgets:
+        cheap = evolve(task_filter, accept=lambda task: not is_costly(node, task) and is_due(task))
+        task, pause = choose(cheap)
+        if task is not None or pause:
+            return task, pause
+    return choose(evolve(task_filter, accept=is_due))
+
+
+def _best(
+    context: Context,
+    head_starts: HeadStarts | None,
+    task_filter: TaskFilter,
+    *,
+    will_retry: bool,
+    is_stealing: bool,
+) -> Choice:
+    node, available = context.node, evolve(offers(context, task_filter), head_starts=head_starts)
+    if is_stealing:
+        return available.elsewhere()
+    waited_ms = node.waiting.waited_ms(context.session, node.now().mono_ms)
+    task, pause = available.best(
+        waited_ms=waited_ms, waits=will_retry, ignore_regions=bool(task_filter.under)
+    )
+    if task is not None or pause:
+        return task, pause
+    # Stacked work may have to be redone, so it comes last.
+    return next(stackable(context, task_filter), None), 0.0
+
+
+async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
+    """
+    Claim a task meant for another region, as in work stealing.
+
+    With `--allow` or `--deny`, instead set whether idle nodes of other regions can get a temporary
+    grant for a swarm's tasks.
+    """
+    if args["allow"] is not None and args["deny"] is not None:
+        raise UsageError("--allow and --deny cannot be combined", hint="omit one of them")
+    if (swarm := args["deny"] if args["allow"] is None else args["allow"]) is not None:
+        return await set_opt_in(context, swarm, allowed=args["deny"] is None)
+    if not context.node.beats.region:
+        raise Precondition(
+            "this node is in no region, so there is no other region to take tasks from",
+            hint="set its region: mesh up --region us-east",
+        )
+    task_filter = TaskFilter.of(args)
+    options = ClaimOptions(offline=args["offline"], branch=args["branch"])
+    return await claim_best(context, task_filter, options, is_stealing=True)
+
+
+async def claim(context: Context, args: ClaimArgs) -> WorkView:
+    if is_catching_up(context.node) and not _holds(context, args["node"]):
+        await require_caught_up(context.node)
+    task_id = resolve(context.node.replica, args["node"])
+    _reject_manually_started(context, task_id)
+    if error := await provisional.exactly(context, lambda: _limit_error(context, task_id)):
+        raise error
+    await _claim(context, task_id, ClaimOptions(offline=args["offline"], branch=args["branch"]))
+    return work_view(context, task_id)
+
+
+def _holds(context: Context, name: str) -> bool:
+    replica = context.node.replica
+    try:
+        holder = replica.store.task_state(resolve(replica, name)).holder
+    except MeshError:  # The task may be yet to arrive.
+        return False
+    return holder is not None and Caller.of(context).has_made(replica, holder)
+
+
+def lease_ms(context: Context, offline: str | None) -> int:
+    """
+    Return how long a new claim survives without heartbeats, in ms; 0 means forever.
+
+    *offline* is a duration that overrides the default. By default, a person's claim never expires.
+    """
+    if offline:
+        return 1_000 * parse_duration(offline)
+    return 0 if context.is_person else LEASE_BEATS * context.node.beats.beat_ms
+
+
+async def _claim(
+    context: Context, task_id: WorknodeId, options: ClaimOptions, stack: str | None = None
+) -> None:
+    """Claim *task_id* for the caller, or raise Conflict or Precondition, with nothing changed."""
+    await submit_claim(
+        context, prepare_claim(context, task_id, options.offline, stack), branch=options.branch
+    )
+    replica = context.node.replica
+    holder = replica.store.task_state(task_id).holder
+    if holder is None or not Caller.of(context).has_made(replica, holder):
+        raise already_claimed_error(context, task_id)
+
+
+async def submit_claim(
+    context: Context, claim: ClaimTask, *more: Write, branch: str | None = None
+) -> None:
+    """
+    Write a claim on a task, atomically with the writes in *more*.
+
+    If the task is exclusive, first obtain a permit from its voters, so that no concurrent claim can
+    also succeed.
+    """
+    taking = context.node.tasks.claiming
+    taking.append(claim.node)
+    try:
+        # Once a certificate is granted, write the claim even if the caller hangs up. An unused
+        # certificate would block the task, while a visible claim can be released.
+        with trio.CancelScope(shield=voter_names(context, claim.node) is not None):
+            writes = await claim_writes(context, claim)
+            await submit_as_agent(context, claim.node, [*writes, *more], branch=branch)
+    finally:
+        taking.remove(claim.node)
+
+
+def prepare_claim(
+    context: Context, task_id: WorknodeId, offline: str | None, stack: str | None = None
+) -> ClaimTask:
+    """Return the write that claims a free task, or takes over one whose lease has expired."""
+    replica, backlog = context.node.replica, context.node.tasks
+    require_unpruned(replica.store, task_id)
+    kind = kind_of(replica.store, task_id)
+    if kind not in CLAIMABLE:
+        raise Precondition(
+            f"{short_id(replica, task_id)} is a {kind}, and only tasks can be claimed",
+            hint="list the available tasks: mesh ready",
+        )
+    task_state = replica.store.task_state(task_id)
+    lease, holder = lease_ms(context, offline), task_state.holder
+    if holder is not None and Caller.of(context).has_made(replica, holder):
+        return ClaimTask(task_id, lease)
+    if holder is not None and not is_lease_expired(context, task_id):
+        raise already_claimed_error(context, task_id, suggest_force=context.is_person)
+    obstacle = backlog.obstacle(task_id, context.node.now().wall_ms)
+    # A takeover ignores dependencies, since the work has begun, but not a delivery.
+    if (
+        obstacle
+        and not obstacle.may_claim
+        and (holder is None or obstacle.reason is WaitReason.DELIVERED)
+        and not may_stack(context, task_id, stack)
+    ):
+        error = BackPressure if obstacle.reason is WaitReason.SWARM_FULL else Precondition
+        why = describe_obstacle(replica, obstacle)
+        raise error(
+            f"the task cannot be claimed: {short_id(replica, task_id)} {why}",
+            hint=_next_step(context, task_id, obstacle),
+        )
+    return ClaimTask(task_id, lease, over=None if holder is None else holder.at)
+
+
+def _next_step(context: Context, task_id: WorknodeId, obstacle: Obstacle) -> str:
+    replica, row = context.node.replica, context.node.tasks.row(task_id)
+    short = short_id(replica, task_id)
+    match obstacle.reason:
+        case WaitReason.DEPENDENCIES:
+            first = short_id(replica, obstacle.on[0])
+            return f"finish that task first, or skip the dependency: mesh dep waive {short} {first}"
+        case WaitReason.PRUNED:
+            return f"to do without it: mesh dep waive {short} {short_id(replica, obstacle.on[0])}"
+        case WaitReason.DELIVERED:
+            return f"check its current state: mesh show {short}"
+        case WaitReason.NEEDS_ANSWER:
+            return f"answer its question: mesh answer {short} TEXT"
+        case _:
+            return next_step_hint("" if obstacle.on or row is None else row.status, short)
+
+
+def _limit_error(context: Context, task_id: WorknodeId) -> BackPressure | None:
+    """Return the error for a new claim that a budget or a rate has no room for."""
+    replica = context.node.replica
+    holder = replica.store.task_state(task_id).holder
+    if holder is not None and Caller.of(context).has_made(replica, holder):
+        return None
+    if obstacle := over_budget(context, task_id):
+        return BackPressure(
+            f"a spending budget is used up: {short_id(replica, task_id)} "
+            f"{describe_obstacle(replica, obstacle)}",
+            hint=f"wait, or raise the budget: mesh budget set {short_id(replica, obstacle.on[0])}",
+        )
+    if obstacle := ReachedRates(context).obstacle(task_id):
+        return BackPressure(
+            f"{short_id(replica, task_id)} {describe_obstacle(replica, obstacle)}",
+            hint="wait, or raise the rate: mesh budget rate ITEM RATE",
+        )
+    return None
+
+
+def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:
+    """
+    Raise Conflict if a task's status was set to started by hand, and it is someone else's.
+
+    Such a task has no claim, so its assignees show who is working on it.
+    """
+    replica = context.node.replica
+    obstacle = context.node.tasks.obstacle(task_id, context.node.now().wall_ms)
+    names = assignees(replica, task_id)
+    if (
+        obstacle is None
+        or not obstacle.is_marked
+        or not names
+        or ownership_filter(context)(task_id)
+    ):
+        return
+    short = short_id(replica, task_id)
+    raise Conflict(
+        f"someone else has started this task: {short} {obstacle.why}, by {', '.join(names)}",
+        hint=f"to let another agent take it: mesh release {short}",
+    )
+
+
+def already_claimed_error(
+    context: Context, task_id: WorknodeId, *, suggest_force: bool = False
+) -> Conflict:
+    replica = context.node.replica
+    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
+    if task_state.holder is None:
+        return Conflict(
+            f"the task cannot be claimed: {short} is {task_state.status}",
+            hint="take another task: mesh ready --claim",
+        )
+    hint = "take another task: mesh ready --claim"
+    if suggest_force:
+        # A person can tell whether the holder is gone. An agent would simply force it.
+        hint += f"; if that agent has stopped: mesh release --force {short}"
+    is_gone = is_unresponsive(context, replica.author_of(task_state.holder.at))
+    away = ", whose machine is unreachable" if is_gone else ""
+    return Conflict(
+        f"{short} is claimed by {holder_name(context, task_state.holder)}{away}", hint=hint
+    )
+
+
+async def submit_as_agent(
+    context: Context, task_id: WorknodeId, writes: list[Write], *, branch: str | None = None
+) -> None:
+    """
+    Submit *writes* on a task, and also register the calling agent and record its git branch.
+
+    If the caller may not write those additions, *writes* are submitted alone.
+    """
+    session, node = context.session, context.node
+    process, region = context.process, node.beats.region
+    registration = agent_writes(node.replica, session, process, node_name=node.name, region=region)
+    extra = [*registration, *branch_writes(context, task_id, branch)]
+    if any(isinstance(w, FinishTask) and w.ok and w.node == task_id for w in writes):
+        extra += _help_writes(context, task_id)
+    try:
+        await context.submit([*extra, *writes])
+    except Denied:
+        if not extra:
+            raise
+        # A member that is limited to one subtree cannot write to the agents folder.
+        register_locally(node, session, process)
+        await context.submit(writes)
+    except Conflict as error:
+        raise already_claimed_error(context, task_id) from error
+
+
+def _help_writes(context: Context, task_id: WorknodeId) -> list[Write]:
+    """Return the write that credits a completed task to the region that did the work."""
+    node, replica = context.node, context.node.replica
+    if not (region := node.tasks.region(task_id)):
+        return []
+    delivery, helper = current_delivery(replica, task_id), node.beats.region
+    if delivery is not None:
+        author = replica.author_of(delivery.dot)
+        claim = replica.store.task_state(task_id).claims.get((author, delivery.attempt))
+        helper = region_of(replica, agent_of(replica, author, claim.session)) if claim else ""
+    is_own = helper == node.beats.region
+    return cross_region_writes(
+        replica, context.session, region=region, helper=helper, is_own=is_own
+    )
+
+
+# -- holding ------------------------------------------------------------------------------------
+
+
+async def renew(context: Context, args: RenewArgs) -> WorkView:
+    """
+    Check that the caller has not lost its claim on a task; raise Conflict if it has.
+
+    Nothing is written, because the node's heartbeats renew the lease.
+    """
+    task_id = resolve(context.node.replica, args["node"])
+    require_claim_not_lost(context, task_id)
+    return work_view(context, task_id)
+
+
+def require_claim_not_lost(context: Context, task_id: WorknodeId) -> None:
+    """Raise Conflict if the caller had a claim on the task and has lost it."""
+    replica = context.node.replica
+    task_state = replica.store.task_state(task_id)
+    own = Caller.of(context).last_claim(replica, task_state)
+    if own is None or own is task_state.holder:
+        return
+    successor = (
+        ""
+        if task_state.holder is None
+        else f", and {holder_name(context, task_state.holder)} is working on it"
+    )
+    raise Conflict(
+        f"your claim on {short_id(replica, task_id)} has ended: "
+        f"{claim_outcome(task_state, own)}{successor}",
+        hint="stop working on it; if the work is finished, you can still submit it: mesh done",
+    )
+
+
+def note_writes(context: Context, task_id: WorknodeId, note: str | None) -> list[Write]:
+    """Return the write that adds *note* as a comment on a task; none if there is no note."""
+    return [comment_on(context, task_id, note)] if note else []
+
+
+def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> list[Write]:
+    """
+    Return the write that records a task's git branch, so another agent can continue there.
+
+    Returns no write if *branch* is None or already recorded.
+    """
+    stored = read_fields(context.node.replica, task_id).register(NS_PLAIN, "branch")
+    return (
+        [SetRegister(task_id, NS_PLAIN, "branch", branch)] if branch not in (None, stored) else []
+    )
+
+
+async def release(context: Context, args: ReleaseArgs) -> WorkView:
+    """Release the claim on a task, so that the task is offered to agents again."""
+    task_id = resolve(context.node.replica, args["node"])
+    replica = context.node.replica
+    holder = replica.store.task_state(task_id).holder
+    obstacle = context.node.tasks.obstacle(task_id, context.node.now().wall_ms)
+    is_marked = obstacle is not None and obstacle.is_marked
+    if holder is None and not is_marked:
+        raise Precondition(
+            f"no agent has claimed {short_id(replica, task_id)}",
+            hint="see who is working on what: mesh agents",
+        )
+    if (
+        holder is not None
+        and not args["force"]
+        and not Caller.of(context).has_made(replica, holder)
+    ):
+        message = already_claimed_error(context, task_id).message
+        # A person can tell whether the holder hangs. An agent would simply force it.
+        forcing = f"to stop that run and free it: mesh release --force {short_id(replica, task_id)}"
+        raise Conflict(
+            message, hint=forcing if is_person(context) else "it is not yours to release"
+        )
+    if is_marked:
+        writes = writer_for(context, task_id).queued()
+    else:
+        writes = [ReleaseTask(task_id, by_right=args["force"])]
+    writes += note_writes(context, task_id, args["note"])
+    if args["later"]:
+        until_ms = context.node.now().wall_ms + 1_000 * parse_duration(args["later"])
+        writes.append(SetRegister(task_id, NS_PLAIN, "not_before", instant_value(until_ms)))
+    await context.submit(writes)
+    return work_view(context, task_id)

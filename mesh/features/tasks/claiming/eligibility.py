@@ -1,0 +1,344 @@
+"""
+The eligibility rule: may this caller start this task now, and if not, why?
+
+The backlog knows what keeps a task from everyone. This module adds what depends on the caller:
+permissions, assignment, and the separation of workers from validators. Every offer goes through it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.permissions import APPROVE, CLAIM
+from crdt.cells import SET
+from crdt.classes import define, field, frozen
+from mesh.core.workers import is_job_session
+from mesh.engine.absences import Absences
+from mesh.features.agents.assignment import assignees, ownership_filter
+from mesh.features.agents.authority import is_person, permission_filter
+from mesh.features.agents.claim_views import is_lease_expired
+from mesh.features.policy.gates import is_own_delivery, review_gates
+from mesh.features.policy.plans import Plan, plan_at
+from mesh.features.policy.spending import Spending, spending_on
+from mesh.features.policy.when_apart import absences, apart_obstacle
+from mesh.features.tasks.claiming.delegation import grant_lasts
+from mesh.features.tasks.claiming.hard_budgets import hard_obstacle, is_free
+from mesh.features.tasks.claiming.rates import ReachedRates, unwritten_claims
+from mesh.features.tasks.claiming.refusals import RefusalIndex, Refusals
+from mesh.features.tasks.goals.breakdown import goal_obstacle
+from mesh.features.tasks.outcomes.returns import turn_obstacle
+from mesh.features.tasks.steering.instructions import conflicting_fields
+from mesh.features.tasks.steering.trust import Trust
+from mesh.operations.context import Context
+from mesh.operations.specs import OPERATIONS
+from mesh.replica.replica import Replica
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.gates import VALIDATE, checked_task
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.reading import read_fields
+from mesh.worknode.resolve import resolve
+
+
+@frozen(kw_only=True)
+class TaskFilter:
+    """
+    A caller's criteria for the tasks that it wants to be offered.
+
+    Attributes:
+        under: The id or path of the root of a subtree; None for the whole tree.
+        skills: The caller's skills, separated by commas; None to ignore required skills.
+        checks: Whether the caller takes only validation tasks, which verify others' work.
+        respect_assignees: Whether to skip tasks assigned to others, unless their subtree has its
+            own setting for this.
+        repository: The first commit of the caller's git repository, if it is in one.
+        runs_agent: Whether the caller runs a coding agent, and so can plan and review.
+        repairs: Whether an agent also takes the repair tasks that landers create, and the
+            reverts that they return.
+        stack: A target on whose waiting deliveries the caller may stack a task.
+        trust: Whose instructions the caller takes; empty for anyone's.
+        accept: A further condition on the task's id.
+        remembers: Whether the caller searches again and again, so that refusals are remembered.
+        includes_later: Whether to include the tasks that wait for nothing but a rate, or for a
+            member that is out of reach.
+    """
+
+    under: str | None = None
+    skills: str | None = None
+    checks: bool = False
+    respect_assignees: bool = False
+    repository: str | None = None
+    repairs: bool = False
+    runs_agent: bool = False
+    stack: str | None = None
+    trust: tuple[str, ...] = ()
+    accept: Callable[[WorknodeId], bool] | None = None
+    remembers: bool = False
+    includes_later: bool = False
+
+    @classmethod
+    def of(cls, args: Mapping[str, object]) -> TaskFilter:
+        """Build a task filter from a command's arguments; absent options get their defaults."""
+        under, skills, repository = args.get("under"), args.get("skills"), args.get("repository")
+        return cls(
+            under=under if isinstance(under, str) else None,
+            skills=skills if isinstance(skills, str) else None,
+            trust=names if isinstance(names := args.get("trust"), tuple) else (),
+            checks=args.get("checks") is True,
+            respect_assignees=args.get("respect_assignees") is True,
+            repository=repository if isinstance(repository, str) else None,
+            repairs=args.get("repairs") is True,
+            runs_agent=args.get("runs_agent") is True,
+            stack=stack if isinstance(stack := args.get("stack"), str) else None,
+        )
+
+
+#: The register by which `mesh link` ties a subtree to a repository.
+REPOSITORY: Final = "_repository"
+#: The register that marks a repair task which a lander created.
+REPAIR: Final = "_repair"
+#: The register with the landing that a task takes back.
+REVERT: Final = "_revert"
+ALL_TASKS: Final = TaskFilter()
+_TaskPredicate = Callable[[WorknodeId], bool]
+
+
+def is_unprepared_revert(replica: Replica, task_id: WorknodeId) -> bool:
+    """Return whether a task is a revert whose first commit a lander has yet to deliver."""
+    fields = read_fields(replica, task_id)
+    is_revert = fields.register(NS_PLAIN, REVERT) is not None
+    return is_revert and not fields.members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
+
+
+def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
+    """
+    Return why a task cannot start if a spending budget that covers it is used up; else None.
+
+    Validation subtasks are exempt, since the work that they verify has already been paid for,
+    unless an agent reviews it.
+    """
+    budgets = [] if is_free(context, task_id) else spending_on(context.node, task_id)
+    if unknown := tuple(spending.subtree for spending in budgets if spending.is_provisional):
+        return Obstacle(WaitReason.BUDGET, "waits while this node adds up the budget of", unknown)
+    hard = [spending for spending in budgets if spending.budget.is_hard]
+    if hard and (obstacle := hard_obstacle(context, task_id, hard)):
+        return obstacle
+    spent = tuple(spending.subtree for spending in budgets if _is_used_up(context, spending))
+    return (
+        Obstacle(WaitReason.BUDGET, "is blocked by the exhausted budget of", spent)
+        if spent
+        else None
+    )
+
+
+def _is_used_up(context: Context, spending: Spending) -> bool:
+    if spending.budget.runs is None:
+        return spending.is_exhausted
+    runs = spending.used.runs + unwritten_claims(context.node, spending.subtree)
+    return evolve(spending, used=spending.used._replace(runs=runs)).is_exhausted
+
+
+@define(eq=False)
+class Eligibility:
+    """Decides which tasks one caller may start at this moment. Do not keep it across an await."""
+
+    context: Context
+    task_filter: TaskFilter = ALL_TASKS
+    under: WorknodeId | None = field(init=False)
+    refusals: Refusals | None = field(default=None, init=False)
+    _skills: frozenset[str] | None = field(init=False)
+    _trust: Trust | None = field(init=False)
+    _rates: ReachedRates | None = field(init=False)
+    _absences: Absences | None = field(init=False)
+    _may_claim: _TaskPredicate = field(init=False)
+    _grant_lasts: _TaskPredicate = field(init=False)
+    _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        under, skills = self.task_filter.under, self.task_filter.skills
+        self.under = resolve(self.context.node.replica, under) if under else None
+        self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
+        names = self.task_filter.trust
+        self._trust = Trust.of(self.context, names) if names else None
+        self._rates = None if self.task_filter.includes_later else ReachedRates(self.context)
+        self._absences = None if self.task_filter.includes_later else absences(self.context.node)
+        token = self.context.token
+        may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
+        self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
+        self._grant_lasts = grant_lasts(self.context.node)
+        if self.task_filter.remembers and token is None:
+            self.refusals = self._known_refusals()
+
+    def _known_refusals(self) -> Refusals:
+        node, session = self.context.node, self.context.session
+        # A named session may have a grant of its own.
+        group = None if is_job_session(session) else session
+        shared = evolve(self.task_filter, accept=None), group
+        return node.services.get(RefusalIndex).of(
+            node.replica.store,
+            node.now().mono_ms,
+            (shared, (shared, session)),
+            lambda task: not self.selects(task) or self._for_caller(task) is not None,
+        )
+
+    def obstacle(self, task_id: WorknodeId) -> Obstacle | None:
+        """Return why the caller is not offered the task; None if it is."""
+        node = self.context.node
+        obstacle = node.tasks.obstacle(task_id, node.now().wall_ms)
+        if obstacle and not (
+            obstacle.reason is WaitReason.CLAIMED and is_lease_expired(self.context, task_id)
+        ):
+            return obstacle
+        return self._for_caller(task_id)
+
+    def is_barred(self, container: WorknodeId) -> bool:
+        """Return whether a rate or a budget keeps all children of *container* from starting."""
+        is_reached = self._rates is not None and self._rates.on(container) is not None
+        return is_reached or over_budget(self.context, container) is not None
+
+    def accepts(self, task_id: WorknodeId) -> bool:
+        """Return whether the caller may be offered an unclaimed or abandoned task."""
+        accept, refusals = self.task_filter.accept, self.refusals
+        if refusals is not None and task_id in refusals:
+            return False
+        row, reason = self.context.node.tasks.row(task_id), None
+        # Thousands of subtasks may wait for one rate, so spare them the other rules.
+        parent = row.parent if row is not None and VALIDATE not in row.skills else None
+        if parent is not None and self._rates is not None and self._rates.on(parent):
+            return False
+        if self.selects(task_id):
+            if accept is not None and not accept(task_id):
+                return False
+            if row is not None and row.holder is not None:
+                return self.obstacle(task_id) is None
+            if (obstacle := self._for_caller(task_id)) is None:
+                return True
+            reason = obstacle.reason
+        # A goal is freed by changes to its subtasks.
+        if refusals is not None and row is not None and not row.is_goal:
+            refusals.add(task_id, reason)
+        return False
+
+    def selects(self, task_id: WorknodeId) -> bool:
+        """Return whether a task is visible to the caller and matches its subtree and skills."""
+        node, skills = self.context.node, self._skills
+        if skills is not None and (row := node.tasks.row(task_id)) is not None:
+            extra = {VALIDATE} if self.task_filter.checks else set()
+            if not row.skills <= skills | extra:
+                return False
+        is_below = self.under is None or self.under in ancestors_of(node.replica.store, task_id)
+        return is_below and self.context.can_see(task_id)
+
+    def _for_caller(self, task_id: WorknodeId) -> Obstacle | None:
+        node = self.context.node
+        if not self._may_claim(task_id):
+            return Obstacle(WaitReason.NO_PERMISSION, "is outside your permission to claim")
+        if not self._grant_lasts(task_id):
+            return Obstacle(
+                WaitReason.NO_PERMISSION,
+                "needs a helper grant; yours is withdrawn or expires too soon",
+            )
+        row = node.tasks.row(task_id)
+        is_takeover = row is not None and row.holder is not None
+        if is_takeover and (obstacle := node.tasks.held_back(task_id, node.now().wall_ms)):
+            return obstacle
+        return (
+            self._role(task_id)
+            or self._repository(task_id)
+            or self._assignment(task_id)
+            or self._phase(task_id)
+            or goal_obstacle(self.context, task_id, runs_agent=self.task_filter.runs_agent)
+            or self._repair(task_id)
+            or self._conflict(task_id)
+            or turn_obstacle(self.context, task_id)
+            or over_budget(self.context, task_id)
+            or (self._trust.obstacle(task_id) if self._trust else None)
+            or self._apart(task_id)
+            or (self._rates.obstacle(task_id) if self._rates else None)
+        )
+
+    def _apart(self, task_id: WorknodeId) -> Obstacle | None:
+        reserved = self._absences and self._absences.reserved(self.context.node.tasks, task_id)
+        return apart_obstacle(self.context, reserved) if reserved else None
+
+    def _conflict(self, task_id: WorknodeId) -> Obstacle | None:
+        replica = self.context.node.replica
+        if not self.task_filter.runs_agent:
+            return None
+        # A reviewer judges by the instructions of the task that it checks.
+        if names := conflicting_fields(replica, checked_task(replica.store, task_id) or task_id):
+            why = f"waits for a person to resolve conflicting edits of: {', '.join(names)}"
+            return Obstacle(WaitReason.CONFLICTING_EDITS, why)
+        return None
+
+    def _repair(self, task_id: WorknodeId) -> Obstacle | None:
+        fields = read_fields(self.context.node.replica, task_id)
+        mark = next((name for name in (REPAIR, REVERT) if fields.register(NS_PLAIN, name)), None)
+        if mark == REVERT and is_unprepared_revert(self.context.node.replica, task_id):
+            return Obstacle(WaitReason.ROLE, "is a revert, whose commit a lander makes")
+        # A plain command does one kind of work, and would take these for more of the same.
+        if mark is None or self.task_filter.repairs or is_person(self.context):
+            return None
+        why = f"is a {mark.lstrip('_')}, for people and `mesh work --agent --land`"
+        return Obstacle(WaitReason.ROLE, why)
+
+    def _phase(self, task_id: WorknodeId) -> Obstacle | None:
+        replica = self.context.node.replica
+        labels = read_fields(replica, task_id).members(NS_PLAIN, "labels", SET)
+        for ancestor in ancestors_of(replica.store, task_id) if labels else ():
+            if ancestor not in self._plans:
+                self._plans[ancestor] = plan_at(replica, ancestor)
+            if (plan := self._plans[ancestor]) is not None and plan.postpones(labels):
+                return Obstacle(WaitReason.PHASE, f"waits for the end of the phase {plan.phase}")
+        return None
+
+    def _role(self, task_id: WorknodeId) -> Obstacle | None:
+        context, only_checks = self.context, self.task_filter.checks
+        checked = checked_task(context.node.replica.store, task_id)
+        if checked is None:
+            return Obstacle(WaitReason.ROLE, "is not a validation task") if only_checks else None
+        is_validator = only_checks or VALIDATE in (self._skills or ())
+        if not is_validator:
+            return Obstacle(WaitReason.ROLE, "is a validation task, for validators only")
+        if not self._may_approve(checked):
+            return Obstacle(WaitReason.ROLE, "is a validation task, and you lack APPROVE on it")
+        if is_own_delivery(context, checked):
+            return Obstacle(WaitReason.OWN_DELIVERY, "validates work that you submitted yourself")
+        if not self.task_filter.runs_agent and review_gates(context, checked):
+            return Obstacle(WaitReason.ROLE, "is a review, for `mesh work --checks --agent`")
+        return None
+
+    def _may_approve(self, task_id: WorknodeId) -> bool:
+        return permission_filter(self.context, APPROVE)(task_id)
+
+    def _repository(self, task_id: WorknodeId) -> Obstacle | None:
+        replica, own = self.context.node.replica, self.task_filter.repository
+        if own is None:
+            return None
+        lineage = (task_id, *ancestors_of(replica.store, task_id))
+        links = (
+            read_fields(replica, ancestor).register(NS_PLAIN, REPOSITORY) for ancestor in lineage
+        )
+        if next(filter(None, links), own) == own:
+            return None
+        return Obstacle(WaitReason.REPOSITORY, "belongs to another repository")
+
+    def _assignment(self, task_id: WorknodeId) -> Obstacle | None:
+        node = self.context.node
+        rows = map(node.tasks.row, (task_id, *ancestors_of(node.replica.store, task_id)))
+        settings = (row.respects_assignees for row in rows if row is not None)
+        setting = next((value for value in settings if value is not None), None)
+        if not (self.task_filter.respect_assignees if setting is None else setting):
+            return None
+        names = assignees(node.replica, task_id)
+        if not names or self._is_callers(task_id):
+            return None
+        return Obstacle(WaitReason.ASSIGNED, f"is assigned to {', '.join(names)}")
+
+    def _is_callers(self, task_id: WorknodeId) -> bool:
+        return ownership_filter(self.context)(task_id)

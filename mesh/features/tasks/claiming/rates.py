@@ -1,0 +1,102 @@
+"""
+What a rate means for one task: whether it may start, and when its claim may be written.
+
+All nodes see the same room in a rate, and each could fill it before it hears of the others' claims.
+So a node has at most an equal part of that room in unconfirmed claims. Their confirmation brings
+the claims of the others, and the node then divides what is still left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import trio
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.features.policy.rates import rate_text
+from mesh.features.policy.starts import Rate, Starts, rates_on
+from mesh.features.tasks.claiming.hard_budgets import is_free
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.token_scope import is_within
+from mesh.worknode.obstacles import Obstacle, WaitReason
+
+
+def unwritten_claims(node: Node, subtree: WorknodeId) -> int:
+    """Count the claims in *subtree* that this node has allowed, but not yet applied."""
+    replica, count = node.replica, 0
+    for task in set(node.tasks.claiming):
+        holder = replica.store.task_state(task).holder
+        is_applied = holder is not None and replica.author_of(holder.at) == node.node_key
+        count += not is_applied and is_within(replica.store, task, subtree)
+    return count
+
+
+def _room(node: Node, rate: Rate) -> int:
+    return rate.starts - Starts.of(node).count(rate) - unwritten_claims(node, rate.subtree)
+
+
+@define(eq=False)
+class ReachedRates:
+    """The rates that have no room at this moment. Do not keep it across an await."""
+
+    context: Context
+    _rooms: dict[Rate, int] = field(factory=dict)
+    _by_item: dict[WorknodeId, Rate | None] = field(factory=dict)
+
+    def on(self, item: WorknodeId) -> Rate | None:
+        """Return the nearest such rate of an item and its ancestors."""
+        if item not in self._by_item:
+            rates = rates_on(self.context.node.replica.store, item)
+            self._by_item[item] = next(filter(self._is_reached, rates), None)
+        return self._by_item[item]
+
+    def _is_reached(self, rate: Rate) -> bool:
+        if rate not in self._rooms:
+            self._rooms[rate] = _room(self.context.node, rate)
+        return self._rooms[rate] <= 0
+
+    def obstacle(self, task: WorknodeId) -> Obstacle | None:
+        """Return why *task* waits for a rate. As with budgets, the commands of gates do not."""
+        if (rate := self.on(task)) is None or is_free(self.context, task):
+            return None
+        if not self.context.can_see(rate.subtree):
+            return Obstacle(WaitReason.RATE, "waits for a rate that is set above it")
+        why = f"waits for the rate of {rate_text(rate)} that is set on"
+        return Obstacle(WaitReason.RATE, why, (rate.subtree,))
+
+
+@define(eq=False)
+class _Unconfirmed:
+    """For each of this node's unconfirmed claims, the subtrees of its rates."""
+
+    subtrees: list[WorknodeId] = field(factory=list)
+    waiters: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
+
+    def fills_part_of(self, node: Node, rate: Rate) -> bool:
+        if not (own := self.subtrees.count(rate.subtree)):
+            return False
+        machines = len({node.node_key, *node.beats.links.values(), *node.beats.alive(node.now())})
+        return own * machines >= own + _room(node, rate)
+
+
+@asynccontextmanager
+async def paced(node: Node, task: WorknodeId) -> AsyncIterator[None]:
+    """
+    Wait until this node may have one more unconfirmed claim below the rates of *task*.
+
+    The block writes and confirms that claim. It must first check that the rates still have room.
+    """
+    rates, unconfirmed = rates_on(node.replica.store, task), node.services.get(_Unconfirmed)
+    while any(unconfirmed.fills_part_of(node, rate) for rate in rates):
+        await unconfirmed.waiters.park()
+        await node.settled()
+    unconfirmed.subtrees += [rate.subtree for rate in rates]
+    try:
+        yield
+    finally:
+        for rate in rates:
+            unconfirmed.subtrees.remove(rate.subtree)
+        unconfirmed.waiters.unpark_all()

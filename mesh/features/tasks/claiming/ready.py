@@ -1,0 +1,192 @@
+"""Listing and counting the tasks that can be started, and explaining why the others cannot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from typing import Final, TypedDict
+
+import trio
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from capability.permissions import APPROVE
+from mesh.engine.claimants import Claimants
+from mesh.features.agents.authority import has_anywhere
+from mesh.features.agents.claim_views import (
+    Caller,
+    ClaimView,
+    claim_view,
+    describe_obstacle,
+    is_lease_expired,
+)
+from mesh.features.policy.when_apart import absences, apart_obstacle
+from mesh.features.query.listing import each_view, short_line
+from mesh.features.tasks.claiming.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
+from mesh.features.tasks.claiming.outside_project import warn_of_outsiders
+from mesh.features.tasks.claiming.rates import ReachedRates
+from mesh.features.tasks.goals.breakdown import is_settling
+from mesh.node.first_sync import missing_entries, why_claims_wait
+from mesh.operations.args import BacklogArgs
+from mesh.operations.context import Context
+from mesh.swarm.offers import Offers
+from mesh.worknode.obstacles import Column, column_of
+from mesh.worknode.text import id_text
+from mesh.worknode.view import Views, WorknodeSummary
+
+_CHECKPOINT_VIEWS: Final = 50
+
+
+class ExplainedTask(WorknodeSummary):
+    """An open task, with the reason if it is not ready."""
+
+    claim: ClaimView | None
+    ready: bool
+    why: str | None
+    reason: str | None
+    waits_for: list[str]
+
+
+class BacklogCounts(TypedDict):
+    """The numbers of unfinished tasks that are ready, claimed, deferred, waiting or stuck."""
+
+    ready: int
+    claimed: int
+    later: int
+    waiting: int
+    stuck: int
+
+
+def offers(context: Context, task_filter: TaskFilter) -> Offers:
+    """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
+    node, eligibility = context.node, Eligibility(context, task_filter)
+    wanted = eligibility.accepts, node.distances(), eligibility.under
+    refused = eligibility.refusals.sets if eligibility.refusals else ()
+    shares = partial(node.services.get(Claimants).shares, node.replica, node.beats, node.now())
+    return Offers(
+        node.beats,
+        node.tasks,
+        node.now(),
+        *wanted,
+        refused,
+        shares,
+        is_barred=eligibility.is_barred,
+    )
+
+
+def offered(context: Context, task_filter: TaskFilter = ALL_TASKS) -> Iterator[WorknodeId]:
+    """Yield the tasks that the caller may take, the most urgent first."""
+    return offers(context, task_filter).everywhere()
+
+
+async def list_ready(
+    context: Context, task_filter: TaskFilter, limit: int
+) -> list[WorknodeSummary]:
+    """Return the JSON documents of up to *limit* tasks that the caller can claim now."""
+    tasks = [(0, task_id) for task_id in islice(offered(context, task_filter), limit)]
+    if not tasks:
+        _warn_if_held_back(context, task_filter)
+    build_view = short_line if context.is_short else Views.view
+    return [view async for _, view in each_view(context, tasks, make=build_view)]
+
+
+def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
+    """Reports count such tasks as ready, so an empty list needs its reason."""
+    node, eligibility = context.node, Eligibility(context, task_filter)
+    ready = node.tasks.ready(node.now().wall_ms, under=eligibility.under)
+    task = next(filter(eligibility.selects, ready), None)
+    if task is None:
+        return
+    obstacle = over_budget(context, task)
+    if obstacle is None and (reserved := absences(node).reserved(node.tasks, task)):
+        obstacle = apart_obstacle(context, reserved)
+    if obstacle is not None:
+        context.warn(f"the next task {describe_obstacle(node.replica, obstacle)}")
+
+
+async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list[ExplainedTask]:
+    """List the tasks that the caller can claim, then the other open ones and what blocks each."""
+    backlog, eligibility = context.node.tasks, Eligibility(context, task_filter)
+    warn_of_outsiders(context, eligibility.under)
+    free = list(offered(context, task_filter))
+    rest = sorted(
+        filter(eligibility.selects, set(backlog.open()).difference(free)), key=backlog.urgency
+    )
+    rest = list(filter(task_filter.accept, rest))
+    explained: list[ExplainedTask] = []
+    for task_id in [*free, *rest][:limit]:
+        obstacle = None if len(explained) < len(free) else eligibility.obstacle(task_id)
+        explained.append(
+            {
+                **context.response(task_id),
+                "claim": claim_view(context, task_id, Caller.of(context)),
+                "ready": obstacle is None,
+                "why": None
+                if obstacle is None
+                else describe_obstacle(context.node.replica, obstacle),
+                "reason": None if obstacle is None else obstacle.reason.name.lower(),
+                "waits_for": [] if obstacle is None else [id_text(other) for other in obstacle.on],
+            }
+        )
+        if len(explained) % _CHECKPOINT_VIEWS == 0:
+            await trio.lowlevel.checkpoint()
+            await context.node.settled()
+            eligibility = Eligibility(context, task_filter)
+    return explained
+
+
+async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
+    """Count the unfinished tasks that match the caller's filter, by state such as ready."""
+    task_filter = TaskFilter.of(args)
+    warn_if_unable_to_validate(context, task_filter)
+    counts = count(context, task_filter)
+    if missing_entries(context.node) or context.node.prunings.holds_claims():
+        # Workers, also released ones, end when nothing is ready, claimed or deferred.
+        counts["later"] = max(counts["later"], 1)
+        context.warn(why_claims_wait(context.node))
+    return counts
+
+
+def warn_if_unable_to_validate(context: Context, task_filter: TaskFilter) -> None:
+    """Tell a validator why it will get no task. It may still be waiting for its grant."""
+    if task_filter.checks and not has_anywhere(context, APPROVE):
+        context.warn(
+            "checking the work of others needs the permission APPROVE; ask an administrator for "
+            "it: mesh grant NODE --role validation"
+        )
+
+
+def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCounts:
+    """
+    Count the unfinished tasks by state: ready, claimed, later (deferred), waiting or stuck.
+
+    With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
+    waits only for a rate or for an absent member is counted as `later`.
+    """
+    backlog, now_ms = context.node.tasks, context.node.now().wall_ms
+    eligibility = Eligibility(context, evolve(task_filter or ALL_TASKS, includes_later=True))
+    rates, away = ReachedRates(context), absences(context.node)
+    free = set(backlog.ready(now_ms))
+    counts = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
+    for task_id in filter(eligibility.selects, backlog.open()):
+        row = backlog.row(task_id)
+        is_held = row is not None and row.holder is not None
+        column: Column
+        if task_id in free and is_settling(context, task_id):
+            column = "claimed"
+        elif task_id in free or (is_held and is_lease_expired(context, task_id)):
+            if task_filter is None or eligibility.accepts(task_id):
+                is_later = rates.obstacle(task_id) or away.reserved(backlog, task_id)
+                column = "later" if is_later else "ready"
+            else:
+                column = "waiting"
+        elif is_held:
+            column = "claimed"
+        elif (obstacle := backlog.obstacle(task_id, now_ms)) or task_id in backlog.promised:
+            column = column_of(obstacle)
+        else:
+            # Claims that are being written have taken the last slots of its swarm.
+            column = "waiting"
+        counts[column] += 1
+    return counts

@@ -1,0 +1,1 @@
+"""From a reported result to a completed, failed or rejected task."""

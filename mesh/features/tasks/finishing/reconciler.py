@@ -1,0 +1,208 @@
+"""
+The reconciler: it writes what follows from histories and stops, and needs nobody's decision.
+
+Every node runs it, and leaves to others what it may not write. Nothing is due once its writes have
+arrived, and none of them lifts a person's decision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.permissions import PLAN, WRITE
+from crdt.classes import define, field
+from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.core.workers import is_job_session
+from mesh.core.writes import ReleaseTask, Write
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.claim_views import writer_for
+from mesh.features.agents.registry import local_agent
+from mesh.features.policy import budget_registers
+from mesh.features.policy.plan_alerts import end_plan_alerts
+from mesh.features.tasks.batches import batches
+from mesh.features.tasks.batches.mapped_tasks import pass_cancellation_on
+from mesh.features.tasks.goals import breakdown, file_requests, follow_ups, rival_plans
+from mesh.features.tasks.goals.replanning import replanning_writes
+from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
+from mesh.features.tasks.steering import step_questions
+from mesh.node.node import Node
+from mesh.node.polling import poll
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode import stops
+from mesh.worknode.delivery import ATTESTED, reopened_hlc
+from mesh.worknode.gates import check_id, checked_task
+from mesh.worknode.goals import is_judged
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.lifecycle.mirror import mirror_writes
+from mesh.worknode.markers import OF_GOAL, marker_writes
+from mesh.worknode.names import is_archived
+from mesh.worknode.pruned import is_stub
+from mesh.worknode.record import is_plain_output
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import Store
+from mesh.worknode.task import Row
+from mesh.worknode.task_state import CANCELLED, COMPLETED
+
+RECONCILE_S: Final = 1.0
+#: Without any change it still runs this often, since a deferred goal falls due by the clock.
+_QUIET_S: Final = 10.0
+#: Steps on one task in one pass. No task needs more than a few, and the next pass would go on.
+_STEPS_MAX: Final = 8
+
+
+@define(eq=False)
+class _Changes:
+    """The items that have changed since the last pass."""
+
+    items: set[WorknodeId] = field(factory=set)
+
+
+async def run_reconciler(node: Node) -> None:
+    """Run until cancelled."""
+
+    async def step() -> float | None:
+        await reconcile(node)
+        await end_plan_alerts(node)
+        deadline_s = await step_questions.close_overdue(node)
+        return None if deadline_s > _QUIET_S + RECONCILE_S else min(max(0, deadline_s), RECONCILE_S)
+
+    await poll(node, "reconciler", step, RECONCILE_S, starts_now=True, quiet_s=_QUIET_S)
+
+
+async def reconcile(node: Node) -> None:
+    """Make one pass. Cost: O(changed items, open goals, and tasks in review or with a question)."""
+    changes = node.services.get(_Changes)
+    slices = TimeSlices(node, is_background=True, patience_s=RECONCILE_S)
+    await node.settled()
+    if not (store := node.replica.store).feeds(changes.items):
+        changes.items = store.follow()
+        changes.items.update(store.unfinished())
+    changed = set(changes.items)
+    changes.items.clear()
+    try:
+        await refresh_backlog(node, slices)
+        changed.update(node.tasks.goals(), _affected_parents(node.replica.store, changed))
+        for item in node.replica.store.in_page_order(sorted(changed)):
+            await settle(node, item)
+            changed.remove(item)
+            await slices.next()
+    finally:
+        changes.items |= changed
+    await follow_ups.settle(node)
+    await file_requests.settle(node)
+
+
+def _affected_parents(store: Store, changed: set[WorknodeId]) -> set[WorknodeId]:
+    """
+    Return the parents of *changed* items on which something may have become due.
+
+    A file or result makes nothing due on an evicted task, so a late log causes no read from disk.
+    """
+    parents = set()
+    for item in changed:
+        record, parent = store.worknodes.unpacked(item), store.parent(item)
+        is_output = record is not None and is_plain_output(record)
+        if parent is not None and not (is_output and parent in store.worknodes.finished):
+            parents.add(parent)
+    return parents
+
+
+async def settle(node: Node, task: WorknodeId) -> None:
+    """Write what is due on one item. A handler calls this if its caller relies on the effect."""
+    row = node.tasks.indexed_row(task)
+    if row is None and task in node.replica.store.worknodes.finished:
+        row = node.tasks.row(task)
+    if row is None:
+        return
+    if any(isinstance(stop, stops.CALLING_OFF) for stop in row.stops):
+        await _stop_runs(node, node.tasks.claimed([node.node_key]))
+    elif node.tasks.claims.get(node.node_key, task):
+        await _stop_runs(node, [task])
+    context = Context(node, is_running=True)
+    if row.has_mapped:
+        await pass_cancellation_on(context, task)
+    if row.is_task and row.is_open and row.parent is not None:
+        await batches.cancel_if_late(context, task, row.parent)
+    may_lack_writes = _may_lack_writes(row) or _checks_stub(node.replica.store, task, row)
+    for _ in range(_STEPS_MAX if may_lack_writes else 0):
+        await node.settled()
+        node.tasks.refresh()
+        if not (writes := due(context, task)) or not permission_filter(context, WRITE)(task):
+            return
+        try:
+            await node.submit(writes)
+        except (Denied, Conflict, Precondition):
+            return
+
+
+def _may_lack_writes(row: Row) -> bool:
+    has_mirror = row.has_race or row.has_stop_marks or row.has_budget
+    return has_mirror or row.is_goal or row.parked is Stage.REVIEW
+
+
+def _checks_stub(store: Store, task: WorknodeId, row: Row) -> bool:
+    checked = checked_task(store, task) if row.needs and row.is_open else None
+    return checked is not None and is_stub(store, checked)
+
+
+def _mirror_writes(context: Context, item: WorknodeId, row: Row) -> list[Write]:
+    """Return the next writes after which older nodes read an item as this node does."""
+    writer = writer_for(context, item)
+    if row.has_race and row.is_task and (writes := mirror_writes(writer)):
+        return writes
+    if row.has_stop_marks and (writes := stops.mirror_writes(writer)):
+        return writes
+    if row.has_budget and permission_filter(context, PLAN)(item):
+        return budget_registers.mirror_writes(writer.store, item)
+    return []
+
+
+def due(context: Context, task: WorknodeId) -> list[Write]:
+    """Return the next writes that an item lacks."""
+    store, row = context.node.replica.store, context.node.tasks.row(task)
+    if row is None:
+        return []
+    if (writes := _mirror_writes(context, task, row)) or not row.is_task:
+        return writes
+    if _checks_stub(store, task, row):
+        return writer_for(context, task).decided(CANCELLED, "the task that it checks was pruned")
+    if is_archived(store, task):
+        return rival_plans.rescue_writes(store, task) if row.status == COMPLETED else []
+    if row.is_goal and row.is_open:
+        writes = (
+            marker_writes(store, task, OF_GOAL, is_wanted=is_judged(store, task))
+            or breakdown.approval_writes(context, task)
+            or list(rival_plans.stray_writes(context, task))
+            or breakdown.completion_writes(context.node, task)
+            or replanning_writes(context, task)
+        )
+    elif row.is_goal and row.has_race:
+        writes = list(rival_plans.stray_writes(context, task))
+    return writes or (_check_writes(context, task) if row.parked is Stage.REVIEW else [])
+
+
+def _check_writes(context: Context, task: WorknodeId) -> list[Write]:
+    """Offer a check again that has ended for another delivery with the same attempt number."""
+    store = context.node.replica.store
+    history = history_of(store, task)
+    if history.completion or history.current is None or ATTESTED not in history.current.missing:
+        return []
+    check = check_id(task, history.current.attempt)
+    state = store.task_state(check)
+    # Once for each fact, in case a validator keeps ending it without a verdict.
+    is_due = state.status == COMPLETED and reopened_hlc(state) < history.facts[-1].hlc
+    return writer_for(context, check).queued() if is_due else []
+
+
+async def _stop_runs(node: Node, tasks: Sequence[WorknodeId]) -> None:
+    """Release the claims of this node's workers below a cancelled goal or swarm."""
+    for task in tasks:
+        if is_called_off(node, task) and (claim := node.tasks.claims.get(node.node_key, task)):
+            session = local_agent(node, claim.session).session
+            if is_job_session(session):
+                with suppress(Denied, Conflict):
+                    await node.submit([ReleaseTask(task)], session=session)

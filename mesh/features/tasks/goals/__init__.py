@@ -1,0 +1,1 @@
+"""Goals: tasks that an agent breaks down, and that a judge accepts."""

@@ -1,0 +1,86 @@
+"""Pausing a subtree: its tasks are no longer offered, and running ones finish or stop."""
+
+from __future__ import annotations
+
+from capability.ids import WorknodeId
+from mesh.core.errors import Denied, Precondition
+from mesh.core.writes import SetRegister
+from mesh.features.agents.claim_views import writer_for
+from mesh.features.policy.edits import speaks_for_person
+from mesh.features.tasks.claiming.hard_budgets import ALLOWED, whole_limits
+from mesh.features.tasks.goals.breakdown import require_approved
+from mesh.features.tasks.managing.brake import Braking, braking
+from mesh.operations.args import PauseArgs, ResumeArgs
+from mesh.operations.context import Context
+from mesh.worknode import stops
+from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.resolve import resolve
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+
+class Paused(WorknodeSummary, Braking):
+    """The response of `mesh pause`: the item, and how many of its tasks are still claimed."""
+
+    running: int
+
+
+async def pause(context: Context, args: PauseArgs) -> Paused:
+    """Stop offering the tasks at and below an item to agents."""
+    replica = context.node.replica
+    store, target = replica.store, resolve(replica, args["node"])
+    kind = kind_of(store, target)
+    if kind == "trigger":
+        short = short_id(replica, target)
+        raise Precondition(
+            f"{short} is a trigger, and this command pauses only tasks",
+            hint=f"use: mesh trigger pause {short}",
+        )
+    if args["now"] and not speaks_for_person(context, target):
+        raise Denied(
+            "an agent that works on a task cannot use --now: only a person stops running work",
+            hint="leave out --now; running tasks then finish",
+        )
+    stop = stops.Braked() if args["now"] else stops.Paused()
+    await context.submit(stops.put(writer_for(context, target), stop))
+    store, claimed = context.node.replica.store, context.node.tasks.claimed()
+    running = [task for task in claimed if target == task or target in ancestors_of(store, task)]
+    more: Braking = await braking(context, running) if args["now"] else {}
+    return {**context.response(target), "running": len(running), **more}
+
+
+async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
+    """Offer the tasks of a paused subtree again, restoring its status and its claim limit."""
+    replica = context.node.replica
+    target = resolve(replica, args["node"])
+    backlog, is_person = context.node.tasks, speaks_for_person(context, target)
+    own = [type(stop) for stop in backlog.stops(target)]
+    lifted = [kind for kind in own if stops.RULES[kind].lifted_by == "resume"]
+    if not lifted:
+        require_approved(context, target)
+        # No review can lift the stop of a proposal that awaits no decision any more.
+        lifted = [stops.Proposed, stops.FollowUp]
+    if backlog.barrier(target, stops.RUN, stops.Braked) and not is_person:
+        raise Denied(
+            "an agent that works on a task cannot resume what a person has stopped with --now",
+            hint="ask a person: mesh ask",
+        )
+    writes = stops.lift(writer_for(context, target), *lifted)
+    if is_person and not writes and whole_limits(context.node, target):
+        writes.append(SetRegister(target, *ALLOWED, context.node.now().wall_ms))
+    if writes:
+        await context.submit(writes)
+    _warn_if_still_paused(context, target)
+    return context.response(target)
+
+
+def _warn_if_still_paused(context: Context, target: WorknodeId) -> None:
+    stopped = context.node.tasks.barrier(target, stops.OFFER, *stops.PAUSES)
+    if stopped is None or not context.can_see(stopped.item):
+        return
+    short = short_id(context.node.replica, stopped.item)
+    if stopped.rule.lifted_by == "review":
+        context.warn(f"it still waits, because {short} is not approved: mesh why {short}")
+    else:
+        context.warn(
+            f"it stays paused, because its ancestor {short} is paused: mesh resume {short}"
+        )

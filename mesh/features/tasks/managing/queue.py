@@ -1,0 +1,199 @@
+"""Queue operations: assigning, handing off and requeueing tasks, and waiting for a status."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Final
+
+import trio
+
+from capability.ids import WorknodeId
+from mesh.core.errors import Conflict, Precondition, UsageError
+from mesh.features.agents.assignment import name_of
+from mesh.features.agents.claim_views import (
+    Caller,
+    WorkView,
+    describe_obstacle,
+    work_view,
+)
+from mesh.features.memory.messages import address_of, send
+from mesh.features.tasks.batches import batches
+from mesh.features.tasks.batches.mapped_tasks import failed_children
+from mesh.features.tasks.claiming.claims import release
+from mesh.features.tasks.steering.step_questions import withdraw_other_lines
+from mesh.features.tree.handlers import update_sets
+from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
+from mesh.operations.context import Context
+from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.pruned import require_unpruned
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.steps import fresh_start_write
+from mesh.worknode.text import instant_value, parse_duration, to_json
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+#: How long a handed-off task is reserved for its recipient.
+HANDOFF_TIME: Final = "10m"
+_HANDOFF_MS: Final = 600_000
+#: The polling interval for changes that raise no event, such as the end of a backoff.
+_POLL_S: Final = 2.0
+_READY: Final = "ready"
+#: Assignees that stand for the caller.
+_ME: Final = frozenset({"me", "myself"})
+#: Statuses that a task never leaves by itself.
+_ENDS: Final = frozenset({"completed", "failed", "cancelled", "expired"})
+
+
+class WaitResult(WorknodeSummary):
+    """The response of `mesh wait`: the item, and whether it reached the awaited status in time."""
+
+    reached: bool
+
+
+async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
+    task_id = resolve(context.node.replica, args["node"])
+    assignee = args["who"]
+    if searchable(assignee) in _ME:
+        assignee = name_of(context)
+    if args["remove"]:
+        assignees = context.view(task_id)["fields"].get("assignees") or ()
+        matches = [name for name in assignees if searchable(name) == searchable(assignee)]
+        if not matches:
+            raise Precondition(
+                f"the task is not assigned to {assignee!r:.80}",
+                hint="`mesh show` lists its assignees",
+            )
+        await update_sets(context, task_id, remove=tuple(("assignees", name) for name in matches))
+    else:
+        await update_sets(context, task_id, add=(("assignees", assignee),))
+    return context.response(task_id)
+
+
+async def handoff(context: Context, args: HandoffArgs) -> WorkView:
+    """
+    Hand a task to another agent: notify it, release the caller's claim, and assign it.
+
+    The message is sent first, so an invalid recipient changes nothing.
+    """
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    holder = replica.store.task_state(task_id).holder
+    if holder is not None and not Caller.of(context).has_made(replica, holder):
+        raise Conflict(
+            f"{short_id(replica, task_id)} is claimed by another agent",
+            hint="see who is working on what: mesh agents",
+        )
+    short, note = short_id(replica, task_id), args["note"] or ""
+    title = context.view(task_id)["title"]
+    text = f"{short} was handed over to you: {title}\nmesh claim {short}\n{note}"
+    await send(context, *await address_of(context, args["to"]), text.strip())
+    if holder is not None:
+        await release(
+            context,
+            {"node": args["node"], "note": args["note"], "later": HANDOFF_TIME, "force": False},
+        )
+    else:
+        until = to_json(instant_value(context.node.now().wall_ms + _HANDOFF_MS))
+        await update_sets(context, task_id, set=(("not_before", until),))
+    await update_sets(context, task_id, add=(("assignees", args["to"]),))
+    return work_view(context, task_id)
+
+
+async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
+    """Requeue the failed or expired tasks at and below an item."""
+    replica, backlog = context.node.replica, context.node.tasks
+    root = context.subtree(args["node"])
+    batch = None if args["batch"] is None else await batches.find(context, root, args["batch"])
+    now_ms = context.node.now().wall_ms
+    requeued = []
+    for task_id in backlog.open() if batch is None else sorted(set(batch[1]) & set(backlog.open())):
+        row = backlog.row(task_id)
+        assert row is not None, "it is open"
+        has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
+        is_below = task_id == root or root in ancestors_of(replica.store, task_id)
+        if is_below and (has_expired or row.status in {"failed", "expired"}):
+            requeued.append((task_id, has_expired, row.since_ms))
+    if not requeued and (row := backlog.row(root)) and row.is_task:
+        raise Precondition(
+            f"{short_id(replica, root)} has neither failed nor expired, so it cannot be requeued",
+            hint="see why tasks are not ready: mesh ready --explain",
+        )
+    for task_id, *_ in list(requeued):
+        if args["fresh"]:
+            await context.submit([fresh_start_write(task_id)])
+            await withdraw_other_lines(context, task_id)
+        # Before their task, which would otherwise find them failed and fail again.
+        children = [] if args["fresh"] else failed_children(context, task_id)
+        for child in sorted(set(children) - {it for it, *_ in requeued}) if children else ():
+            row = context.node.tasks.row(child)
+            has_expired = context.node.tasks.has_expired(child, now_ms)
+            requeued.insert(0, (child, has_expired, row.since_ms if row else now_ms))
+    for task_id, has_expired, since_ms in requeued:
+        # The swarm's default counts from the creation, so the task needs a later time of its own.
+        lifetime_s = context.node.tasks.default_lifetime_s(task_id)
+        age_s = (now_ms - since_ms) // 1_000 + 1
+        own = "" if lifetime_s is None else f"{age_s + lifetime_s}s"
+        lifetime = (("expires_after", own),) if has_expired else ()
+        await update_sets(context, task_id, set=(("status", "pending"), *lifetime))
+    return [context.response(task_id) for task_id, *_ in requeued]
+
+
+async def wait(context: Context, args: WaitArgs) -> WaitResult:
+    """Wait until an item has the requested status, or until the timeout."""
+    worknode_id = resolve(context.node.replica, args["node"])
+    require_unpruned(context.node.replica.store, worknode_id)
+    wanted = _parse_status(context, worknode_id, args["for"])
+    reached = _has_reached(context, worknode_id, wanted)
+    if not reached and not context.is_running:
+        raise Precondition(
+            "the node is not running, so the status cannot change", hint="start it: mesh up"
+        )
+    seconds = args["seconds"] or (parse_duration(args["timeout"]) if args["timeout"] else 0)
+    with trio.move_on_after(seconds), closing(context.node.subscribe(None)) as events:
+        while not reached:
+            with trio.move_on_after(_POLL_S):
+                await anext(events)
+            await context.node.settled()
+            require_unpruned(context.node.replica.store, worknode_id)
+            reached = _has_reached(context, worknode_id, wanted)
+    return {**context.response(worknode_id), "reached": reached}
+
+
+def _parse_status(context: Context, worknode_id: WorknodeId, word: str) -> str:
+    store = context.node.replica.store
+    statuses = KindRegistry.from_store(store).statuses(kind_of(store, worknode_id))
+    status = choice_of(word, statuses) if statuses else word
+    if status is None:
+        raise UsageError(f"{word!r:.60} is not a known status", hint=alternatives(word, statuses))
+    return status
+
+
+def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool:
+    """
+    Return whether an item has the status *wanted*; `ready` means that it can be started.
+
+    Raises Precondition if the item has ended with another status, and so will not reach it.
+    """
+    replica, backlog = context.node.replica, context.node.tasks
+    status = context.view(worknode_id)["status"]
+    now_ms = context.node.now().wall_ms
+    if backlog.stage(worknode_id, now_ms) is Stage.REVIEW and status == "completed":
+        return False
+    if status == wanted:
+        return True
+    if wanted == _READY:
+        obstacle = backlog.obstacle(worknode_id, now_ms)
+        if obstacle is None:
+            return True
+        if status not in _ENDS:
+            return False
+        status = describe_obstacle(replica, obstacle).removeprefix("is ")
+    if status in _ENDS:
+        raise Precondition(
+            f"{short_id(replica, worknode_id)} has ended with the status {status}, so it will "
+            "not reach the awaited status",
+            hint="`mesh show` has the details",
+        )
+    return False

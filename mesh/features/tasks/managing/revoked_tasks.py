@@ -1,0 +1,53 @@
+"""The open tasks of a revoked member. Its earlier writes stay valid, so workers would run them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import trio
+
+from capability.ids import WorknodeId
+from mesh.features.access import revocation
+from mesh.features.policy.authorship import texts_of
+from mesh.features.tasks.managing.pause import pause
+from mesh.operations.args import RevokeArgs
+from mesh.operations.context import Context
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference
+from mesh.worknode.text import id_text
+
+_CHECKPOINT_TASKS: Final = 100
+
+
+class RevokeResult(revocation.RevokeResult):
+    """A revocation, with the open `tasks` whose instructions the removed members wrote."""
+
+    tasks: list[WorknodeRef]
+    paused: bool
+
+
+async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
+    result = await revocation.revoke(context, args)
+    tasks = await _written_by(
+        context, {bytes.fromhex(member["node_id"]) for member in result["out"]}
+    )
+    is_paused = result["done"] and args["pause"]
+    for task in tasks if is_paused else ():
+        await pause(context, {"now": False, "node": id_text(task)})
+    listed = [reference(context.node.replica, task) for task in tasks]
+    return {**result, "tasks": listed, "paused": is_paused}
+
+
+async def _written_by(context: Context, members: set[bytes]) -> list[WorknodeId]:
+    backlog, found = context.node.tasks, []
+    backlog.refresh()
+    for number, task in enumerate(list(backlog.open()) if members else (), 1):
+        replica = context.node.replica
+        items = (task, *(a for a in ancestors_of(replica.store, task) if a != replica.store.root))
+        texts = (
+            text for item in items for text in texts_of(replica, item, is_context=item != task)
+        )
+        if any(text.signer in members for text in texts):
+            found.append(task)
+        if number % _CHECKPOINT_TASKS == 0:
+            await trio.lowlevel.checkpoint()
+    return found

@@ -1,0 +1,280 @@
+"""Everyday commands that other trackers have: close, reopen, cancel, defer, unarchive and why."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from itertools import islice
+from typing import Final
+
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Precondition, UsageError
+from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
+from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name, writer_for
+from mesh.features.policy.objections import objections_to
+from mesh.features.tasks.batches.mapped_tasks import pass_cancellation_on
+from mesh.features.tasks.claiming.claims import note_writes
+from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.finishing.completion import done
+from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
+from mesh.features.tasks.steering.step_questions import withdraw_other_lines
+from mesh.features.tasks.steering.trust import LocalTrust
+from mesh.features.tree.handlers import reject_dependency_cycles
+from mesh.operations.args import (
+    CloseArgs,
+    DeferArgs,
+    DoneArgs,
+    ReopenArgs,
+    UnarchiveArgs,
+    WhyArgs,
+)
+from mesh.operations.arguments import defaults
+from mesh.operations.context import Context
+from mesh.operations.local_time import LocalZone
+from mesh.operations.specs import OPERATIONS
+from mesh.worknode import cancelled_swarms, stops
+from mesh.worknode.dates import parse_instant
+from mesh.worknode.gates import lineage
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.made_tasks import has_mapped
+from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
+from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.pruned import is_stub, review_write
+from mesh.worknode.reading import read_fields
+from mesh.worknode.record import CLAIMABLE, STUB
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.steps import fresh_start_write, has_steps
+from mesh.worknode.store import STATUS
+from mesh.worknode.task import SETTLED
+from mesh.worknode.text import instant_value, node_value
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+#: Lines of one explanation.
+WHY_MAX: Final = 30
+#: For each transition, the statuses that express it; an item takes the first that its kind has.
+_CLOSED: Final = ("closed", "completed", "resolved", "final", "over", "inactive")
+_CANCELLED: Final = ("cancelled", "wont_fix", "rejected", "obsolete", "closed")
+_OPEN: Final = ("pending", "open", "active", "draft", "proposed", "raised")
+_REASON: Final = "close_reason"
+#: A swarm may have hundreds of running tasks when it is cancelled.
+_CLAIMS_NAMED_MAX: Final = 5
+
+
+class Cause(WorknodeRef):
+    """
+    One line of `mesh why`: a task, and the reason why it is not ready.
+
+    *depth* is its distance, through blocking tasks, from the task that was asked about.
+    """
+
+    stage: Stage | None
+    why: str | None
+    depth: int
+
+
+def _decision_writes(
+    context: Context, item: WorknodeId, wanted: Collection[str], reason: str | None = None
+) -> list[Write]:
+    replica = context.node.replica
+    kind = kind_of(replica.store, item)
+    statuses = KindRegistry.from_store(replica.store).statuses(kind)
+    status = next((status for status in wanted if status in statuses or not statuses), None)
+    if status is None:
+        raise Precondition(
+            f"{short_id(replica, item)} is a {kind}, and none of the statuses of that kind of "
+            "item corresponds to this command",
+            hint=f"set one of {', '.join(statuses)} with `mesh update --status`",
+        )
+    return writer_for(context, item).decided(status, reason)
+
+
+async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
+    """Close an item: finish a task as `mesh done` does, or set another item's final status."""
+    replica = context.node.replica
+    item, reason = resolve(replica, args["node"]), args["reason"]
+    holder = replica.store.task_state(item).holder
+    is_held = holder is not None and Caller.of(context).has_made(replica, holder)
+    if is_stub(replica.store, item) and not is_held:
+        await context.submit([review_write(replica.store, item)])
+    elif args["duplicate_of"]:
+        await _close_duplicate(context, item, resolve(replica, args["duplicate_of"]), reason)
+    elif kind_of(replica.store, item) in {*CLAIMABLE, STUB}:
+        default_args: DoneArgs = defaults(OPERATIONS["done"].arguments)
+        return await done(
+            context,
+            {**default_args, "node": args["node"], "result": reason, "folder": args["folder"]},
+        )
+    else:
+        await context.submit(_decision_writes(context, item, _CLOSED, reason))
+    return context.response(item)
+
+
+async def _close_duplicate(
+    context: Context, item: WorknodeId, original: WorknodeId, reason: str | None
+) -> None:
+    replica = context.node.replica
+    if item == original:
+        raise UsageError(
+            "a task cannot be a duplicate of itself",
+            hint="pass the original task to --duplicate-of",
+        )
+    text = f"duplicate of {short_id(replica, original)}" + (f": {reason}" if reason else "")
+    # Cancelling frees the dependants, but the work that they wait for is not done yet.
+    links = [
+        AddToSet(dependant, NS_PLAIN, "depends_on", node_value(original))
+        for dependant in context.node.tasks.needed_by(item)
+        if dependant != original
+    ]
+    reject_dependency_cycles(context, links)
+    related = AddToSet(item, NS_PLAIN, "related", node_value(original))
+    cancelled = _decision_writes(context, item, _CANCELLED, text)
+    await context.submit([*links, related, *cancelled])
+
+
+async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSummary:
+    replica, backlog = context.node.replica, context.node.tasks
+    item = resolve(replica, name)
+    short = short_id(replica, item)
+    if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
+        raise Precondition(
+            f"{short} is already completed",
+            hint=f"reopen it first: mesh reopen {short}; or add --revert if it has landed",
+        )
+    writes = _decision_writes(context, item, _CANCELLED, reason)
+    if kind_of(replica.store, item) == "swarm":
+        writes += cancelled_swarms.put(replica.store.worknodes[item], item)
+    await context.submit(writes)
+    await pass_cancellation_on(context, item)
+    backlog = context.node.tasks
+    claimed = [task for task in backlog.claimed() if item in ancestors_of(replica.store, task)]
+    for task in claimed[:_CLAIMS_NAMED_MAX]:
+        is_stopped = is_called_off(context.node, task)
+        outlook = "a worker stops once it hears of this" if is_stopped else "that work goes on"
+        context.warn(f"{short_id(replica, task)} below it is claimed; {outlook}")
+    if others := claimed[_CLAIMS_NAMED_MAX:]:
+        context.warn(f"so are {len(others)} more; see: mesh agents")
+    if dependants := backlog.needed_by(item):
+        context.warn(f"tasks that depended on {short} no longer wait for it: {len(dependants)}")
+    return context.response(item)
+
+
+async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
+    replica = context.node.replica
+    item = resolve(replica, args["node"])
+    fields, short = read_fields(replica, item), short_id(replica, item)
+    writes = reopen_writes(context, item, args["reason"])
+    is_cancelled = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.CANCELLED
+    is_cancelled |= stops.CancelledSwarm() in context.node.tasks.stops(item)
+    status = "cancelled" if is_cancelled else fields.register(*STATUS)
+    if status not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
+        if fields.register(NS_PLAIN, "not_before") is None:
+            context.warn(f"{short} is already open")
+        else:
+            await context.submit([SetRegister(item, NS_PLAIN, "not_before", None)])
+        return context.response(item)
+    is_paused = fields.register(*STATUS) == "paused"
+    if is_paused and stops.CancelledSwarm() in context.node.tasks.stops(item):
+        # The status `active` would also lift the pause or brake that has followed.
+        writes = cancelled_swarms.lift(replica.store.worknodes[item], item)
+        context.warn(f"{short} is still paused; to go on: mesh resume {short}")
+    await context.submit(writes)
+    await withdraw_other_lines(context, item)
+    return context.response(item)
+
+
+def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> list[Write]:
+    """Return the writes that reopen an item. Raises Precondition if it is archived."""
+    replica, short = context.node.replica, short_id(context.node.replica, item)
+    if is_archived(replica.store, item):
+        raise Precondition(f"{short} is archived", hint=f"restore it first: mesh unarchive {short}")
+    writes = [*_decision_writes(context, item, _OPEN), *note_writes(context, item, reason)]
+    if read_fields(replica, item).register(NS_PLAIN, _REASON) is not None:
+        writes.append(SetRegister(item, NS_PLAIN, _REASON, None))
+    # Other reopenings show in the task's history. This one looks like a redrive there.
+    if context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.FAILED:
+        record = replica.store.worknodes[item]
+        if has_steps(replica.store, item) or has_mapped(record):
+            writes.append(fresh_start_write(item))
+    return writes
+
+
+async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
+    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    item = resolve(replica, args["node"])
+    is_now = args["until"].strip().lower() == "now"
+    until_ms = (
+        now_ms if is_now else parse_instant(args["until"], now_ms, LocalZone(), is_start=True)
+    )
+    if until_ms <= now_ms and not is_now:
+        context.warn(f"{args['until']!r} is not in the future, so the task is not deferred")
+    until = instant_value(until_ms) if until_ms > now_ms else None
+    writes: list[Write] = [SetRegister(item, NS_PLAIN, "not_before", until)]
+    holder = replica.store.task_state(item).holder
+    if holder is not None and until is not None:
+        if Caller.of(context).has_made(replica, holder):
+            writes.append(ReleaseTask(item))
+        else:
+            context.warn(f"{holder_name(context, holder)} has claimed it and keeps working on it")
+    await context.submit(writes)
+    return context.response(item)
+
+
+async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
+    replica = context.node.replica
+    store, item = replica.store, resolve(replica, args["node"])
+    short = short_id(replica, item)
+    if not is_archived(store, item):
+        context.warn(f"{short} is not archived")
+        return context.response(item)
+    parent = lineage(store, item)[1]
+    if is_archived(store, parent):
+        top = next(
+            ancestor
+            for ancestor in (parent, *ancestors_of(store, parent))
+            if store.parent(ancestor) == TRASH
+        )
+        raise Precondition(
+            f"the parent of {short} is archived, too",
+            hint=(
+                f"restore the parent with `mesh unarchive {short_id(replica, top)}`, or move the "
+                f"item: mesh move {short} --under ITEM"
+            ),
+        )
+    await context.submit([Move(item, parent)])
+    return context.response(item)
+
+
+async def why(context: Context, args: WhyArgs) -> list[Cause]:
+    """Explain why a task is not ready, following the tasks that block it depth first."""
+    trust = tuple(args["trust"]) or context.services.get(LocalTrust).names
+    eligibility = Eligibility(context, TaskFilter(trust=trust))
+    replica = context.node.replica
+    item = resolve(replica, args["node"])
+    if kind_of(replica.store, item) not in CLAIMABLE and not is_stub(replica.store, item):
+        context.warn(
+            f"for the tasks below it: mesh ready --explain --under {short_id(replica, item)}"
+        )
+    return list(islice(_causes(eligibility, item), WHY_MAX))
+
+
+def _causes(eligibility: Eligibility, start: WorknodeId) -> Iterator[Cause]:
+    context, node = eligibility.context, eligibility.context.node
+    stack, seen = [(0, start)], {start}
+    while stack:
+        depth, task = stack.pop()
+        obstacle, holder = eligibility.obstacle(task), node.replica.store.task_state(task).holder
+        text = None if obstacle is None else describe_obstacle(node.replica, obstacle)
+        if obstacle and holder and obstacle.reason is WaitReason.CLAIMED:
+            text = f"is claimed by {holder_name(context, holder)}"
+        if objections := "; ".join(found.reason for found in objections_to(context, task)):
+            text = f"returns to review before it lands: {objections}"
+        stage = node.tasks.stage(task, node.now().wall_ms)
+        yield {**reference(node.replica, task), "stage": stage, "why": text, "depth": depth}
+        blockers = [blocker for blocker in (obstacle.on if obstacle else ()) if blocker not in seen]
+        seen.update(blockers)
+        stack += [
+            (depth + 1, blocker)
+            for blocker in reversed(blockers)
+            if context.can_see(blocker) and kind_of(node.replica.store, blocker) in CLAIMABLE
+        ]

@@ -1,0 +1,1 @@
+"""What people tell a task's agent, and whose word counts."""

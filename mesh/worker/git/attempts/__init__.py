@@ -1,0 +1,1 @@
+"""One attempt in a worktree, from its first commit to its delivery."""

@@ -1,0 +1,1 @@
+"""Running git in a clone, and reading the clone without a worktree."""

@@ -1,0 +1,1 @@
+"""Creating and preparing the folders in which agents and checks run."""
