@@ -230,11 +230,21 @@ def purity_violations(module: Module) -> list[str]:
     return [f"{module.name}:{line}: {reason}" for line, reason in sorted(found)]
 
 
+def _code_length(function: ast.FunctionDef | ast.AsyncFunctionDef, lines: list[str]) -> int:
+    """Count a function's lines without its docstring and comments, so that explaining is free."""
+    numbers = set(range(function.lineno, function.end_lineno + 1))
+    if ast.get_docstring(function) is not None:
+        docstring = function.body[0]
+        numbers -= set(range(docstring.lineno, docstring.end_lineno + 1))
+    return sum(not lines[number - 1].lstrip().startswith("#") for number in numbers)
+
+
 def size_violations(module: Module) -> list[str]:
     found = []
+    lines = module.source.split("\n")
     for node, _ in _statements(module.tree.body, at_top=True):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            length = (node.end_lineno or node.lineno) - node.lineno + 1
+            length = _code_length(node, lines)
             if length > FUNCTION_LINES_MAX:
                 found.append(f"{module.name}:{node.lineno}: {node.name} has {length} lines")
     return found

@@ -166,6 +166,13 @@ def test_long_functions_are_found() -> None:
         assert len(rules.size_violations(module)) == violations
 
 
+def test_a_functions_docstring_and_comments_do_not_count_as_its_length() -> None:
+    head = 'def f():\n    """\n    Why.\n    """\n'
+    for lines, violations in ((59, 0), (60, 1)):
+        module = Module("crdt.sets", head + "    # Why.\n    g()  # Why.\n" * lines)
+        assert len(rules.size_violations(module)) == violations
+
+
 def test_heavy_imports_are_found_through_other_modules() -> None:
     sources = {
         "cli": "",
