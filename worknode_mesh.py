@@ -165,7 +165,8 @@ def _is_data(spec: ModuleSpec) -> bool:
 
     if spec.origin is not None or spec.loader is not None:
         return False
-    folders, searched = list(spec.submodule_search_locations or ()), 0
+    folders = list(spec.submodule_search_locations or ())
+    searched = 0
     # The list grows while it is read.
     for folder in folders:
         try:

@@ -259,5 +259,6 @@ def _is_under(ancestors: frozenset[WorknodeId], target: Authority, index: int) -
             current = worknode_id(current, key_class, key)
             if current in ancestors:
                 return True
-        link, index = link.parent, scope.parent_scope
+        link = link.parent
+        index = scope.parent_scope
     return link.scopes[index] in ancestors

@@ -320,7 +320,8 @@ def _task_payload(code: int, rest: tuple[Value, ...], data: Data, index: int) ->
         case ops.OP_RELEASE:
             return ops.Release(_dots(rest[0], data, index, KILLS_MAX))
         case ops.OP_RESULT:
-            attempt, ok = unsigned(rest[0], "result attempt", least=1), rest[1]
+            attempt = unsigned(rest[0], "result attempt", least=1)
+            ok = rest[1]
             if type(ok) is not bool:
                 raise FormError("malformed task result: the success flag `ok` is not a boolean")
             return ops.Result(attempt, ok, _value(rest[2]))

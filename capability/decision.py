@@ -93,7 +93,8 @@ def verify_decision(voters: bytes, node: WorknodeId, data: bytes) -> Decision | 
     Never raises. Cost: 55 µs per signature, then cached.
     """
     try:
-        group, decision = Voters.decode(voters), Decision.decode(data)
+        group = Voters.decode(voters)
+        decision = Decision.decode(data)
     except FormError:
         return None
     register = register_id(group.lot, node, decision.ns, decision.name)

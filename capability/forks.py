@@ -232,7 +232,8 @@ def choose(
         grants: The valid grants to its author.
         covers: Whether the tip of a path is within the limit on dead entries.
     """
-    level_by, ranked = levels(grants), []
+    level_by = levels(grants)
+    ranked = []
     for row in rows:
         pin = row.pin
         level = level_by(pin)

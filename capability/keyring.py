@@ -114,7 +114,8 @@ class Keyring:
         Raises:
             GrantRefused: *parent* is neither above *grant* in its chain, nor has REVOKE over it.
         """
-        by, known = self._authority(parent, signer.public, now_ms), self.ledger.grant(grant)
+        by = self._authority(parent, signer.public, now_ms)
+        known = self.ledger.grant(grant)
         target = None if known is None else self.ledger.authority(grant, known.audience)
         if target is None or not may_cut(by, target):
             raise GrantRefused(f"this key has no authority over a valid grant {grant.hex()[:8]}")
@@ -138,7 +139,8 @@ class Keyring:
             raise GrantRefused("the grant has caveats, which only a node can evaluate")
 
     def _authority(self, grant: bytes, holder: NodeKey, now_ms: int) -> Authority:
-        authority, name = self.ledger.authority(grant, holder), grant.hex()[:8] or "of the root"
+        authority = self.ledger.authority(grant, holder)
+        name = grant.hex()[:8] or "of the root"
         if authority is None or (not grant and not self.ledger.is_current_root(holder)):
             raise GrantRefused(f"the grant {name} is unknown, invalid, or another key's")
         if self.ledger.cuts_of(grant):
@@ -166,7 +168,8 @@ class Keyring:
         raise GrantRefused(f"the grant does not cover /{'/'.join(path)}")
 
     def _sign(self, signer: Signer, kind: int, leaf: bytes, body: bytes, now_ms: int) -> Entry:
-        mesh_id, lane = self.ledger.mesh_id, self.ledger.lane(signer.public, LANE_AUTHORITY)
+        mesh_id = self.ledger.mesh_id
+        lane = self.ledger.lane(signer.public, LANE_AUTHORITY)
         seq, prev = (0, mesh_id) if lane is None else lane.tip
         return make_entry(
             signer,

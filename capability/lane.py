@@ -126,10 +126,12 @@ class Lane:
 
     def __init__(self, base: bytes, floor: int = 0) -> None:
         """Start an empty lane. *base*, the mesh id, is the prev of its first entry."""
-        self._base, self.floor = base, floor
+        self._base = base
+        self.floor = floor
         self._earlier: LanePrefix | None = None
         # The length of the main chain, and how many of its entries precede the columns below.
-        self._length = self._before = 0
+        self._length = 0
+        self._before = 0
         self._ids = bytearray()
         self._hlcs = array("Q")
         # A lane cites few distinct grants, so each is stored as an index.
@@ -174,7 +176,8 @@ class Lane:
             assert isinstance(self._earlier, KeptPrefix)
             self._earlier.append(seq, entry_id, hlc, leaf)
             self._length = self._before = self.height = seq
-            self._tip, self._tip_hlc = entry_id, hlc
+            self._tip = entry_id
+            self._tip_hlc = hlc
 
     def first_from(self, seq: int) -> int:
         """Return the least seq from *seq* on whose entry is not pruned."""
@@ -206,7 +209,8 @@ class Lane:
         count = min(seq, self._length - 1) - self._before
         if count > 0:
             del self._ids[: count * ID_BYTES], self._hlcs[:count], self._leaves[:count]
-            self._before, self._earlier = self._before + count, earlier
+            self._before = self._before + count
+            self._earlier = earlier
 
     @property
     def is_plain(self) -> bool:
@@ -343,10 +347,12 @@ class Lane:
         if not self.holds(seq, entry_id):
             return None
         off_main = []
-        position, current_id = seq, entry_id
+        position = seq
+        current_id = entry_id
         while (branch := self.branches.get(current_id)) is not None:
             off_main.append(current_id)
-            position, current_id = position - 1, branch[1]
+            position = position - 1
+            current_id = branch[1]
         return Path(seq, entry_id, position, tuple(reversed(off_main)), frozenset(off_main))
 
     def is_on(self, path: Path, seq: int, entry_id: bytes) -> bool:

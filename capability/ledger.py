@@ -107,7 +107,9 @@ class Ledger:
         self.authority_seq_max = AUTHORITY_SEQ_MAX
         self._validator = validator = Validator(mesh_id, Links(mesh_id))
         #: All stored grants, pins and cuts. Read-only outside the ledger.
-        self.links, self._pins, self._lanes = validator.links, validator.pins, validator.lanes
+        self.links = validator.links
+        self._pins = validator.pins
+        self._lanes = validator.lanes
         # For each forked lane, the inputs to its resolution at the last validation.
         self._forked: dict[LaneKey, tuple[object, ...]] = {}
         self._members: tuple[NodeKey, ...] | None = None

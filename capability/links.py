@@ -288,7 +288,12 @@ class Links:
 
 
 def _read(entry: Entry) -> AuthorityEntry:
-    grant = pin = cut = adopt = rotate = flaw = None
+    grant = None
+    pin = None
+    cut = None
+    adopt = None
+    rotate = None
+    flaw = None
     try:
         if entry.header.kind == KIND_GRANT:
             grant = decode_grant(entry.body)

@@ -56,14 +56,16 @@ def encrypt_stream(source: BinaryIO, passphrase: bytes, *, salt: bytes) -> Itera
     """Yield the rest of *source*, encrypted. *salt* must be random and used only once."""
     key = _key(passphrase, salt)
     yield ENCRYPTED_MAGIC + salt
-    number, chunk = 0, source.read(CHUNK_BYTES)
+    number = 0
+    chunk = source.read(CHUNK_BYTES)
     while True:
         next_chunk = source.read(CHUNK_BYTES)
         nonce = _nonce(number, is_last=not next_chunk)
         yield crypto_aead_xchacha20poly1305_ietf_encrypt(chunk, ENCRYPTED_MAGIC, nonce, key)
         if not next_chunk:
             return
-        number, chunk = number + 1, next_chunk
+        number = number + 1
+        chunk = next_chunk
 
 
 def decrypt_stream(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
@@ -77,7 +79,8 @@ def decrypt_stream(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
     if len(head) < len(ENCRYPTED_MAGIC) + SALT_BYTES or not head.startswith(ENCRYPTED_MAGIC):
         raise WrongPassphrase("the file is not encrypted")
     key = _key(passphrase, head[len(ENCRYPTED_MAGIC) :])
-    number, chunk = 0, source.read(CHUNK_BYTES + _TAG_BYTES)
+    number = 0
+    chunk = source.read(CHUNK_BYTES + _TAG_BYTES)
     while True:
         next_chunk = source.read(CHUNK_BYTES + _TAG_BYTES)
         nonce = _nonce(number, is_last=not next_chunk)
@@ -91,4 +94,5 @@ def decrypt_stream(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
             raise WrongPassphrase("the encrypted file is damaged") from error
         if not next_chunk:
             return
-        number, chunk = number + 1, next_chunk
+        number = number + 1
+        chunk = next_chunk

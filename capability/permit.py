@@ -128,7 +128,8 @@ def verify_permit(voters: bytes, permit: bytes, holder: NodeKey, session: bytes)
     Never raises. Cost: 55 µs per signature, then cached.
     """
     try:
-        group, certificate = Voters.decode(voters), Permit.decode(permit)
+        group = Voters.decode(voters)
+        certificate = Permit.decode(permit)
     except FormError:
         return None
     signed = statement(group.lot, holder, session, certificate.index)

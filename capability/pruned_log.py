@@ -41,7 +41,8 @@ def check_log(entries: Iterable[Entry], pruning: Pruning | None, *, is_whole: bo
     for n, entry in enumerate(entries, start=1):
         if not has_listed_body(entry, pruning):
             raise FormError(f"the body of entry {n} is neither signed nor listed by a pruning")
-        header, listed = entry.header, next(kept, None)
+        header = entry.header
+        listed = next(kept, None)
         floor = 0 if pruning is None else pruning.manifest.floor(header.author, header.lane)
         is_in_place = header.seq > floor if listed is None else entry.id == listed
         if is_whole and not is_in_place:

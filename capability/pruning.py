@@ -96,7 +96,8 @@ class PrunedKeys:
 
     def adding(self, nodes: list[bytes]) -> PrunedKeys:
         """Return these keys and *nodes*. Cost: a search for each of *nodes*, and one copy."""
-        parts, start = [], 0
+        parts = []
+        start = 0
         for node in sorted(set(nodes)):
             end = bisect_left(self, node) * WORKNODE_BYTES
             if not self.joined.startswith(node, end):

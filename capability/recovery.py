@@ -42,7 +42,8 @@ def recovery_key(code: str) -> SeedSigner:
         data = base64.b32decode(letters)
     except ValueError:
         data = b""
-    secret, check = data[:SECRET_BYTES], data[SECRET_BYTES:]
+    secret = data[:SECRET_BYTES]
+    check = data[SECRET_BYTES:]
     if len(secret) != SECRET_BYTES or check != _check(secret):
         raise TicketError("the recovery code is mistyped; check each group of four characters")
     return SeedSigner(digest(DOMAIN_RECOVERY_CODE, secret))

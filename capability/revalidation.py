@@ -223,7 +223,8 @@ def _common(lane: Lane, old: BranchChoice, new: BranchChoice, child: int) -> int
 
     If neither is a prefix of the other, that is *child*, the last seq before the fork.
     """
-    shorter, longer = old.path, new.path
+    shorter = old.path
+    longer = new.path
     if shorter is None or longer is None:
         return child
     if shorter.seq > longer.seq:

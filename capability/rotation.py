@@ -49,7 +49,8 @@ class Rotation:
         valid = (entry for entry in self._entries if entry.rotates and entry.counts)
         first = min(valid, key=lambda entry: entry.header.seq, default=None)
         if first is not self.act:
-            self.act, self.has_changed = first, True
+            self.act = first
+            self.has_changed = True
 
     def take_changed(self) -> bool:
         """Return whether the key rotation in force has changed since the last call."""

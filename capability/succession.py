@@ -109,7 +109,8 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 
     Cost: 55 µs per signature, then cached.
     """
-    groups, remaining = [Seat(voters)], {*successions}
+    groups = [Seat(voters)]
+    remaining = {*successions}
     while remaining and len(groups) <= SUCCESSIONS_MAX:
         signed = {data: seat for data in remaining if (seat := _next(groups[-1], data)) is not None}
         if not signed:
@@ -124,7 +125,8 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 def _next(seat: Seat, data: bytes) -> Seat | None:
     """Return the next group of voters, if *data* is a handover that this group has signed."""
     try:
-        group, succession = Voters.decode(seat.voters), Succession.decode(data)
+        group = Voters.decode(seat.voters)
+        succession = Succession.decode(data)
     except FormError:
         return None
     if not group.have_signed(

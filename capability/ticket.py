@@ -180,7 +180,8 @@ def _data(letters: str) -> bytes:
         raise TicketError(
             f"the ticket is truncated or has an extra letter; {_PASTE_AGAIN}"
         ) from None
-    data, check = decoded[:-_CHECK_BYTES], decoded[-_CHECK_BYTES:]
+    data = decoded[:-_CHECK_BYTES]
+    check = decoded[-_CHECK_BYTES:]
     # base32 leaves up to four spare bits. A last letter that differs in them is also a typo.
     canonical = base64.b32encode(decoded).decode().rstrip("=").lower()
     if canonical != letters or check != digest(DOMAIN_TICKET, data, _CHECK_BYTES):
@@ -303,14 +304,16 @@ def _check_links(
     genesis: Genesis,
     by: Verify,
 ) -> None:
-    leaf, author = b"", b""
+    leaf = b""
+    author = b""
     for entry, grant in zip(entries[1:], grants, strict=True):
         header = entry.header
         is_right_issuer = header.author == author if leaf else genesis.is_root(header.author)
         if header.kind != KIND_GRANT or header.leaf != leaf or not is_right_issuer:
             raise TicketError(f"the ticket's chain of signed grants has a gap; {_ASK_FOR_NEW}")
         verify_entry(entry, ticket.mesh, by=by)
-        leaf, author = entry.id, grant.audience
+        leaf = entry.id
+        author = grant.audience
     last = entries[-1]
     if last.id != ticket.grant or last.header.author != ticket.inviter:
         raise TicketError(

@@ -76,7 +76,8 @@ class Validator:
     def take_changed_authors(self) -> tuple[set[NodeKey], set[NodeKey]]:
         """Return the authors that gained, and that lost, all access since the last call."""
         changed = self.gained, self.lost
-        self.gained, self.lost = set(), set()
+        self.gained = set()
+        self.lost = set()
         return changed
 
     def fork(self, key: LaneKey, lane: Lane) -> int | None:
@@ -372,9 +373,11 @@ class Validator:
 
     def validate_act(self, act: AuthorityEntry) -> bool:
         """Validate an authority entry, and return whether its validity changed."""
-        was_valid, was = act.counts, act.verdict
+        was_valid = act.counts
+        was = act.verdict
         if act.flaw is not None:
-            act.verdict, act.reason = Verdict.VOID, act.flaw
+            act.verdict = Verdict.VOID
+            act.reason = act.flaw
         else:
             lane = self.lanes[act.header.author, LANE_AUTHORITY]
             act.verdict, act.reason = self.validate(act.header, act.id, lane)

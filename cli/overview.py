@@ -30,7 +30,8 @@ _COMMANDS: Final = """\
 def show(app: App) -> int:
     """Print what plain `mesh` shows: the user's claimed tasks, messages and ready tasks."""
     app.session = app.session or find_session()[0]
-    causes, summary = [], None
+    causes = []
+    summary = None
     try:
         causes = app.call("causes", {"all": True})
         summary = app.call("period_summary", {"steps": 1})

@@ -128,7 +128,8 @@ def _rotate(node: _Node) -> None:
         node.left = up
     if inner is not None:
         inner.up = up
-    up.up, node.up = node, top
+    up.up = node
+    node.up = top
 
 
 def _splay(node: _Node) -> None:

@@ -72,7 +72,9 @@ class RegisterCell:
             self.hlc == hlc and self.dot >= 0 and not later((hlc, at), (self.hlc, self.dot), order)
         ):
             return False
-        self.hlc, self.dot, self.value = hlc, at, value
+        self.hlc = hlc
+        self.dot = at
+        self.value = value
         return True
 
     def empty(self) -> bool:

@@ -80,4 +80,5 @@ if TYPE_CHECKING:
     from attrs import frozen as statically_frozen
 else:
     statically_frozen = _statically_frozen
-    define, frozen = _wrap_decorator(attrs.define), _wrap_decorator(attrs.frozen)
+    define = _wrap_decorator(attrs.define)
+    frozen = _wrap_decorator(attrs.frozen)

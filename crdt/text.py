@@ -83,7 +83,9 @@ def _lines(text: str) -> list[str]:
 
 
 def _hunks(base: list[str], edited: list[str], side: int) -> Iterator[_Hunk]:
-    shorter, head, tail = min(len(base), len(edited)), 0, 0
+    shorter = min(len(base), len(edited))
+    head = 0
+    tail = 0
     while head < shorter and base[head] == edited[head]:
         head += 1
     while tail < shorter - head and base[-1 - tail] == edited[-1 - tail]:

@@ -118,8 +118,13 @@ class Cluster:
         self._stack.close()
 
     def _close(self) -> None:
-        running, self._running, self._sides, self._folder = self._running, {}, {}, None
-        self._refused, self._shapes, self._skews_ms = frozenset(), {}, {}
+        running = self._running
+        self._running = {}
+        self._sides = {}
+        self._folder = None
+        self._refused = frozenset()
+        self._shapes = {}
+        self._skews_ms = {}
         with ExitStack() as stack:
             for thread in running.values():
                 thread.stop(at_once=True)
@@ -311,7 +316,8 @@ class Cluster:
             return next((other for other, it in callees if address in it.listen_addresses), None)
 
         def shaped(stream: trio.abc.Stream, other: str) -> ShapedStream:
-            outward, inward = partial(self._shape, name, other), partial(self._shape, other, name)
+            outward = partial(self._shape, name, other)
+            inward = partial(self._shape, other, name)
             return ShapedStream(stream, nursery, outward=outward, inward=inward)
 
         return _Switch(callee=callee, shaped=shaped)

@@ -118,7 +118,8 @@ class Agents(Watcher):
         state = store.task_state(task)
         if state.holder is None or state.is_ended:
             return not state.is_ended
-        author, lease_ms = store.order(dot_entry(state.holder.at))[0], state.holder.value
+        author = store.order(dot_entry(state.holder.at))[0]
+        lease_ms = state.holder.value
         assert isinstance(lease_ms, int), "the value of a claim must be its lease in ms"
         beats = engine.machines.beats
         return beats.is_lease_expired(author, lease_ms=lease_ms, takeovers=state.takeovers)

@@ -112,7 +112,11 @@ class NetworkConditions:
             setattr(self, name, value)
         self._active.clear()
         self._baseline.clear()
-        self.loss = self.drop = self.duplicate = self.reorder = self.flip = 0.0
+        self.loss = 0.0
+        self.drop = 0.0
+        self.duplicate = 0.0
+        self.reorder = 0.0
+        self.flip = 0.0
 
     def cuts(self) -> list[tuple[int, int]]:
         """Return the directed paths that are cut, sorted."""

@@ -53,7 +53,8 @@ class DelegationLoad:
         self.world.after(STEP_US, self._step, host)
         if not host.is_up or host.is_paused:
             return
-        replica, controller = host.running.replica, self._controllers.get(host.number)
+        replica = host.running.replica
+        controller = self._controllers.get(host.number)
         if controller is None or controller.backlog.store is not replica.store:
             controller = self._controllers[host.number] = Delegation(Backlog(replica.store))
         for act in controller.decide(

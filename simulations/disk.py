@@ -58,7 +58,8 @@ class Disk:
 
     def heal(self) -> None:
         """Remove all disk-full and slow-disk faults."""
-        self.full_faults = self.slow_us = 0
+        self.full_faults = 0
+        self.slow_us = 0
 
     def begin(self, records: Sequence[Record]) -> int:
         """Start a commit and return its duration in µs."""
@@ -100,7 +101,8 @@ class Disk:
 
     def replace(self, store: Store) -> None:
         """Replace the simulated disk's contents with *store*. Its host must be stopped."""
-        self.store, self._in_progress = store, ()
+        self.store = store
+        self._in_progress = ()
         self.unreadable = frozenset()
 
     def copy(self) -> Disk:

@@ -145,7 +145,8 @@ def _has_whole_log(host: Host, others: Sequence[Host]) -> bool:
 def repair(host: Host) -> RebuildResult:
     """Replace a stopped host's disk with one rebuilt from the readable data."""
     assert not host.is_up, f"cannot repair {host.name} while it is running"
-    store, lost = host.disk.store, host.disk.unreadable
+    store = host.disk.store
+    lost = host.disk.unreadable
     mesh_id = store.meta(META_MESH)
     assert mesh_id is not None, "the disk has lost its mesh id, which no fault removes"
     verifier = host.world.decoder.verifier

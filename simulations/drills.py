@@ -574,7 +574,8 @@ def main(names: tuple[str, ...], seed: int, seeds: int) -> None:
     """
     missed = False
     for name in names or DRILLS:
-        drill, begin_s = DRILLS[name], time.perf_counter()
+        drill = DRILLS[name]
+        begin_s = time.perf_counter()
         finding = hunt(drill, range(seed, seed + seeds))
         took = f"{time.perf_counter() - begin_s:.1f} s"
         print(f"{name}: {drill.about}")

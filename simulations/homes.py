@@ -116,6 +116,7 @@ def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
 def create_from_ticket(host: Host, ticket: Ticket) -> None:
     """Create a new member's home from its *ticket*."""
     facts = verify_ticket(ticket, by=host.world.decoder.scheme.verify)
-    name, disk = host.name, host.disk
+    name = host.name
+    disk = host.disk
     grant = member_grant(ticket, facts, host.signer.public, name, host.now.wall_ms)
     disk.store.commit(member_records(ticket, facts, grant, disk.store.last_n() + 1, name=name))

@@ -185,7 +185,8 @@ class Host:
         """Build the host's protocol engine from its simulated disk, without starting it."""
         self.incarnation += 1
         self._is_committing = False
-        self._wake_us, self._alarm_fired = None, False
+        self._wake_us = None
+        self._alarm_fired = False
         self._ticked_ms = -TICK_MS_MIN
         self.engine = Engine.load(
             self.disk.store,
@@ -225,7 +226,8 @@ class Host:
             self.world.watch.recorded(self, survived)
         self.world.watch.died(self, survived=bool(survived))
         self.engine = None
-        self._failures, self._paused_commit = 0, None
+        self._failures = 0
+        self._paused_commit = None
         self.incarnation += 1
         self._is_committing = False
         self.is_paused = False
@@ -265,7 +267,8 @@ class Host:
         # A deadline is handled only after its alarm has fired.
         if self._alarm_fired:
             self._alarm_fired = False
-            deadline, mono_ms = self.running.deadline, self.now.mono_ms
+            deadline = self.running.deadline
+            mono_ms = self.now.mono_ms
             if deadline is not None and mono_ms >= max(deadline, self._ticked_ms + TICK_MS_MIN):
                 self._ticked_ms = mono_ms
                 inputs.append(Tick())

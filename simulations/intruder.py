@@ -287,7 +287,8 @@ class Intruder(Watcher):
         return Op(ops.OP_REMOVE, 0, node, (), payload)
 
     def _create(self, _refs: list[bytes]) -> Op:
-        parent, key = self._victim(), own_key(self.signer.public, self.random.randbytes(16))
+        parent = self._victim()
+        key = own_key(self.signer.public, self.random.randbytes(16))
         payload = ops.Create(parent, CLASS_OWN, key, "task", 1, ops.MODE_AP, b"")
         return Op(ops.OP_CREATE, 0, worknode_id(parent, CLASS_OWN, key), (), payload)
 

@@ -182,7 +182,8 @@ def table(tally: dict[str, Any]) -> str:
         met = {name: tally["met"].get(key(fault, name), 0) for name in CHECKERS}
         name = min(met, key=lambda item: met[item])
         lines.append(f"{fault:<18} {tally['faults'].get(fault, 0):>8} {met[name]:>6}  {name}")
-    runs, cpu_s = tally["next_seed"], tally["cpu_s"]
+    runs = tally["next_seed"]
+    cpu_s = tally["cpu_s"]
     return "\n".join([*lines, f"{runs} runs, {cpu_s:.0f} s of CPU time"])
 
 

@@ -161,7 +161,8 @@ class Meters(Watcher):
         return self._components[1]
 
     def _components_of(self, states: Sequence[int]) -> list[int]:
-        conditions, component = self.world.network.conditions, list(states)
+        conditions = self.world.network.conditions
+        component = list(states)
         rest = [number for number, state in enumerate(states) if state == UP]
         while rest:
             first, *rest = rest

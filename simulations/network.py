@@ -106,7 +106,8 @@ class Network:
         self._opened += 2
         out = End(host.number, host.incarnation, self._opened)
         into = End(target.number, target.incarnation, self._opened + 1)
-        out.far, into.far = into, out
+        out.far = into
+        into.far = out
         self._ends[host.number][out.link] = out
         self._ends[target.number][into.link] = into
         shared = hashlib.blake2b(b"%d" % self._opened, digest_size=32).digest()
@@ -188,8 +189,10 @@ class Network:
 
     def _carry(self, end: End, data: bytes) -> None:
         """Schedule a message's delivery, with latency and any drop, corruption or reordering."""
-        world, conditions = self.world, self.conditions
-        source, target = world.hosts[end.host], world.hosts[end.peer.host]
+        world = self.world
+        conditions = self.conditions
+        source = world.hosts[end.host]
+        target = world.hosts[end.peer.host]
         random = world.random
         if end.truncate_after is not None and not self._survives(end):
             return
@@ -224,7 +227,8 @@ class Network:
         end.truncate_after -= 1
         if end.truncate_after == -1:
             self.conditions.fault_injected("truncate")
-            source, target = self.world.hosts[end.host], self.world.hosts[end.peer.host]
+            source = self.world.hosts[end.host]
+            target = self.world.hosts[end.peer.host]
             self.world.after(self._delay(source, target), self._break, end.peer, RESET)
         return end.truncate_after >= 0
 
@@ -283,7 +287,8 @@ class Network:
     def _close_later(self, end: End, reason: str, after_us: int = 0) -> None:
         if end.is_closed:
             return
-        source, target = self.world.hosts[end.peer.host], self.world.hosts[end.host]
+        source = self.world.hosts[end.peer.host]
+        target = self.world.hosts[end.host]
         if not self.conditions.reaches(source.number, target.number):
             self._start_timeout(end)
             return

@@ -77,7 +77,8 @@ class History(Watcher):
                 self.lacking_heads.append(entry.id)
 
     def _count(self, host: Host, rewrite: Rewrite) -> None:
-        manifest, reached = rewrite.pruning.manifest, self.reached
+        manifest = rewrite.pruning.manifest
+        reached = self.reached
         if rewrite.composed is None:
             reached["orders followed"] += 1
             reached["orders skipped"] += rewrite.pruning.order.generation - generation_of(host) - 1
@@ -98,7 +99,8 @@ class History(Watcher):
 
     def is_pruned(self, entry: Entry, node: WorknodeId) -> bool:
         """Whether some pruning was meant to remove the operations of *entry* on an item."""
-        key, seq = (entry.header.author, entry.header.lane), entry.header.seq
+        key = (entry.header.author, entry.header.lane)
+        seq = entry.header.seq
         return any(node in it.items and seq <= it.floors.seq(key) for it in self.choices)
 
     def log_of(self, host: Host) -> dict[bytes, Entry]:
@@ -118,7 +120,9 @@ class History(Watcher):
         """At rest, return a host outside the network that has the keeper's whole log."""
         if self._unpruned is not None:
             return self._unpruned
-        world, keeper, disk = self.world, self.world.hosts[0], Disk()
+        world = self.world
+        keeper = self.world.hosts[0]
+        disk = Disk()
         self._note_missing_heads({it.entry.id: it.entry for it in keeper.disk.store.entries()})
         records: list[Record] = [PutMeta(META_MESH, keeper.running.replica.mesh_id)]
         for n, entry in enumerate(self.log_of(keeper).values(), 1):

@@ -185,7 +185,9 @@ class WorkSharingLoad(Watcher):
         if not host.is_up or host.is_paused or is_catching_up(host):
             self._go_idle(agent, POLL_S)
             return
-        backlog, waiting, now = self.backlog(host), self._waiting[host.number], host.now
+        backlog = self.backlog(host)
+        waiting = self._waiting[host.number]
+        now = host.now
         task, pause_s = self._offers(host).best(
             waited_ms=waiting.waited_ms(agent.session, now.mono_ms), waits=True
         )
@@ -208,7 +210,8 @@ class WorkSharingLoad(Watcher):
             self.world.deliver(host, Idle(idle))
 
     def _offers(self, host: Host) -> Offers:
-        backlog, beats = self.backlog(host), host.running.machines.beats
+        backlog = self.backlog(host)
+        beats = host.running.machines.beats
         far = {name: WAN_MS.get(frozenset((host.region, name)), 0.0) for name in self.tasks}
         shares = partial(self._claimants[host.number].shares, host.running.replica, beats, host.now)
         offers = Offers(beats, backlog, host.now, far=far, shares=shares)
@@ -228,7 +231,8 @@ class WorkSharingLoad(Watcher):
         if not host.is_up or not self._may_claim(host, task):
             self._schedule_poll(agent, 0)
             return
-        agent.task, agent.is_confirming = task, False
+        agent.task = task
+        agent.is_confirming = False
         holder = host.running.replica.store.task_state(task).holder
         write = ClaimTask(task, LEASE_MS, None if holder is None else holder.at)
         request = self.world.submit(host, write, session=agent.session)

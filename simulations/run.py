@@ -365,7 +365,8 @@ def recover(world: World) -> Recovery:
             f"log timestamps are {ahead_s:.0f} s in the future, too far to wait for",
         )
     equal_s = _run_noting_parked(world, min(ahead_s, AWAKE_S_MAX), equal_s)
-    is_parked, skipped_s = _has_parked(world), max(0.0, ahead_s - AWAKE_S_MAX)
+    is_parked = _has_parked(world)
+    skipped_s = max(0.0, ahead_s - AWAKE_S_MAX)
     world.sleep(skipped_s)
     if is_parked and world.beat_ms > BEAT_MS:
         # A claim that a woken entry beats is released one batch later, and here batches are rare.

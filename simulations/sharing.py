@@ -122,9 +122,11 @@ class ProgressReporter:
         return self.load.makespan_s is not None
 
     def _report(self, echo: Callable[[str], object]) -> None:
-        load, world = self.load, self.load.world
+        load = self.load
+        world = self.load.world
         self._due_s = world.now_s + PROGRESS_S
-        network, nodes = world.network, len(world.hosts)
+        network = world.network
+        nodes = len(world.hosts)
         echo(
             f"{world.now_s - load.began_s:.0f} s: {len(load.starts.count):,} tasks started,"
             f" {load.done.total():,} done, {load.lost.count:,} claims lost,"
@@ -201,14 +203,16 @@ def share(
     assert world.run_until(lambda: load.began_s > 0, within_s=60, step_s=0.05), (
         "the workload created no tasks within a simulated minute"
     )
-    messages, octets = network.messages, network.octets
+    messages = network.messages
+    octets = network.octets
     best_s = tasks * work_s / (agents * nodes)
     reporter = ProgressReporter(load, echo)
     is_done = world.run_until(reporter.is_done, within_s=2 * best_s + 10 * work_s + 60)
     assert is_done, "not all tasks were done within the time limit"
     load.stop()
     took_s = load.ended_s - load.began_s
-    messages, octets = network.messages - messages, network.octets - octets
+    messages = network.messages - messages
+    octets = network.octets - octets
     result = SharingResult(
         nodes=nodes,
         agents=agents * nodes,

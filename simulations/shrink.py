@@ -55,7 +55,8 @@ def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
         for begin in range(0, len(indexes), size):
             rest = indexes[:begin] + indexes[begin + size :]
             if still_fails(evolve(plan, only=tuple(rest))):
-                indexes, parts = rest, max(parts - 1, 2)
+                indexes = rest
+                parts = max(parts - 1, 2)
                 break
         else:
             if size <= 1:

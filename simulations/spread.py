@@ -130,10 +130,12 @@ def lose_half(world: World, *, seed: int = 5) -> Loss:
     """
     for host in Random(seed).sample(world.up, len(world.up) // 2):
         host.die(is_power_loss=True)
-    up, began_s = world.up, world.now_s
+    up = world.up
+    began_s = world.now_s
     root = up[0].running.replica.store.root
     world.submit(up[0], Create(root, "task", nonce=bytes(16)))
-    most, took_s = 0, math.inf
+    most = 0
+    took_s = math.inf
     while world.now_s < began_s + SETTLE_S:
         world.run(until_s=world.now_s + SAMPLE_S)
         most = max(most, *(len(links_of(host)) for host in up))
@@ -151,9 +153,11 @@ def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread
         AssertionError: An entry did not reach all hosts.
     """
     # Seed by the time, so that a second call does not create the same tasks.
-    random, up = Random(world.now_us), world.up
+    random = Random(world.now_us)
+    up = world.up
     counter = _TransmissionCounter(world)
-    hops, took_ms = [], []
+    hops = []
+    took_ms = []
     for number in range(warm + counted):
         if number == warm:
             world.watch.add(counter)

@@ -114,7 +114,8 @@ def _strikes(text: str, context: StrikeContext, random: Random) -> list[Strike]:
     least = _AMOUNT_MIN.get(kind)
     if least is not None and given is not None and given < least:
         raise ValueError(f"the amount in {text!r} is too small; {kind} needs at least {least}")
-    span_us, begin_us = _time_us(parts["span"]), _time_us(parts["begin"])
+    span_us = _time_us(parts["span"])
+    begin_us = _time_us(parts["begin"])
     if (begin_us or 0) + (span_us or 0) > context.duration_us:
         raise ValueError(
             f"the fault {text!r} does not fit in a run of {context.minutes:g} minutes; "

@@ -112,7 +112,8 @@ def _merge_older(tally: dict[str, Any]) -> None:
     rows = tally["sources"]
     named = sorted((name for name in rows if name != OLDER), key=lambda name: rows[name]["order"])
     for name in named[:-SOURCES_KEPT_MAX]:
-        row, total = rows.pop(name), rows.setdefault(OLDER, _row())
+        row = rows.pop(name)
+        total = rows.setdefault(OLDER, _row())
         for key in ("runs", "violations", "cpu_s", "virtual_s", "messages"):
             total[key] = round(total[key] + row[key], 1)
         for kind, count in row["faults"].items():
@@ -177,11 +178,13 @@ def main(
     *, path: Path, until: int, most: int | None, nodes: int, minutes: float, jobs: int
 ) -> None:
     """Simulate consecutive random seeds with all kinds of faults, and save the results."""
-    tally, source = load(path), source_digest()
+    tally = load(path)
+    source = source_digest()
     count = until - runs(tally, source)
     count = min(count, most) if most is not None else count
     plans = {plan.seed: plan for plan in _plans(tally["next_seed"], count, nodes, minutes)}
-    began_s, broken = time.monotonic(), 0
+    began_s = time.monotonic()
+    broken = 0
     runs_now = sweep(timed, plans.values(), jobs=jobs or cores())
     for done, (result, cpu_s) in enumerate(runs_now, start=1):
         add(tally, source, plans[result.seed], result, cpu_s)

@@ -166,11 +166,14 @@ class World:
             Violation: A checker's invariant failed.
             Livelock: Simulated time stopped advancing.
         """
-        end_us, heap, instant = round(until_s * SECOND_US), self._heap, 0
+        end_us = round(until_s * SECOND_US)
+        heap = self._heap
+        instant = 0
         while heap and heap[0][0] <= end_us:
             due_us, _, action, args = heapq.heappop(heap)
             if due_us > self.now_us:
-                self.now_us, instant = due_us, 0
+                self.now_us = due_us
+                instant = 0
             instant += 1
             if instant > INSTANT_MAX:
                 raise Livelock(
@@ -296,7 +299,8 @@ class World:
                 homes.create_from_ticket(host, ticket)
             except Denied:
                 # The inviter's clock or disk was so slow that the grant has expired.
-                host.is_honest, host.is_gone = False, True
+                host.is_honest = False
+                host.is_gone = True
                 return
             host.start()
             host.add_peer(by.address)
@@ -311,7 +315,8 @@ class World:
     def clone(self, host: Host) -> Host:
         """Start a copy of a host's disk and key on a new machine, so that a node runs twice."""
         twin = self.add(f"{host.name}-twin-{len(self.hosts)}", host.region, of=host)
-        host.is_honest = twin.is_honest = False
+        host.is_honest = False
+        twin.is_honest = False
         # Writes that it acknowledged but never sent may be lost with its log.
         self.watch.disk_replaced(host)
         twin.start()

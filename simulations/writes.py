@@ -107,7 +107,8 @@ class WriteGenerator:
 
     def _bulk(self, root: WorknodeId, _nodes: Sequence[WorknodeId]) -> Writes:
         """Generate a bulk import of tasks; repeating it on any host yields the same task ids."""
-        which, rows = self.random.randrange(IMPORTS), self.random.randint(10, IMPORTED_MAX)
+        which = self.random.randrange(IMPORTS)
+        rows = self.random.randint(10, IMPORTED_MAX)
         found: list[Write] = []
         for row in range(rows):
             key = f"import-{which}-{row}".encode()

@@ -25,11 +25,29 @@ import msgpack
 from nacl.exceptions import BadSignatureError
 from nacl.signing import VerifyKey
 
-GRANT, REVOKE, PIN, SEAL, ADOPT, ROTATE = 1, 2, 3, 4, 5, 6
-SESSION, JOIN = 2, 1
-ALL, NEVER_MS, DEPTH_MAX = 8191, 2**47 - 1, 8
-READ_P, COMMENT_P, WRITE_P, CREATE_P, CLAIM_P, APPROVE_P = 1, 2, 4, 8, 16, 64
-DELEGATE_P, REVOKE_P, PLAN_P, ADMIN_P, ARCHIVE_P, OWN_P = 128, 256, 512, 1024, 2048, 4096
+GRANT = 1
+REVOKE = 2
+PIN = 3
+SEAL = 4
+ADOPT = 5
+ROTATE = 6
+SESSION = 2
+JOIN = 1
+ALL = 8191
+NEVER_MS = 2**47 - 1
+DEPTH_MAX = 8
+READ_P = 1
+COMMENT_P = 2
+WRITE_P = 4
+CREATE_P = 8
+CLAIM_P = 16
+APPROVE_P = 64
+DELEGATE_P = 128
+REVOKE_P = 256
+PLAN_P = 512
+ADMIN_P = 1024
+ARCHIVE_P = 2048
+OWN_P = 4096
 OF_NAMESPACE = {0: WRITE_P, 1: WRITE_P, 2: COMMENT_P, 3: PLAN_P, 4: APPROVE_P, 6: ADMIN_P}
 TRASH = b"\xff" * 16
 #: The caveats that an authority entry can satisfy.
@@ -124,7 +142,8 @@ class AuditFile:
                 raise Refused(f"the id of item {node} is not the hash of its stated parent and key")
             self.origins[bytes.fromhex(node)] = origin
         _, _, _, self.roots, m, _, self.recovery, *_ = self.entries[self.id].body
-        self.root, self.single = blake("root-worknode", self.id, 16), m == 1
+        self.root = blake("root-worknode", self.id, 16)
+        self.single = m == 1
         ids_at: dict[tuple[bytes, int, int], set[bytes]] = {}
         for e in self.entries.values():
             if e.kind:
@@ -174,7 +193,8 @@ class AuditFile:
         Raises Refused if the chain is incomplete or a grant exceeds its parent.
         """
         links: list[Entry] = []
-        leaf, author = entry.leaf, entry.author
+        leaf = entry.leaf
+        author = entry.author
         while leaf:
             link = self.entries.get(leaf)
             if link is None or link.kind != GRANT or link.body is None:
@@ -182,7 +202,8 @@ class AuditFile:
             if link.body[0] != author:
                 raise Refused("a grant that the log entry relies on was issued to another key")
             links.insert(0, link)
-            leaf, author = link.leaf, link.author
+            leaf = link.leaf
+            author = link.author
         if not (author in self.roots or self.is_recovery_key(author)) or not self.single:
             raise Refused("the log entry's grant chain does not begin with the mesh's root key")
         for depth in range(len(links)):
@@ -387,7 +408,8 @@ class AuditFile:
         chain = self.chain(by)
         perms = chain[-1].body[3] if chain else ALL
         scopes = {scope for _, _, scope in chain[-1].body[2]} if chain else {self.root}
-        code, node = op[0], nodes[op[2]]
+        code = op[0]
+        node = nodes[op[2]]
         name = names[op[5]] if 3 <= code <= 8 else None
         for key, value in (pair for link in chain for pair in link.body[7]):
             good = {
@@ -399,10 +421,8 @@ class AuditFile:
             }
             if key not in (9, 10, 11) and not (key in good and good[key](value)):
                 return False
-        targets, owns = (
-            [node],
-            node in self.origins and self.is_owner(self.origins[node], entry.author),
-        )
+        targets = [node]
+        owns = node in self.origins and self.is_owner(self.origins[node], entry.author)
         if code == 1:
             targets = [op[4]]
             needed = CREATE_P if self.is_owner((b"", op[5], op[6]), entry.author) else WRITE_P
@@ -435,13 +455,15 @@ def verify(document: dict[str, Any]) -> list[str]:
     # The chain from an entry to a revocation's cutoff may lead through later ones.
     entries = [mesh.read(item["entry"]) for item in document["entries"]]
     for item, entry in zip(document["entries"], entries, strict=True):
-        reason, by = mesh.why_not(entry), entry
+        reason = mesh.why_not(entry)
+        by = entry
         if (
             reason is not None
             and entry.lane
             and (authority_entry := mesh.adopter(entry)) is not None
         ):
-            reason, by = None, authority_entry
+            reason = None
+            by = authority_entry
         name = f"entry {entry.id.hex()[:8]} of {entry.author.hex()[:8]}"
         is_blanked = entry.id in mesh.pruning.blanked
         if is_blanked != item.get("blanked", False):

@@ -36,7 +36,8 @@ def note_approval(app: App, goal: Any) -> None:
 
 def project_without(app: App, item: str) -> dict[str, Any] | None:
     """Return the linked project if *item* is outside it; None also if either cannot be read."""
-    project, above = linked_project(), item
+    project = linked_project()
+    above = item
     try:
         while project is not None and above != project:
             shown = app.call("show", {"node": above})

@@ -62,7 +62,8 @@ _NO_BRIEFING: Final = HookResponse(
 
 def run(app: App, _: Operation, args: dict[str, Any]) -> int:
     """Handle one hook event of a coding agent and print the response. Always returns 0."""
-    tool, event = str(args["tool"]), str(args["event"])
+    tool = str(args["tool"])
+    event = str(args["event"])
     payload = _read_event()
     response = HookResponse()
     with suppress(MeshError, OSError, ValueError):
@@ -92,7 +93,8 @@ def _record_session(app: App, tool: str, moment: str, payload: Mapping[str, Any]
     session_id = payload.get("session_id")
     if app.session or tool not in _RECORDED or not isinstance(session_id, str) or not session_id:
         return
-    home, process = app.home.path, find_session(is_by_process=True)[1]
+    home = app.home.path
+    process = find_session(is_by_process=True)[1]
     if moment == START:
         session_records.delete_ended(home)
     if process:
@@ -106,7 +108,8 @@ def _read_event() -> Mapping[str, Any]:
 
     The agent may leave the pipe open, so reading also ends after a pause.
     """
-    chunks, size = [], 0
+    chunks = []
+    size = 0
     try:
         while not os.isatty(0) and size < EVENT_BYTES_MAX and select([0], [], [], PAUSE_S)[0]:
             if not (data := os.read(0, 1024 * 1024)):

@@ -50,7 +50,8 @@ def _in_project(message: str) -> str:
     """Have the tool `create` default to the clone's project, whose workers take no other tasks."""
     with suppress(ValueError, RecursionError, LookupError, TypeError, AttributeError):
         request = json.loads(message)
-        tool, arguments = request["params"]["name"], request["params"]["arguments"]
+        tool = request["params"]["name"]
+        arguments = request["params"]["arguments"]
         if tool == "create" and not arguments.get("under") and (project := set_up_project()):
             arguments["under"] = project
             return json.dumps(request, ensure_ascii=False)

@@ -107,7 +107,8 @@ def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any]
         return None
     # A new row's path names its parent, or a task to put it beside.
     tasks = {row["path"] for row in current.values() if row["kind"] in CLAIMABLE}
-    report, keys = _Report(options["dry_run"], next(iter(current))), TitleKeys()
+    report = _Report(options["dry_run"], next(iter(current)))
+    keys = TitleKeys()
     for name in dict.fromkeys(name for _, row in rows for name in _added_cells(row)):
         report.warn(0, f"the column {name!r:.60} is not part of the export; left out")
     for line, row in rows:
@@ -132,7 +133,9 @@ def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any]
 def read_foreign(rows: Rows) -> ParsedList:
     """Convert the rows of a CSV file exported from a different mesh to items for import."""
     ids = {row["path"]: row["id"] for _, row in reversed(rows) if row["id"]}
-    views, untitled, keys = [], [], TitleKeys()
+    views = []
+    untitled = []
+    keys = TitleKeys()
     for line, raw in rows:
         row = raw | {name: _normalized(name, raw.get(name, "")) for name in _EDITABLE}
         if not row["id"] and not row["title"]:

@@ -196,7 +196,8 @@ def _home(home: Home) -> Iterator[Finding]:
             remedy = "restore the home from a backup, or join again in another --home"
             yield Finding(name, False, f"{path}: {error.strerror}", remedy)
             continue
-        mode, me = stat.S_IMODE(found.st_mode), os.geteuid()
+        mode = stat.S_IMODE(found.st_mode)
+        me = os.geteuid()
         if found.st_uid != me:
             message = f"{path.name} belongs to user {found.st_uid}, this is user {me}"
             yield Finding(
@@ -292,7 +293,8 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
     else:
         yield Finding("node", False, _why_not_running(home), "mesh up")
     for grant in status.get("expiring", ()):
-        holder, paths = grant["holder"], ", ".join(grant["paths"])
+        holder = grant["holder"]
+        paths = ", ".join(grant["paths"])
         app.warning(
             f"the grant of {holder} on {paths} expires at {grant['expires_at']}, and its claims "
             f"and triggers end with it; to renew it: mesh grant {holder} PATH --role ROLE"

@@ -49,7 +49,8 @@ def _edited(app: App, text: str) -> Iterator[str]:
     given = f"{text}\n".encode() if text and not text.endswith("\n") else text.encode()
     with tempfile.NamedTemporaryFile(prefix="mesh-edit-", suffix=".md", delete=False) as file:
         file.write(given)
-    path, reason = Path(file.name), "the edit was not stored"
+    path = Path(file.name)
+    reason = "the edit was not stored"
     try:
         try:
             click.edit(filename=file.name)

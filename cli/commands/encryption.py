@@ -92,7 +92,8 @@ def status(app: App) -> None:
 
 
 def _report(app: App, done: str, *more: str) -> None:
-    home, leftover = app.home.path, encryption.staging_folder(app.home)
+    home = app.home.path
+    leftover = encryption.staging_folder(app.home)
     state = encryption.state(app.home)
     if has_leftover := leftover.exists():
         problem = f"{leftover} remains from an interrupted run and may hold plaintext"
@@ -107,7 +108,8 @@ def _passphrase(file: Any, *, is_new: bool = False, option: str = "--passphrase-
 
     Typing it and saving it with any editor thus give the same bytes.
     """
-    what, text = "new passphrase" if is_new else "passphrase", ""
+    what = "new passphrase" if is_new else "passphrase"
+    text = ""
     if file is not None:
         text = read_text(file, characters_max=_CHARACTERS_MAX)
     elif sys.stdin.isatty():

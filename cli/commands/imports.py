@@ -195,7 +195,8 @@ def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **optio
     from mesh.features.imports.lists.exported import is_export  # noqa: PLC0415 - as above
     from mesh.features.imports.lists.texts import decoded  # noqa: PLC0415 - as above
 
-    path, data = Path(file.name).absolute(), _read(file)
+    path = Path(file.name).absolute()
+    data = _read(file)
     asked = _reading(in_order=options.pop(_IN_ORDER), by_heading=options.pop(_BY_HEADING))
     rows = csv_reimport.exported_rows(data) if form in {None, "csv"} else []
     if rows and asked:

@@ -149,7 +149,8 @@ def _with_confirmed_relay(app: App, ticket: str, options: Options) -> Options:
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
         return options
-    relays, saved = (str(hosts[0]),), options.unsaved_settings
+    relays = (str(hosts[0]),)
+    saved = options.unsaved_settings
     saved = settings.load(app.home.path) if saved is None else saved
     return options._replace(relays=relays, unsaved_settings=saved | {"relays": relays})
 
@@ -176,7 +177,8 @@ def _join(
         raise
     if prepared.replaced:
         app.note(f"replaced the empty mesh {prepared.replaced} that was created here")
-        home_existed, existing = False, frozenset()
+        home_existed = False
+        existing = frozenset()
     try:
         (_join_in_foreground if foreground else _join_in_background)(app, options, timeout_s)
     except MeshError as error:

@@ -102,7 +102,8 @@ def land(
         options["target"] = _project_target()
     sandbox = SandboxOptions.take(options)
     forge = take_forge_settings(options, take_over=take_over)
-    settings, repository = git_settings(options), Repository.open(Path.cwd())
+    settings = git_settings(options)
+    repository = Repository.open(Path.cwd())
     if appoint is not None:
         return _appoint_lander(app, settings, repository, appoint)
     connection = connect(app, "lander")
@@ -208,7 +209,8 @@ def link(app: App, *, item: str | None, remove: bool) -> int:
     In this clone, `create`, `ready`, `prime` and `work` then default to that subtree. Workers in
     other repositories are no longer offered its tasks.
     """
-    repository, linked = Repository.open(Path.cwd()), linked_project()
+    repository = Repository.open(Path.cwd())
+    linked = linked_project()
     path = repository.common / LINK_FILE
     if item is None and linked is None:
         raise Precondition(

@@ -70,7 +70,8 @@ def _public_url(text: str) -> RelayUrl:
 
 def _token(home: Path) -> str:
     """Return the token from the environment or its file, which is created if necessary."""
-    source, token = TOKEN_VARIABLE, os.environ.get(TOKEN_VARIABLE, "")
+    source = TOKEN_VARIABLE
+    token = os.environ.get(TOKEN_VARIABLE, "")
     if not token:
         path = Home.prepare(home).path / TOKEN_FILE
         try:

@@ -30,7 +30,8 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """
 
     def present(briefing: Briefing) -> tuple[dict[str, Any], str]:
-        files, summary = _files(), _summary(briefing)
+        files = _files()
+        summary = _summary(briefing)
         lines = [
             f"{_HEADINGS[key]}: {', '.join(map(one_line, paths))}"
             for key, paths in files.items()

@@ -88,14 +88,17 @@ def sandbox(
         return _as_check(app, words, wrap)
     if not words and not dry_run:
         raise UsageError("no command was given", hint="add -- COMMAND, or --dry-run")
-    folder, process = Path.cwd(), identity(os.getpid())
+    folder = Path.cwd()
+    process = identity(os.getpid())
     seat = Seat(sessions.of_process("sandbox", process), process.text(), linked_project() or "/")
-    login, record = PROFILES[agent].login if agent else None, None
+    login = PROFILES[agent].login if agent else None
+    record = None
     if agent and (found := find_confined(app.home.path, agent, words)):
         place, record = found
         session = Session(place, record, PROFILES[agent], SYSTEM, app.note)
         seat = evolve(seat, resident=Resident(agent, session.keeping))
-        folder, wrap = Path(record.origin), record.wrap
+        folder = Path(record.origin)
+        wrap = record.wrap
     opened = open_sandbox(app.home, folder, wrap=wrap, login=login, words=words, variables=env)
     if lack := opened.lack():
         app.note(lack)
@@ -123,7 +126,8 @@ def _as_check(app: App, words: Sequence[str], wrap: str | None) -> int:
     settings = evolve(after_following(app, clone_settings()), typed={"wrap": wrap or ""})
     if not settings.text("target") or not (words or settings.text("check")):
         raise Precondition("this clone has no target, or no check", hint="set it up: mesh setup")
-    git, watchdog = git_settings(settings), Watchdog()
+    git = git_settings(settings)
+    watchdog = Watchdog()
     with closing(git.shell()) as shell, stop_signals(shell.stopping), ExitStack() as resources:
         resources.callback(watchdog.close)
         lander = git.lander(repository, shell)
@@ -136,7 +140,8 @@ def _as_check(app: App, words: Sequence[str], wrap: str | None) -> int:
         if (failed := merger.prepare(tip)) is not None:
             app.note(f"mesh: `{mask(failed.command)}` {failed.ending}")
             return failed.code or 1
-        folder, marker = merger.worktree.folder, f"as-check-{os.getpid()}"
+        folder = merger.worktree.folder
+        marker = f"as-check-{os.getpid()}"
         inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
         argv = words or ("sh", "-c", str(git.check))
         prelude = resources.enter_context(result_caches.turned_off())

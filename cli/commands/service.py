@@ -191,7 +191,8 @@ def install(
     the command defaults to a bare `work`, except with --print, and a running node is restarted as a
     service too.
     """
-    home, files = _home(app), None
+    home = _home(app)
+    files = None
     is_set_up = not words and clone_settings().project is not None
     is_bare = is_set_up and not is_printed and _wants_bare_worker(home.path)
     if words or is_bare or (is_set_up and (name or variables)):
@@ -367,7 +368,8 @@ def _wait_while(
 @click.argument("name")
 def run(app: App, *, name: str) -> None:
     """Keep the worker or lander NAME running. Its service file calls this."""
-    stopping, mesh = threading.Event(), mesh_command()
+    stopping = threading.Event()
+    mesh = mesh_command()
     with stop_signals(stopping):
         Supervisor(_named(app.home.path, name), mesh, stopping).run()
     if not stopping.is_set():
@@ -406,7 +408,8 @@ def _is_active(unit: Service) -> bool:
 
 
 def _worker_data(files: ServiceFiles, *, is_system: bool) -> dict[str, Any]:
-    definition, unit = files.load(), service_of(files.home, is_system=is_system, worker=files.name)
+    definition = files.load()
+    unit = service_of(files.home, is_system=is_system, worker=files.name)
     active = _is_active(unit)
     state = (files.state() or STARTING) if active else "not running"
     return _data(unit) | {

@@ -185,7 +185,8 @@ def _running(app: App) -> dict[str, Any]:
     """Describe the running node with the keys that a start reports."""
     from cli.daemon import settings  # noqa: PLC0415 - beside its use
 
-    status, http = app.call("status"), settings.current(app.home.path).get("http", ())
+    status = app.call("status")
+    http = settings.current(app.home.path).get("http", ())
     return {
         "node_id": status["node_id"],
         "listen": status["listen"],

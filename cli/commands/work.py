@@ -106,12 +106,15 @@ def work(app: App, *, checks: bool, role: str | None, words: tuple[str, ...], **
     is_bare = not words and more["agent"] is None
     if is_bare:
         words = take_clone_defaults(more, checks=checks)
-    agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
+    agents = AgentOptions.take(more)
+    sandbox = SandboxOptions.take(more)
     if is_bare and agents.dry_run and agents.agent is None:
         return _show_only_settings(app, lands=more["target"] is not None)
     agents.check(app, words)
-    forge, trust = take_forge_settings(more), more.pop("trust") or None
-    options, under = git_settings(more), under or linked_project()
+    forge = take_forge_settings(more)
+    trust = more.pop("trust") or None
+    options = git_settings(more)
+    under = under or linked_project()
     wanted: dict[str, Any] = {"under": under, "skills": skills, "trust": trust}
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
@@ -171,7 +174,8 @@ def _open_shell(options: GitSettings, connection: Connection) -> Shell:
 
 def connect(app: App, name: str = "worker") -> Connection:
     """Return a worker's connection to the local node, which must be running but may be busy."""
-    process, lock = identity(os.getpid()), threading.Lock()
+    process = identity(os.getpid())
+    lock = threading.Lock()
 
     def printer(show: Callable[[str], None]) -> Callable[[str], None]:
         def print_line(line: str) -> None:

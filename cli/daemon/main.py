@@ -114,7 +114,8 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
 
     disable_core_dumps()
     raise_open_files_limit()
-    manager, is_starting = ServiceManager.take(), True
+    manager = ServiceManager.take()
+    is_starting = True
 
     def report(text: str) -> None:
         # A running node may reread its log after a failure, but no one waits for that here.
@@ -328,7 +329,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         options_line = lines.readline()
     if not locks or not options_line.endswith("\n"):
         return 0
-    options, pipe = Options.decode(options_line), parent.detach()
+    options = Options.decode(options_line)
+    pipe = parent.detach()
     Home(Path(options.home)).keep(HomeLock(locks[0]))
 
     def send(document: Mapping[str, Any]) -> None:

@@ -65,7 +65,9 @@ def prelaunch(argv: Sequence[str]) -> None:
 
     Its imports then overlap with this command's. A wrong guess only costs time.
     """
-    home, command, remaining = os.environ.get("MESH_HOME", ""), "", iter(argv)
+    home = os.environ.get("MESH_HOME", "")
+    command = ""
+    remaining = iter(argv)
     for word in remaining:
         name, sign, value = word.partition("=")
         if name in {"--foreground", "--help", "-h"}:

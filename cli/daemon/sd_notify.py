@@ -28,7 +28,8 @@ class ServiceManager(NamedTuple):
     def take(cls) -> Self:
         """Read and unset systemd's notification variables, so that children cannot use them."""
         address = os.environ.pop("NOTIFY_SOCKET", "")
-        usec, pid = os.environ.pop("WATCHDOG_USEC", ""), os.environ.pop("WATCHDOG_PID", "")
+        usec = os.environ.pop("WATCHDOG_USEC", "")
+        pid = os.environ.pop("WATCHDOG_PID", "")
         is_for_us = usec.isdecimal() and pid in {"", str(os.getpid())}
         return cls(address, int(usec) / 1e6 / _PINGS if is_for_us and address else 0.0)
 

@@ -345,7 +345,8 @@ def check(home: Path) -> list[UsageError]:
         path, values = _read(home)
         found = list(problems(path, values))
     except UsageError as error:
-        found, values = [error], {}
+        found = [error]
+        values = {}
     try:
         require_backup_folder(str(values.get("backup_folder", "")))
         environment()
@@ -461,7 +462,8 @@ def write(home: Path, values: Mapping[str, Any]) -> None:
     Raises:
         OSError: The write failed; the file is unchanged.
     """
-    path, new = home / FILE, home / f"{FILE}.new"
+    path = home / FILE
+    new = home / f"{FILE}.new"
     # Values that reached the node as JSON contain lists instead of tuples.
     values = {name: SETTINGS[name].read(value) for name, value in values.items()}
     if is_saved(home, values):

@@ -109,7 +109,8 @@ def _read_line(descriptor: int) -> bytes | None:
 
     Returns None on a timeout, and empty bytes at end of file.
     """
-    data, deadline_s = b"", time.monotonic() + START_S_MAX
+    data = b""
+    deadline_s = time.monotonic() + START_S_MAX
     while not data.endswith(b"\n"):
         ready, _, _ = select.select([descriptor], [], [], max(0.0, deadline_s - time.monotonic()))
         if not ready:

@@ -82,7 +82,8 @@ class ServiceFiles:
 
     def save(self, definition: Definition) -> None:
         """Raises OSError."""
-        path, owner = self.path("json"), self.home.stat()
+        path = self.path("json")
+        owner = self.home.stat()
         path.parent.mkdir(mode=0o700, exist_ok=True)
         self.delete()
         path.touch(mode=0o600, exist_ok=False)
@@ -164,7 +165,8 @@ class Supervisor:
             self._wait(DRAINED, self._is_node_new)
 
     def _run_command(self, definition: Definition, log: IO[bytes]) -> int:
-        is_worker, settled_s = definition.arguments[0] == "work", time.monotonic() + SETTLED_S
+        is_worker = definition.arguments[0] == "work"
+        settled_s = time.monotonic() + SETTLED_S
         with subprocess.Popen(  # noqa: S603 - the user's own command
             (*self.mesh, "--home", str(self.files.home), *definition.arguments),
             cwd=definition.folder,

@@ -26,7 +26,8 @@ def main() -> int:
     parser.add_argument("--ui", action="store_true", help="serve the web UI until Ctrl-C")
     options = parser.parse_args()
     data = options.data
-    has_git, began_s = shutil.which("git") is not None, time.monotonic()
+    has_git = shutil.which("git") is not None
+    began_s = time.monotonic()
     if data is None and not has_git:
         print("git is not installed, so this demo shares a backlog without merging any code.")
     with ExitStack() as stack:

@@ -73,7 +73,8 @@ def _open_tasks(machine: Machine) -> list[str]:
 
 def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
     """Print progress until the tasks are done; kill *victim* midway, and return that time."""
-    killed_s, deadline_s = 0.0, time.monotonic() + STEP_TIMEOUT_S + len(todo)
+    killed_s = 0.0
+    deadline_s = time.monotonic() + STEP_TIMEOUT_S + len(todo)
     for remaining in _backlogs(machine, deadline_s):
         done = len(todo) - sum(remaining.values())
         print(

@@ -49,7 +49,9 @@ class _Output:
 
 
 def run(machines: list[Machine], folder: Path) -> None:
-    anna, signals, output = machines[0], folder / "signals", _Output()
+    anna = machines[0]
+    signals = folder / "signals"
+    output = _Output()
     signals.mkdir()
     # The user's own git settings, such as hooks and signing, are not meant for these repositories.
     os.environ.update(GIT_CONFIG_GLOBAL=os.devnull, DEMO_SIGNALS=str(signals))
@@ -132,7 +134,8 @@ def _kill_one(machines: list[Machine], task: str, output: _Output) -> Machine:
 
 def _make_clones(machines: list[Machine], folder: Path) -> dict[Machine, Path]:
     clones = {machine: folder / f"{machine.name}-calc" for machine in machines}
-    first, python = clones[machines[0]], shlex.quote(sys.executable)
+    first = clones[machines[0]]
+    python = shlex.quote(sys.executable)
     Git(folder)("init", "--quiet", "--initial-branch=main", str(first))
     scripts = {"check": "-B -m unittest -v", "scripted-agent": f"-I {shlex.quote(agent.__file__)}"}
     for name, arguments in scripts.items():

@@ -90,7 +90,8 @@ class Machine:
         if self.pid is not None:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, signal.SIGKILL)
-        self._running, self.pid = [], None
+        self._running = []
+        self.pid = None
 
     def end(self) -> None:
         """Stop this demo node and its background commands, killing any that do not stop."""

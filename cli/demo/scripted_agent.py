@@ -101,7 +101,8 @@ _RIVALS: Final = {SUBTRACT: ("-", "sub", MULTIPLY), MULTIPLY: ("*", "mul", SUBTR
 
 
 def main() -> None:
-    prompt, title = sys.stdin.read(), os.environ["MESH_TASK_TITLE"]
+    prompt = sys.stdin.read()
+    title = os.environ["MESH_TASK_TITLE"]
     if prompt.startswith("You are planning"):
         print(f"One subtask for each module and operator.\n\n{_breakdown(PLAN)}")
     elif prompt.startswith("You are judging"):

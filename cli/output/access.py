@@ -161,7 +161,8 @@ def revoke(data: dict[str, Any]) -> str:
 
 def _ticket_machines(data: dict[str, Any]) -> str:
     """Render what has become of a revoked reusable ticket's machines, and the next step."""
-    text, command = "", f"mesh revoke {data['ticket_id'][:8]} --machines"
+    text = ""
+    command = f"mesh revoke {data['ticket_id'][:8]} --machines"
     if data["out"]:
         text += f"\n  also revoked: {member_names(data['out'])}"
     if data["staying"]:

@@ -105,9 +105,11 @@ def answer(data: dict[str, Any]) -> str:
 
 def questions(data: list[dict[str, Any]]) -> str:
     """Render each question that awaits a person's answer in full, below its task's title."""
-    lines, counts = [], Counter(question["task"]["id"] for question in data)
+    lines = []
+    counts = Counter(question["task"]["id"] for question in data)
     for question in data:
-        task, age = question["task"], elapsed(seconds_since(question["at"]))
+        task = question["task"]
+        age = elapsed(seconds_since(question["at"]))
         asked = f"asked {age} ago by {by_machine(one_line(question['by']))}"
         lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
         lines += [f"    {line}" for line in question["text"].splitlines()]

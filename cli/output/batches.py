@@ -14,7 +14,8 @@ _REASON_CHARACTERS_MAX: Final = 70
 
 
 def batch_lines(batch: Mapping[str, Any]) -> list[str]:
-    key, size = one_line(batch["key"]), batch["size"]
+    key = one_line(batch["key"])
+    size = batch["size"]
     total = f"{batch['tasks']:,} so far" if size is None else f"{size:,}"
     counts = [f"{batch['done']:,} of {total} done"]
     counts += (
@@ -44,8 +45,10 @@ def tasks_to_come(batches: Iterable[Mapping[str, Any]]) -> int:
 
 def _overdue(overdue: Mapping[str, Any]) -> list[str]:
     # Older nodes send only the task that has run longest.
-    tasks, count = overdue.get("tasks", [overdue["task"]]), overdue.get("count", 1)
-    ids, age = " ".join(map(short, tasks)), span(overdue["seconds"])
+    tasks = overdue.get("tasks", [overdue["task"]])
+    count = overdue.get("count", 1)
+    ids = " ".join(map(short, tasks))
+    age = span(overdue["seconds"])
     if count == 1:
         return [f"  {ids} has run for {age}; to run it again: mesh release --force {ids}"]
     which = "them" if count == len(tasks) else f"the first {len(tasks)}"
@@ -60,7 +63,8 @@ def _outlook(batch: Mapping[str, Any]) -> Iterator[str]:
         yield f"{pace:,.0f} tasks a minute" if pace >= 10 else f"{pace:g} tasks a minute"
     if batch["left_s"]:
         yield f"about {span(batch['left_s'])} left"
-    cost, expected = batch["cost_usd"], batch["expected_cost_usd"]
+    cost = batch["cost_usd"]
+    expected = batch["expected_cost_usd"]
     if cost is not None:
         is_final = expected in {None, cost}
         yield usd(cost) if is_final else f"{usd(cost)} so far, about {usd(expected)} in all"

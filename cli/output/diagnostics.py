@@ -274,7 +274,8 @@ def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
     Omitted are peers that are heard through others, those that have presumably rejoined under a new
     key and id, and those disconnected by a problem of this node itself.
     """
-    blocked, retired = status.get("blocked") or None, _retired(status)
+    blocked = status.get("blocked") or None
+    retired = _retired(status)
     is_revoked = bool(status.get("revoked"))
     return [
         peer

@@ -16,7 +16,8 @@ def diff(data: Mapping[str, Any]) -> str:
 def diff_summary(data: Mapping[str, Any]) -> str:
     """Describe in one line a task's commit, whether its check passed, and if it was merged."""
     parts = [f"{data['short']}: commit {data['commit'][:12]}"]
-    landed, check = data["landed"], data["check"]
+    landed = data["landed"]
+    check = data["check"]
     if not data["patch"]:
         parts.append("no changes")
     if data["truncated"]:

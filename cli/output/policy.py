@@ -133,7 +133,8 @@ def usage_correct(data: dict[str, Any]) -> str:
 
 def budget_line(budget: Mapping[str, Any]) -> str:
     """Format a budget's use, such as `85 % used: $8.50 of $10.00 in the last 1d (warning)`."""
-    used, limits = budget["used"], budget["limits"]
+    used = budget["used"]
+    limits = budget["limits"]
     parts = [
         f"{used[unit]:,} of {limits[unit]:,} {unit}"
         for unit in ("runs", "tokens")
@@ -159,7 +160,8 @@ def _uncounted_lines(budget: Mapping[str, Any]) -> Iterator[str]:
     if not budget.get("hard") and (estimate := budget.get("estimated_cost_usd")):
         yield f"with estimates, it is {usd(estimate)}; only a hard budget counts those"
     if unreported := budget.get("failed_without_usage"):
-        runs, tasks = unreported["runs"], ", ".join(map(short, unreported["tasks"]))
+        runs = unreported["runs"]
+        tasks = ", ".join(map(short, unreported["tasks"]))
         yield (
             f"{runs:,} run{'' if runs == 1 else 's'} failed without reporting usage, as in {tasks} "
             "→ call task.spend for each response as it arrives"

@@ -173,7 +173,8 @@ def _behind(work: dict[str, Any]) -> list[str]:
 def _models(models: list[dict[str, Any]]) -> list[str]:
     lines = []
     for model in models:
-        name, used = plain(model_name(model)), usage_line(model["usage"])
+        name = plain(model_name(model))
+        used = usage_line(model["usage"])
         whole = f"  {name}: {used}; {model_outcomes(model)}"
         is_short = cell_width(whole) <= terminal_width()
         lines += [whole] if is_short else [f"  {name}: {used}", f"    {model_outcomes(model)}"]
@@ -196,7 +197,8 @@ def landing_counts(data: dict[str, Any]) -> str:
 
 
 def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
-    lines, shown = [], tasks[:_TASKS_SHOWN]
+    lines = []
+    shown = tasks[:_TASKS_SHOWN]
     for task in shown:
         how = task["landing"]["summary"] if task.get("landing") else ""
         how = how or (f"landed on {task['landed_on']}" if task.get("landed_on") else "")

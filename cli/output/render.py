@@ -49,7 +49,8 @@ def table(rows: Iterable[Sequence[object]], header: Sequence[str]) -> str:
     if not cells:
         return ""
     all_rows = [list(header), *cells]
-    widths, width = _widths(all_rows), terminal_width()
+    widths = _widths(all_rows)
+    width = terminal_width()
     lines = []
     for row in all_rows:
         line = "  ".join(pad(cell, widths[i]) for i, cell in enumerate(row)).rstrip()
@@ -114,13 +115,15 @@ def wrap(line: str, width: int) -> list[str]:
         return [line]
     text = line.lstrip(" ")
     indent = min(len(line) - len(text), width // 4)
-    lines, start = list[str](), " " * indent
+    lines = list[str]()
+    start = " " * indent
     while cell_width(text) > (room := max(2, width - len(start))):
         head = _head(text, room) or text[0]
         if text[len(head) : len(head) + 1] != " " and " " in head:
             head = head.rpartition(" ")[0]
         lines.append(start + head.rstrip(" "))
-        text, start = text[len(head) :].lstrip(" "), " " * (indent + 2)
+        text = text[len(head) :].lstrip(" ")
+        start = " " * (indent + 2)
     return [*lines, start + text] if text else lines
 
 

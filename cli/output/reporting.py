@@ -121,8 +121,10 @@ def task_lines(
 
     The title gives way to the note. A message that does not fit begins a line of its own.
     """
-    width, head = terminal_width(), f"{indent}{task['short']}  {column}"
-    title, below = truncate(plain(task["title"])), f"{indent}  "
+    width = terminal_width()
+    head = f"{indent}{task['short']}  {column}"
+    title = truncate(plain(task["title"]))
+    below = f"{indent}  "
     room = width - cell_width(head + note)
     if room >= min(cell_width(title), _TITLE_CELLS_MIN):
         lines = [f"{head}{truncate(title, room)}{note}"]
@@ -162,7 +164,8 @@ def _pull_request(pull: Mapping[str, Any]) -> str:
 
 def outcome_lines(outcome: Mapping[str, Any]) -> list[str]:
     """Return the lines of `show` and `audit` on a landing. Older nodes send none of it."""
-    lines, landing = [], outcome.get("landing")
+    lines = []
+    landing = outcome.get("landing")
     if landing is not None:
         commit = "" if landing["status"] == "no_changes" else f" (commit {landing['commit'][:12]})"
         lines.append(f"  landing   {one_line(landing['summary'])}{commit}")

@@ -62,7 +62,8 @@ _WAITING: Final = (
 def status(data: dict[str, Any]) -> str:
     """Render `mesh status` to fit one screen, leaving a line for the shell prompt."""
     columns, lines = shutil.get_terminal_size(_SIZE)
-    columns, lines = max(columns, _COLUMNS_MIN), max(lines, _LINES_MIN) - 1
+    columns = max(columns, _COLUMNS_MIN)
+    lines = max(lines, _LINES_MIN) - 1
     head = list(_summary(data, columns))
     problems = [_wrapped(finding, columns) for finding in _problems(data)]
     if not problems:
@@ -249,7 +250,8 @@ def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
 
 def _short(peer: dict[str, Any]) -> dict[str, Any]:
     # The reason for a peer's absence is printed separately, where there is room.
-    name, route = peer["name"], peer.get("route")
+    name = peer["name"]
+    route = peer.get("route")
     route = "relay" if route and route.startswith(WEB) else route
     return peer | {"name": name and name[:_NAME_CHARACTERS], "route": route, "last_error": None}
 

@@ -224,7 +224,8 @@ def artifacts(data: list[dict[str, Any]]) -> str:
     """Render the results and files that tasks produced, each below its task's title."""
     lines = []
     for item in data:
-        of, branch = item["task"], f", branch {item['branch']}" if item["branch"] else ""
+        of = item["task"]
+        branch = f", branch {item['branch']}" if item["branch"] else ""
         lines.append(f"{short(of)} {one_line(of['title'])}: {item['kind']} by {item['by']}{branch}")
         lines += [f"    {line}" for line in _artifact_text(item).splitlines()]
     return "\n".join(lines) or "no results or files"
@@ -335,7 +336,8 @@ def _built_on(data: dict[str, Any]) -> list[str]:
 
 def cancel(data: dict[str, Any]) -> str:
     if batch := data.get("batch"):
-        tasks, parent = counted(batch["cancelled"], "task"), truncate(data["title"], 40)
+        tasks = counted(batch["cancelled"], "task")
+        parent = truncate(data["title"], 40)
         return f"✓ cancelled the batch {one_line(batch['key'])} in {parent}: {tasks}"
     reverts = [data["revert"], *data["earlier_reverts"]] if "revert" in data else []
     lines = (f"  {short(it)}  {truncate(it['title'], 50)}  takes it back" for it in reverts)

@@ -80,7 +80,8 @@ def archive(data: dict[str, Any]) -> str:
 
 def show(item: dict[str, Any]) -> str:
     """Render a task or other item with all its fields, for `mesh show`."""
-    created, updated = item["created"], item["updated"]
+    created = item["created"]
+    updated = item["updated"]
     lines = [
         one_line(item["title"] or "(no title)"),
         f"  id        {item['id']}",
@@ -140,7 +141,9 @@ def describe_level(level: dict[str, Any]) -> str:
 
 def _task_state(task: dict[str, Any]) -> list[str]:
     """Render who has claimed or completed a task, or why it cannot start."""
-    lines, claim, result = [], task.get("claim"), task.get("result")
+    lines = []
+    claim = task.get("claim")
+    result = task.get("result")
     for late in task.get("late_results", ()):
         lines.append(f"  late run  by {one_line(late['by'])} at {late['at']}")
         lines += _result("result", late)

@@ -72,7 +72,8 @@ def voters_recover(data: dict[str, Any]) -> str:
 
     The task was released or replaced by a copy, and the warning about that is included.
     """
-    task, successor = data["task"], data["successor"]
+    task = data["task"]
+    successor = data["successor"]
     if successor is None:
         lines = [f"✓ released {task['short']}  {one_line(task['title'])}"]
     else:

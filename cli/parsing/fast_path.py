@@ -74,7 +74,8 @@ def run_of(operation: Operation) -> Callable[[App, Operation, dict[str, Any]], i
 
 
 def _read(argv: Sequence[str]) -> tuple[Operation, dict[str, Any]]:
-    operation, group = None, ""
+    operation = None
+    group = ""
     options = _by_option(_COMMON)
     parsed: dict[str, Any] = {}
     positionals: list[str] = []
@@ -156,7 +157,8 @@ def _converted(argument: Argument, text: str) -> Any:
         return text
     if not text.isascii() or not text.isdecimal():
         raise _NeedsClick
-    number, (low, high) = int(text), (argument.least, argument.most)
+    number = int(text)
+    (low, high) = (argument.least, argument.most)
     if (low is not None and number < low) or (high is not None and number > high):
         raise _NeedsClick
     return number

@@ -21,7 +21,8 @@ class SecondsType(click.ParamType[float]):
     name = "S"
 
     def __init__(self, minimum: float, unit: str = "seconds") -> None:
-        self._minimum, self._unit = minimum, unit
+        self._minimum = minimum
+        self._unit = unit
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None

@@ -249,7 +249,9 @@ def show_dry_run(
 
     No task is claimed.
     """
-    profile, models, prompt = driver.profile, driver.models, None
+    profile = driver.profile
+    models = driver.models
+    prompt = None
     wanted = {name: value for name, value in task_filter.items() if value is not None}
     wanted |= driver.task_filter
     is_reviewer = wanted.get("checks")

@@ -69,7 +69,8 @@ def _follower(connection: Connection, job: LandingJob | None) -> Follower | None
 
 
 def _start(follower: Follower, connection: Connection) -> None:
-    context, ended = click.get_current_context(), connection.clock.event()
+    context = click.get_current_context()
+    ended = connection.clock.event()
     context.with_resource(closing(follower))
     context.call_on_close(ended.set)
     follower.catch_up(connection)

@@ -12,7 +12,8 @@ from mesh.worker.landing.settings import GitSettings
 
 def git_settings(options: Mapping[str, Any]) -> GitSettings:
     """Return the settings for *options*, from which those of other parts have been taken."""
-    settings, values = clone_settings(), dict(options)
+    settings = clone_settings()
+    values = dict(options)
     branch = values.pop("target")
     del values["keep_awake"]
     values["services"] = settings.services

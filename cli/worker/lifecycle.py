@@ -33,7 +33,8 @@ _TIMEOUT_S: Final = 10.0
 
 def start_worker(worker: Worker) -> None:
     """Raise what would keep *worker* from delivering or landing any task."""
-    connection, workspace = worker.connection, worker.toolkit.workspace
+    connection = worker.connection
+    workspace = worker.toolkit.workspace
     if isinstance(workspace, GitWorkspace):
         note = connection.note
         if worker.landing is not None and not worker.task_filter.get("under"):

@@ -37,7 +37,8 @@ class SandboxOptions:
     @classmethod
     def take(cls, options: dict[str, Any]) -> SandboxOptions:
         """Remove these options from click's keyword arguments. A typed one beats a setting."""
-        sandbox, wrap = options.pop("sandbox"), options.pop("wrap")
+        sandbox = options.pop("sandbox")
+        wrap = options.pop("wrap")
         source = click.get_current_context().get_parameter_source
         if source("sandbox") is not ParameterSource.COMMANDLINE:
             return cls(sandbox, wrap)

@@ -29,7 +29,8 @@ class SettingOption(click.Option):
         self, ctx: click.Context, opts: Mapping[str, Any]
     ) -> tuple[Any, ParameterSource]:
         value, source = super().consume_value(ctx, opts)
-        name, settings = self.setting.name, clone_settings(ctx)
+        name = self.setting.name
+        settings = clone_settings(ctx)
         if source is ParameterSource.COMMANDLINE:
             typed = {**settings.typed, name: self.type_cast_value(ctx, value)}
             ctx.meta[_SETTINGS] = settings = evolve(settings, typed=typed)
@@ -51,7 +52,9 @@ def clone_settings(context: click.Context | None = None) -> CloneSettings:
 def setting_option(name: str) -> Callable[[_Command], _Command]:
     """Return a decorator that adds the option of the setting *name*."""
     setting = SETTINGS[name]
-    flag, kind, text = str(setting.flag), setting.kind, setting.help
+    flag = str(setting.flag)
+    kind = setting.kind
+    text = setting.help
     details: dict[str, Any] = {"metavar": setting.metavar}
     if kind is Kind.FLAG:
         flag = f"{flag}/--no-{flag[2:]}"

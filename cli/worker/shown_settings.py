@@ -31,7 +31,8 @@ class ShownSetting(TypedDict):
 
 def shown_settings(app: App, *, is_bare: bool, lands: bool) -> dict[str, ShownSetting]:
     """Return the settings that this command would use, by name."""
-    settings, shown = after_following(app, clone_settings()), {}
+    settings = after_following(app, clone_settings())
+    shown = {}
     for name, setting in SETTINGS.items():
         found = settings.resolve(name)
         is_unused = (setting.is_bare_only and not is_bare) or (name == "target" and not lands)
@@ -48,7 +49,8 @@ def shown_settings(app: App, *, is_bare: bool, lands: bool) -> dict[str, ShownSe
 
 
 def settings_text(shown: dict[str, ShownSetting]) -> str:
-    width, lines = max(map(len, shown)), ["settings:"]
+    width = max(map(len, shown))
+    lines = ["settings:"]
     for name, setting in shown.items():
         value = "none" if (value := setting["value"]) is None else literal(value)
         lines.append(f"  {name:<{width}}  {value:<24}  {' and '.join(setting['sources'])}")

@@ -66,7 +66,8 @@ def services(
         found["files"] = partial(replication.replicate, node, lambda: quota_mb() << 20)
         found["old logs"] = partial(claim_reaper.prune_local_files, node)
     if programs:
-        allowed, user = partial(setting, "programs", ()), partial(setting, "spawn_user")
+        allowed = partial(setting, "programs", ())
+        user = partial(setting, "spawn_user")
         found["processes"] = partial(supervise, node, allowed, user)
     if alerts:
         found["alerts"] = partial(run_monitor, node, settings, backup_folder)

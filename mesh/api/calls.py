@@ -63,13 +63,17 @@ class Calls:
 
         Raises BackPressure if that limit has been reached.
         """
-        queue, limit = "plain", CONCURRENT_CALLS_MAX
+        queue = "plain"
+        limit = CONCURRENT_CALLS_MAX
         if operation.is_stream:
-            queue, limit = "stream", CONCURRENT_STREAMS_MAX
+            queue = "stream"
+            limit = CONCURRENT_STREAMS_MAX
         elif operation.is_long_poll:
-            queue, limit = "long poll", CONCURRENT_LONG_POLLS_MAX
+            queue = "long poll"
+            limit = CONCURRENT_LONG_POLLS_MAX
         elif operation.bytes_max > LARGE_BYTES:
-            queue, limit = "large", CONCURRENT_LARGE_CALLS_MAX
+            queue = "large"
+            limit = CONCURRENT_LARGE_CALLS_MAX
         if self._busy[queue] >= limit:
             raise BackPressure(
                 f"the node is busy: {limit} calls are already in progress", hint="try again later"
@@ -124,7 +128,8 @@ class Calls:
     async def _perform(
         self, context: Context, operation: Operation, args: object
     ) -> tuple[dict[str, Any], int]:
-        started_s, has_failed = trio.current_time(), True
+        started_s = trio.current_time()
+        has_failed = True
         self.node.asked_s = perf_counter()
         try:
             response = success(

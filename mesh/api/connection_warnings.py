@@ -46,7 +46,8 @@ async def watch_connections(node: Node, *, needs_peer: bool) -> None:
         if needs_peer and not problems and not node.hellos():
             problems = [_isolation(node)]
         if not problems:
-            since_s, has_warned = None, False
+            since_s = None
+            has_warned = False
         elif since_s is None:
             since_s = trio.current_time()
         elif not has_warned and trio.current_time() - since_s >= LOST_S:

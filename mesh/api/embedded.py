@@ -271,7 +271,8 @@ async def _serving(node: Node) -> AsyncIterator[None]:
     """Serve the node's socket during the block, then let the calls in progress finish."""
     from mesh.api.socket import server  # noqa: PLC0415 - only on request
 
-    stop, stopped = trio.Event(), trio.Event()
+    stop = trio.Event()
+    stopped = trio.Event()
 
     async def run() -> None:
         await server.serve(node, listener, stop, on_down=_refuse_to_stop)
@@ -294,7 +295,8 @@ class SavedSettings:
     """
 
     def __init__(self, home: Path, warn: Callable[[str], None] = log_warning) -> None:
-        self._path, self._warn = home / "config.toml", warn
+        self._path = home / "config.toml"
+        self._warn = warn
         self._last_problem = ""
 
     def __call__(self) -> dict[str, Any]:

@@ -39,7 +39,8 @@ class NodeThread:
         self.ended: Future[None] = Future()
         self.is_stopping = False
         self._token: Future[trio.lowlevel.TrioToken] = Future()
-        self._stop, self._scope = trio.Event(), trio.CancelScope()
+        self._stop = trio.Event()
+        self._scope = trio.CancelScope()
         # A daemon, so that a program that never leaves its block can still exit.
         threading.Thread(target=self._run, args=(opening,), name="mesh node", daemon=True).start()
 
@@ -62,7 +63,8 @@ class NodeThread:
 
     def call(self, function: Callable[[Node], Awaitable[_T]]) -> _T:
         """Run *function* on the node's thread, and wait for its result, even in an event loop."""
-        node, result = self.started.result(), Future[_T]()
+        node = self.started.result()
+        result = Future[_T]()
 
         async def run() -> None:
             try:

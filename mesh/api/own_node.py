@@ -77,8 +77,10 @@ class Membership(Unopened):
     """The context manager that `join` returns. It yields the same sessions as that of `connect`."""
 
     def __init__(self, plan: _Plan, session: str) -> None:
-        self._plan, self._session = plan, session
-        self._stack, self._async_stack = ExitStack(), AsyncExitStack()
+        self._plan = plan
+        self._session = session
+        self._stack = ExitStack()
+        self._async_stack = AsyncExitStack()
 
     def __enter__(self) -> Blocking:
         with ExitStack() as stack:
@@ -287,7 +289,8 @@ async def _running(plan: _Plan) -> AsyncIterator[Node]:
 @asynccontextmanager
 async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
     """Yield a node that is a member. A refusal leaves a new home as it was."""
-    home, existing = Home(plan.home), joining.existing_files(plan.home)
+    home = Home(plan.home)
+    existing = joining.existing_files(plan.home)
     is_new, is_own_folder = not home.exists, not os.path.lexists(plan.home)  # noqa: ASYNC240
     try:
         routes = await routes_of(plan.home, plan.relays, plan.peers)
@@ -385,10 +388,8 @@ async def _hand_over(node: Node, timeout_s: float) -> None:
     """Hand over. A permanent member keeps its home, so it waits only while it has a peer."""
     if len(node.replica.entry_store.ledger.members()) == 1:
         return
-    deadline_s, must_wait = (
-        trio.current_time() + timeout_s,
-        is_ephemeral(node.replica, node.node_key),
-    )
+    deadline_s = trio.current_time() + timeout_s
+    must_wait = is_ephemeral(node.replica, node.node_key)
     while True:
         left = await hand_over(node, min(CONTACT_S_MAX, deadline_s - trio.current_time()))
         if left["done"]:

@@ -356,7 +356,9 @@ class Channel:
     def _fail(self) -> None:
         """Mark the channel as failed and discard its keys and buffers, so none is used again."""
         self._phase = _Phase.FAILED
-        self._handshake = self._sealer = self._opener = None
+        self._handshake = None
+        self._sealer = None
+        self._opener = None
         self._input.clear()
         self._assembler = MessageAssembler()
         self._output.clear()

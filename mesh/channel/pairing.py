@@ -109,7 +109,8 @@ def decode_pairing(data: bytes, kind: int) -> Sequence[object]:
         raise HandshakeFailed(f"the peer's data is not a pairing message: {error}") from error
     if not isinstance(value, tuple) or value[:1] != (kind,):
         raise HandshakeFailed("the peer sent an unexpected pairing message for this step")
-    parts, types = value[1:], _FIELD_TYPES[kind]
+    parts = value[1:]
+    types = _FIELD_TYPES[kind]
     if [type(part) for part in parts] != list(types):
         raise HandshakeFailed("the peer sent a malformed pairing message: wrong field types")
     if any(isinstance(part, bytes) and len(part) != PAIRING_NONCE_BYTES for part in parts):

@@ -71,13 +71,16 @@ class Election:
     def step_down(self, term: int) -> None:
         """Become a Raft follower in *term*: forget the leader and, if the term is new, the vote."""
         if term > self.term:
-            self.term, self.vote = term, NO_KEY
-        self.leader = self.ballot = None
+            self.term = term
+            self.vote = NO_KEY
+        self.leader = None
+        self.ballot = None
 
     def follow(self, leader: NodeKey, term: int, now_ms: int) -> None:
         """Accept *leader* as the Raft leader of *term*, and restart the election timer."""
         self.step_down(term)
-        self.leader, self._leader_contact_ms = leader, now_ms
+        self.leader = leader
+        self._leader_contact_ms = now_ms
         self.reset_timeout(now_ms)
 
     def campaign(

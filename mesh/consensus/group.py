@@ -228,8 +228,10 @@ class Group:
             return []
         if (response := self._early_response(requester, query, now_ms)) is not None:
             return response
-        fields, key = self.state.registers, key_of(query)
-        last, ended = self.log.decided(query), tuple(self._published())
+        fields = self.state.registers
+        key = key_of(query)
+        last = self.log.decided(query)
+        ended = tuple(self._published())
         if key not in fields.known and (
             query.after != fields.evicted.get(key, last)
             or len(fields.known) >= REGISTERS_MAX + len(ended)
@@ -364,7 +366,8 @@ class Group:
         if not isinstance(outcome, Certifiable):
             del self.requests[entry.index]
             return [Outgoing(request.requester, Response(request.number, holder=outcome.holder))]
-        request.outcome, request.is_decided = outcome, True
+        request.outcome = outcome
+        request.is_decided = True
         if self.signer.public not in request.signatures:
             request.signatures[self.signer.public] = self.signer.sign(outcome.signed)
         return self._respond_if_certified(entry.index, request)
@@ -375,13 +378,16 @@ class Group:
 
         Signing early lets the leader have a majority's signatures by the time an entry commits.
         """
-        first, leader, own = entries[0].index, self.raft.leader, self.signer.public
+        first = entries[0].index
+        leader = self.raft.leader
+        own = self.signer.public
         if not self.speculated_index or first != self.speculated_index + 1:
             # The speculative state is missing, or was based on entries since replaced.
             self.speculative = self.state.copy()
             for entry in self.raft.between(self.applied, first - 1):
                 self.speculative.apply(entry.index, entry.command)
-        self.speculated_index, outgoing = entries[-1].index, []
+        self.speculated_index = entries[-1].index
+        outgoing = []
         for entry in entries:
             outcome = self.speculative.apply(entry.index, entry.command) if entry.command else None
             if not isinstance(outcome, Certifiable):

@@ -78,7 +78,8 @@ class LeaderState:
         return has_room and is_retained and self._log.term_at(follower.next - 1) is not None
 
     def _next(self, follower: Follower) -> RaftMessage:
-        log, after = self._log, follower.next - 1
+        log = self._log
+        after = follower.next - 1
         log_term = log.term_at(after)
         if log_term is None:
             return self._snapshot_chunk(follower)

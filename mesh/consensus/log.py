@@ -98,8 +98,10 @@ class Log:
         """Replace the whole Raft log with *snapshot*, whose last entry this log does not have."""
         self.snapshot = snapshot
         self.commit = snapshot.index
-        #: The size of the entries after the snapshot, and of those before it.
-        self.bytes = self._retained_bytes = 0
+        #: The size of the entries after the snapshot.
+        self.bytes = 0
+        #: The size of the entries before the snapshot.
+        self._retained_bytes = 0
         self._entries: list[Entry] = []
         #: The entry preceding the first retained one.
         self._start, self._start_term = snapshot.index, snapshot.term

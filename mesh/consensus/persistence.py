@@ -40,7 +40,8 @@ class GroupStorage:
         records = []
         match effect:
             case PersistVote(term=term, vote=vote):
-                self.term, self.vote = term, vote
+                self.term = term
+                self.vote = vote
             case PersistLog(entries=entries):
                 self.last = entries[-1].index
                 records = [

@@ -59,7 +59,8 @@ class SnapshotAssembler:
         # Two leaders may encode the same state differently.
         key = chunk.term, chunk.snapshot.index
         if key != self._key:
-            self._key, self._state = key, bytearray()
+            self._key = key
+            self._state = bytearray()
         if chunk.offset != len(self._state):
             return len(self._state), None
         self._state += chunk.snapshot.state
@@ -67,7 +68,8 @@ class SnapshotAssembler:
         if not chunk.is_last:
             return received, None
         snapshot = evolve(chunk.snapshot, state=bytes(self._state))
-        self._key, self._state = (0, 0), bytearray()
+        self._key = (0, 0)
+        self._state = bytearray()
         return received, snapshot
 
 
@@ -278,7 +280,8 @@ class Raft:
     def _take_effects(self, now_ms: int) -> list[Effect]:
         """Return the queued Raft actions, preceded by a write of the term and vote if changed."""
         if self._leader_state is not None and self.leader != self._own:
-            self._leader_state = self._transfer = None
+            self._leader_state = None
+            self._transfer = None
             self._election.reset_timeout(now_ms)
         effects, self._effects = self._effects, []
         if self._persisted != (self.term, self._election.vote):
@@ -289,7 +292,8 @@ class Raft:
     # Followers
 
     def _on_append(self, sender: NodeKey, message: Append) -> None:
-        log, upto = self._log, message.index + len(message.entries)
+        log = self._log
+        upto = message.index + len(message.entries)
         if not log.matches(message.index, message.log_term):
             index = log.match_hint(message.index, message.log_term)
             term = log.term_at(index) or 0
@@ -303,7 +307,8 @@ class Raft:
         self._commit(min(message.commit, upto))
 
     def _install(self, sender: NodeKey, message: Install) -> None:
-        log, index = self._log, message.snapshot.index
+        log = self._log
+        index = message.snapshot.index
         if log.matches(index, message.snapshot.term):
             self._send(sender, Appended(self.term, message.number, True, index, 0))
             self._commit(index)

@@ -110,7 +110,9 @@ class Registers:
                 self.evicted[item.lot] = item.index
         while len(self.evicted) > EVICTED_MAX:
             del self.evicted[next(iter(self.evicted))]
-        key, change_id, request = key_of(change.ask), change.digest, change.ask
+        key = key_of(change.ask)
+        change_id = change.digest
+        request = change.ask
         current = self.known.get(key)
         if current is None:
             is_last = (

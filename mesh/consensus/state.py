@@ -136,8 +136,10 @@ class State:
         outcome = self.registers.apply(index, change)
         if outcome is None:
             return None
-        request, current = change.ask, outcome.current
-        name, value = request.name.decode(), decode(current.ask.value, size_max=VALUE_BYTES_MAX)
+        request = change.ask
+        current = outcome.current
+        name = request.name.decode()
+        value = decode(current.ask.value, size_max=VALUE_BYTES_MAX)
         return Certifiable(
             decision_statement(current.key, current.index, current.ask.value),
             lambda signed: Decision(request.ns, name, value, current.index, signed).encode(),
@@ -150,7 +152,9 @@ class State:
 
     def encode(self) -> bytes:
         """Serialize the task claims and field values for a Raft snapshot."""
-        claims, handovers, fields_ = self.holdings.held, self.holdings.handovers, self.registers
+        claims = self.holdings.held
+        handovers = self.holdings.handovers
+        fields_ = self.registers
         return encode(
             (
                 *(write(claims[lot]) for lot in sorted(claims)),
@@ -177,7 +181,8 @@ class State:
                 handover: Handover = read(item, Handover)
                 state.holdings.handovers[handover.lot] = handover
             elif isinstance(item, tuple) and len(item) == 2:
-                key, index = fixed(item[0], WORKNODE_BYTES, "field"), unsigned(item[1], "decision")
+                key = fixed(item[0], WORKNODE_BYTES, "field")
+                index = unsigned(item[1], "decision")
                 state.registers.evicted[key] = index
             else:
                 holding: ExclusiveClaim = read(item, ExclusiveClaim)
@@ -187,7 +192,8 @@ class State:
 
 def _handover_outcome(handover: Handover) -> Certifiable:
     """Return the outcome that the voters sign for a handover."""
-    index, keys = handover.index, handover.keys
+    index = handover.index
+    keys = handover.keys
     return Certifiable(
         succession_statement(handover.lot, index, keys),
         lambda signatures: Succession(index, keys, signatures).encode(),

@@ -410,17 +410,16 @@ class Voting:
 
     def _due_requests(self, now: Now) -> list[tuple[_Request, Outgoing]]:
         """Return the due requests, addressed to the last known leader, then each voter in turn."""
-        due, reachable = [], self._reachable()
+        due = []
+        reachable = self._reachable()
         for request in self.requests.values():
             if now.mono_ms < request.retry_ms:
                 continue
             neighbours = [key for key in request.voters if key in reachable]
             leader = self._leader(request.voters)
             # Many nodes may be looking for a voter, so each starts with a different one.
-            others, offset = (
-                neighbours or request.voters,
-                request.tries + (0 if neighbours else self.signer.public[0]),
-            )
+            others = neighbours or request.voters
+            offset = request.tries + (0 if neighbours else self.signer.public[0])
             to = (
                 leader
                 if leader in neighbours and not request.tries

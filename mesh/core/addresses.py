@@ -37,7 +37,8 @@ class SshHost(NamedTuple):
     port: int = 0
 
     def __str__(self) -> str:
-        user, port = self.user and f"{self.user}@", f":{self.port}" if self.port else ""
+        user = self.user and f"{self.user}@"
+        port = f":{self.port}" if self.port else ""
         return f"{SSH}{user}{_bracketed(self.name)}{port}"
 
 

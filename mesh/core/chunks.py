@@ -21,7 +21,13 @@ from typing import Any, BinaryIO, Final
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
 
-ENTRIES, TOUCHES, PROOF, SNAPSHOT, STARTUP_ENTRIES, PAGE, PRUNING = 1, 2, 3, 4, 5, 6, 7
+ENTRIES = 1
+TOUCHES = 2
+PROOF = 3
+SNAPSHOT = 4
+STARTUP_ENTRIES = 5
+PAGE = 6
+PRUNING = 7
 #: Set while a new member has the state but not the log: the sender and the backfill position.
 META_BACKFILL: Final = "lent_behind"
 #: Index rows per chunk.

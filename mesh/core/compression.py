@@ -87,14 +87,18 @@ def decompress(data: bytes) -> bytes:
 
 def _runs(data: bytes) -> Iterator[bytes | memoryview]:
     # The limit covers all runs together; otherwise many small runs could exhaust memory.
-    view, budget, offset = memoryview(data), _expanded_max(data), 1
+    view = memoryview(data)
+    budget = _expanded_max(data)
+    offset = 1
     while offset < len(data):
         start = offset + 1 + _LENGTH_BYTES
-        is_compressed, end = data[offset], start + int.from_bytes(data[offset + 1 : start], "big")
+        is_compressed = data[offset]
+        end = start + int.from_bytes(data[offset + 1 : start], "big")
         if is_compressed > 1 or end > len(data):
             raise CodecError(f"{len(data)} bytes of compressed data have a damaged section header")
         expanded = inflate(view[start:end], budget) if is_compressed else view[start:end]
-        budget, offset = budget - len(expanded), end
+        budget = budget - len(expanded)
+        offset = end
         yield expanded
 
 

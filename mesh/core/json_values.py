@@ -13,7 +13,8 @@ VALUE_BYTES_MAX: Final = 4 * 1024 * 1024
 #: Well within Python's recursion limit, wherever a value is read.
 NESTING_MAX: Final = 100
 #: The types that `done` can be told for its result.
-JSON, TEXT = "json", "text"
+JSON = "json"
+TEXT = "text"
 #: In a SQLite task file, the hidden field with the mark of the accepted result.
 RESULT_MARK: Final = "_result_mark"
 _EXACTLY: Final = "="

@@ -13,7 +13,8 @@ THEN_RESTART: Final = ", then: mesh down; mesh up"
 
 def explain_tunnel(row: Mapping[str, Any]) -> tuple[str, str]:
     """Return the cause and the remedy for a row of a status's `tunnels` that has a problem."""
-    host, problem = row["host"], row["problem"]
+    host = row["host"]
+    problem = row["problem"]
     if host.startswith(WEB):
         restart = THEN_RESTART if row["needs_restart"] else ""
         remedy = f"{row['remedy'] or 'wait'}{restart}"

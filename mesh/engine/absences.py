@@ -121,10 +121,12 @@ class Absences:
 
     def reserved(self, backlog: Backlog, task: WorknodeId) -> Reserved | None:
         """Return to whom a free or abandoned task is left, if to anyone. Cost: O(members)."""
-        store, row = backlog.store, backlog.row(task) if self.present else None
+        store = backlog.store
+        row = backlog.row(task) if self.present else None
         if row is None or not (self.absent or row.holder):
             return None
-        above, creation = {*ancestors_of(store, task)}, store.creation(task)
+        above = {*ancestors_of(store, task)}
+        creation = store.creation(task)
         set_ms = backlog.shared_since_ms(above)
         if set_ms is None or creation is None:
             return None
@@ -232,7 +234,9 @@ class Contacts:
         marks = forgotten(replica)
         # No task that this node knows is later than its logical clock, whatever its author's is.
         clock_ms = max(now.wall_ms, milliseconds(replica.entry_store.clock.last))
-        present, absent, contacts = {replica.author}, {}, {}
+        present = {replica.author}
+        absent = {}
+        contacts = {}
         for member in self._members:
             if member == replica.author:
                 continue
@@ -340,7 +344,8 @@ class Contacts:
     def _absent(
         self, replica: Replica, beats: Beats, member: NodeKey, contact: Contact, stop_ms: int | None
     ) -> _Absent:
-        horizon_ms, latest_ms = contact.reachable_ms, _latest_sign_ms(replica, beats, member)
+        horizon_ms = contact.reachable_ms
+        latest_ms = _latest_sign_ms(replica, beats, member)
         late_horizon_ms = latest_ms + _silence_ms_max(beats, member)
         if latest_ms > horizon_ms:
             # Someone has met it since, and may have stayed until its next heartbeat was due.

@@ -50,9 +50,11 @@ class Claimants:
         def has_share(member: NodeKey) -> bool:
             return now.wall_ms - self._claimed_ms(replica, member) < SHARE_MS
 
-        near, absent = [], []
+        near = []
+        absent = []
         for member in self._members:
-            silent_s, beat = beats.last_heard_s(member, now), beats.last_beat(member)
+            silent_s = beats.last_heard_s(member, now)
+            beat = beats.last_beat(member)
             away_ms = AWAY_BEATS * max(beats.beat_ms, beat.beat_ms if beat else 0)
             if beats.is_cut_off(member, now) and has_share(member):
                 # Both sides would run the same tasks until its heartbeats are missed.

@@ -247,11 +247,9 @@ class Engine:
 
     def status(self, now: Now, heard_ms: Mapping[int, int] | None = None) -> dict[str, object]:
         """Return the measured status. *heard_ms* gives the last activity on each link, if known."""
-        syncs, peers, goodbyes = (
-            self.reconcile.status(),
-            self.membership.peers_view(),
-            self.goodbyes,
-        )
+        syncs = self.reconcile.status()
+        peers = self.membership.peers_view()
+        goodbyes = self.goodbyes
         links = with_activity(self.links, heard_ms or {})
         syncs = exclude_backfilling(syncs, self.machines.unequal_peers(now))
         indirect = heard_through_others(self.machines.beats, links, now)
@@ -269,7 +267,8 @@ class Engine:
     def names(self) -> dict[NodeKey, str]:
         """Return the name that each known peer has reported, and the founder's. Cost: O(peers)."""
         names = {it.node: it.name for it in self.membership.targets.values() if it.node}
-        founder, name = self.hints.founder, self.hints.founder_name
+        founder = self.hints.founder
+        name = self.hints.founder_name
         if name and (founder in names or founder not in forgotten(self.replica)):
             names[founder] = name
         return names

@@ -351,8 +351,10 @@ def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> 
     genesis = decode_genesis(entries[0].body)
     authority: Authority = root_authority(mesh_id)
     author = peer if genesis.is_root(peer) else b""
-    member = join_grant = None
-    leaf, grant = b"", None
+    member = None
+    join_grant = None
+    leaf = b""
+    grant = None
     for entry in entries[1:]:
         if entry.header.kind == KIND_PIN:
             break
@@ -371,7 +373,10 @@ def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> 
         if isinstance(derived, Reason):
             reason = describe_rejection(derived)
             raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant is invalid: {reason}")
-        authority, author, leaf, member = derived, grant.audience, entry.id, entry
+        authority = derived
+        author = grant.audience
+        leaf = entry.id
+        member = entry
     if peer != author or (grant is not None and grant.akind != MEMBER):
         raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant chain was issued for another key")
     if not authority.perms & READ:
@@ -387,7 +392,8 @@ def _check_ticket_use(
 
     A ticket whose use the inviter has pinned is accepted even after it expires.
     """
-    member, join_grant = evidence.member, evidence.join_grant
+    member = evidence.member
+    join_grant = evidence.join_grant
     assert member is not None
     assert join_grant is not None
     header = member.header
@@ -417,7 +423,9 @@ def _check_ticket_use(
 
 def _is_pinned(evidence: Evidence) -> bool:
     """Whether a grant chain ends with the inviter's pin of the ticket's use."""
-    last, member, join_grant = evidence.entries[-1], evidence.member, evidence.join_grant
+    last = evidence.entries[-1]
+    member = evidence.member
+    join_grant = evidence.join_grant
     assert member is not None
     assert join_grant is not None
     if last.header.kind != KIND_PIN or last.header.author != join_grant.header.author:

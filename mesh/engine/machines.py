@@ -175,7 +175,9 @@ class Machines:
 
     def unequal_peers(self, now: Now) -> frozenset[NodeKey]:
         """Return the peers that may have this node's frontier, but do not store the same log."""
-        peers, offers, own = self.prunings.peers, self.prunings.offers, self.prunings.own
+        peers = self.prunings.peers
+        offers = self.prunings.offers
+        own = self.prunings.own
         pruned_otherwise = {key for link, key in peers.items() if offers.get(link) != own}
         return self.bootstrap_sender.backfilling_members(now) | pruned_otherwise
 
@@ -204,7 +206,8 @@ def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
     # A missing record proves nothing, since the task may not have arrived yet.
     if holding.node in store.pruned_keys:
         return True
-    record, state = store.worknodes.get(holding.node), store.task_state(holding.node)
+    record = store.worknodes.get(holding.node)
+    state = store.task_state(holding.node)
     # Attempt numbers continue from those that earlier voters granted.
     bases = [] if record is None else [s.base for s in record.seats if s.lot == holding.lot]
     claim = state.claims.get((holding.holder, bases[0] + holding.index)) if bases else None
@@ -256,7 +259,8 @@ def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bo
 
 def _decided(replica: Replica, request: ChangeRequest) -> int:
     """Return the field's last decision in the log, or `INT_MAX` if other voters now decide."""
-    store, name = replica.store, request.name.decode()
+    store = replica.store
+    name = request.name.decode()
     level = level_of(store, request.node, name)
     if level is None or level.voters is None or level.voters.lot != request.lot:
         return INT_MAX

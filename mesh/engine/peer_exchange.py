@@ -116,7 +116,8 @@ class PeerExchange:
     def _learn(self, state: ExchangeState, now: Now) -> list[Effect]:
         state.retry_ms = now.mono_ms + SETTLE_MS
         if now.mono_ms >= state.window_start_ms + ANNOUNCE_INTERVAL_MS:
-            state.announced, state.window_start_ms = 0, now.mono_ms
+            state.announced = 0
+            state.window_start_ms = now.mono_ms
         effects: list[Effect] = []
         for node in [node for node in state.deferred if is_member(self.replica, node, now)]:
             if state.announced >= PEERS_ANNOUNCED_MAX:
@@ -163,7 +164,8 @@ def goodbye(
 
 def _revocation_entries(replica: Replica, by: NodeKey, seq: int) -> Sequence[bytes]:
     """Return the cut at *seq*, all that was signed together with it, and some entries before."""
-    lane, first = replica.entry_store.ledger.lane(by, LANE_AUTHORITY), seq
+    lane = replica.entry_store.ledger.lane(by, LANE_AUTHORITY)
+    first = seq
     if lane is not None and seq <= len(lane):
         signed_ms = milliseconds(lane.facts(seq)[0])
         while first > max(1, lane.floor) and milliseconds(lane.facts(first - 1)[0]) == signed_ms:

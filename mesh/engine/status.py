@@ -88,7 +88,8 @@ class LinkState:
 
     def measured(self, rtt_ms: float, now: Now) -> Clock | None:
         """Record a ping's round-trip time; return a clock update to send if our clock was reset."""
-        self.rtt_ms, self.heard_ms = rtt_ms, now.mono_ms
+        self.rtt_ms = rtt_ms
+        self.heard_ms = now.mono_ms
         epoch_ms = now.wall_ms - now.mono_ms
         # Compare with the last reported value, so that small adjustments accumulate.
         if abs(epoch_ms - self.own_epoch_ms) < CLOCK_SET_MS_MIN:
@@ -115,7 +116,8 @@ def heard_through_others(
 ) -> dict[NodeKey, Indirect]:
     """Return the members that have no link to this node, but are heard through a peer."""
     peers = {link: state.peer for link, state in links.items() if state.hello is not None}
-    linked, found = set(peers.values()), {}
+    linked = set(peers.values())
+    found = {}
     for member, region in beats.alive(now).items():
         through = peers.get(beats.relays.source.get(member, -1))
         # A peer whose link has just closed counts only once it has been heard again.
@@ -221,7 +223,8 @@ def _bootstrap_status(replica: Replica) -> dict[str, object]:
 def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[str, object]]:
     """List the most recently revoked members and agents for the status report, newest first."""
     ledger = replica.entry_store.ledger
-    links, rows = ledger.links, {}
+    links = ledger.links
+    rows = {}
     if (rotation := ledger.rotation) is not None:
         for root in links.roots:
             rows[root, b""] = _revocation_row(replica, root, rotation, "the founder")
@@ -262,7 +265,8 @@ def _revocation_row(
 
 def _median(values: list[int]) -> int | None:
     # Importing `statistics` would cost every node half a MiB.
-    ordered, middle = sorted(values), len(values) // 2
+    ordered = sorted(values)
+    middle = len(values) // 2
     if not ordered:
         return None
     return round((ordered[middle] + ordered[~middle]) / 2)
@@ -270,7 +274,8 @@ def _median(values: list[int]) -> int | None:
 
 def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
     """Describe a fork: author, lane, seq and invalid entries. Cost: O(entries after it)."""
-    log, table = replica.entry_store.ledger.lane(author, lane), replica.table
+    log = replica.entry_store.ledger.lane(author, lane)
+    table = replica.table
     assert log is not None and log.fork_seq is not None, "a lane that has forked"
     numbers = (table.number[entry_id] for _, entry_id in log.stored_from(log.fork_seq))
     return {

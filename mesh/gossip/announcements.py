@@ -30,7 +30,8 @@ class _Announcer:
     def advance(self, seq: int) -> None:
         """Record that this node now stores the log that a peer announced, up to entry *seq*."""
         if self.first <= seq:
-            self.first, self.since_ms = self.last, self.last_ms
+            self.first = self.last
+            self.since_ms = self.last_ms
 
 
 @define
@@ -107,7 +108,9 @@ class MissingEntries:
         if item is None:
             awaited.announcers[link] = _Announcer(seq, since_ms, seq, now_ms, hops)
         elif seq > item.last:
-            item.last, item.last_ms, item.hops = seq, now_ms, hops
+            item.last = seq
+            item.last_ms = now_ms
+            item.hops = hops
         self._lower_deadline(awaited.due_ms)
 
     def _lower_deadline(self, due_ms: int) -> None:

@@ -400,7 +400,9 @@ class Broadcast:
         effects: list[Effect] = []
         budget = GRAFT_BYTES_MAX
         for item in missed:
-            author, lane, after = item.author, item.lane, item.after
+            author = item.author
+            lane = item.lane
+            after = item.after
             state.set_eager(author, to=True)
             # Anything sent beyond its reported position was lost.
             put(state.known, (author, lane), after, KNOWN_LANES_MAX)
@@ -477,7 +479,8 @@ def batches(items: Sequence[bytes]) -> Iterable[tuple[bytes, ...]]:
         cost = len(item) + 5
         if batch and (size + cost > PUSH_BYTES_MAX or len(batch) == ENTRIES_MAX):
             yield tuple(batch)
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(item)
         size += cost
     if batch:

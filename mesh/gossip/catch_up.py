@@ -50,7 +50,8 @@ class CatchUp:
     is_complete: bool = False
 
     def complete(self) -> None:
-        self.is_complete = self.is_listed = True
+        self.is_complete = True
+        self.is_listed = True
         self.targets = {}
 
     def holds_claims(self, now_ms: int) -> bool:
@@ -75,7 +76,8 @@ class CatchUps:
         self._forget_departed(now_ms)
         catch_up = CatchUp(stalls_ms=now_ms + STALL_MS, advanced_ms=now_ms)
         if (earlier := self._unfinished.get(peer)) is not None:
-            catch_up.stalls_ms, catch_up.targets = earlier.stalls_ms, earlier.targets
+            catch_up.stalls_ms = earlier.stalls_ms
+            catch_up.targets = earlier.targets
             catch_up.advanced_ms = earlier.advanced_ms
         self._unfinished[peer] = catch_up
         self._opened_ms[link] = now_ms

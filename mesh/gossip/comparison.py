@@ -108,7 +108,8 @@ class Comparison:
         if session.blocked:
             return []
         common = None if session.full else self._common.of_peer(session.peer)
-        base, rows = b"", []
+        base = b""
+        rows = []
         if common is None:
             rows = all_rows(self._replica)
         else:
@@ -213,8 +214,13 @@ class Comparison:
 
     def finish(self, session: Session, now: Now) -> list[Effect]:
         """End a round of anti-entropy and compare again, so "in sync" is reported promptly."""
-        gained, initiated, served = session.gained, session.initiated, session.served
-        session.busy = session.gained = session.initiated = session.served = False
+        gained = session.gained
+        initiated = session.initiated
+        served = session.served
+        session.busy = False
+        session.gained = False
+        session.initiated = False
+        session.served = False
         if session.catch_up.is_listed:
             # What is still missing is invalid, or the peer does not deliver it.
             session.catch_up.complete()

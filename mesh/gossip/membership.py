@@ -165,7 +165,8 @@ class Membership:
         """Record that this node or the peer rejected the other, so a redial will likely fail."""
         if (opened := self._links.get(link)) is not None:
             target = self.targets[opened.peer]
-            target.accepted, target.refused = False, True
+            target.accepted = False
+            target.refused = True
 
     def learned(self, node: NodeKey, addresses: Iterable[Address], now: Now) -> list[Effect]:
         """Add addresses for peer *node* that another peer reported, and dial it if that is due."""
@@ -206,7 +207,8 @@ class Membership:
             due = [since + DIAL_MS_MAX for _, since in self._dials.values()]
             if self._may_dial():
                 due += [target.next_ms for target in self.targets.values() if target.idle]
-            self._due_ms, self._is_deadline_stale = min(due, default=None), False
+            self._due_ms = min(due, default=None)
+            self._is_deadline_stale = False
         return self._due_ms
 
     def is_in_use(self, link: int) -> bool:
@@ -268,7 +270,9 @@ class Membership:
             return [Disconnect(event.link, TOO_MANY_LINKS)]
         self._links[event.link] = OpenLink(event.peer, event.outbound, now.mono_ms)
         self._by_peer[event.peer] = event.link
-        target.link, target.accepted, target.reached = event.link, False, True
+        target.link = event.link
+        target.accepted = False
+        target.reached = True
         return effects
 
     def _oldest_unverified(self) -> int | None:
@@ -294,7 +298,9 @@ class Membership:
             return []
         del self._by_peer[opened.peer]
         target = self.targets[opened.peer]
-        accepted, target.accepted, target.link = target.accepted, False, None
+        accepted = target.accepted
+        target.accepted = False
+        target.link = None
         target.last_error = reason
         if not accepted:
             # One side refused, or no hello arrived. Count it as a failed attempt.
@@ -398,7 +404,8 @@ class Membership:
             if address is None or address in self._dials:
                 target.pause(now.mono_ms, self.random)
                 continue
-            target.dialing, target.tried_ms = address, now.mono_ms
+            target.dialing = address
+            target.tried_ms = now.mono_ms
             key: _Key = target.node or address
             self._dials[address] = (key, now.mono_ms)
             effects.append(Connect(address, target.node or None))

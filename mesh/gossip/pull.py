@@ -252,7 +252,8 @@ class Pull:
             session.gained = True
             session.progress_ms = now.mono_ms
             return effects
-        session.branch = session.fetch = None
+        session.branch = None
+        session.fetch = None
         session.failed(now.mono_ms)
         return [_warn(session, "repair.no_branch", ("reason", "entries are missing"), now)]
 

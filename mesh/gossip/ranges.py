@@ -137,7 +137,8 @@ class Wants:
         chosen: list[Range] = []
         self.free_ms = 0
         for key in sorted(self._targets):
-            seq, target = stored_seq(key), self._targets[key]
+            seq = stored_seq(key)
+            target = self._targets[key]
             if seq >= target:
                 self.drop(key)
                 self._has_advanced = True

@@ -193,7 +193,8 @@ class Session:
         """Note the end of a list of the peer's rows. The first shows what this node has missed."""
         # During a backoff, rows add no wants.
         if not self.catch_up.is_listed and now_ms >= self.backoff_until_ms:
-            self.catch_up.targets, self.catch_up.is_listed = self.wants.targets(), True
+            self.catch_up.targets = self.wants.targets()
+            self.catch_up.is_listed = True
 
     def mark_progress(self, now_ms: int) -> None:
         """Mark this round of anti-entropy as active, and restart its timeout."""
@@ -214,14 +215,20 @@ class Session:
 
     def reset(self) -> None:
         """Drop the unfinished requests of this round of anti-entropy."""
-        self.own_exchange = self.peer_exchange = self.window = self.fetch = self.bisection = (
-            self.branch
-        ) = None
+        self.own_exchange = None
+        self.peer_exchange = None
+        self.window = None
+        self.fetch = None
+        self.bisection = None
+        self.branch = None
         self.wants.clear()
         self.catch_up.is_listed = self.catch_up.is_complete
         self.split.clear()
         self.branches.clear()
-        self.busy = self.initiated = self.gained = self.served = False
+        self.busy = False
+        self.initiated = False
+        self.gained = False
+        self.served = False
 
     @property
     def timeout_ms(self) -> int:

@@ -140,7 +140,8 @@ class Target:
 
         If the link was short-lived, the peer is assumed to be at its limit of links.
         """
-        self.failures, self.refused = 0, False
+        self.failures = 0
+        self.refused = False
         if now_ms < opened_ms + FULL_MS:
             self.full_ms = now_ms
         self.pause(now_ms, random)

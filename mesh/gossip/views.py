@@ -155,7 +155,8 @@ class Views:
         """Choose absent nodes to probe: several while links are few, otherwise one per interval."""
         count = VIEW_MIN - len(self._linked())
         if count <= 0 and now.mono_ms >= self._probed_ms + REDIAL_MS_MAX:
-            self._probed_ms, count = now.mono_ms, 1
+            self._probed_ms = now.mono_ms
+            count = 1
         # Fewest failures first, so that every node gets a turn.
         ranked = sorted((target.failures, self.random.random(), target.order) for target in absent)
         chosen = {order for _, _, order in ranked[: max(count, 0)]}
@@ -186,7 +187,8 @@ class Views:
         """Return the region of every live node, including this one."""
         linked = {info.key: info.region for info in self.links.values()}
         if now.mono_ms >= self._live_regions_ms + REGIONS_CACHE_MS:
-            self._live_regions_ms, known = now.mono_ms, self.membership.targets
+            self._live_regions_ms = now.mono_ms
+            known = self.membership.targets
             # A node that fails to answer dials may be dead despite recent heartbeats.
             failing = {key for key, target in known.items() if target.failures and target.idle}
             alive = self.alive(now)
@@ -251,11 +253,9 @@ class Views:
             is_urgent=peer.key not in self._regions(now)
             or (target is not None and target.is_full(now.mono_ms)),
         )
-        effects, regions, links = (
-            self._send_addresses(link, now),
-            self._regions(now),
-            self._dispensable(now),
-        )
+        effects = self._send_addresses(link, now)
+        regions = self._regions(now)
+        links = self._dispensable(now)
         if len(regions) <= ALL_PAIRS_MAX or len(links) <= LINKS_KEPT_MAX:
             return effects
         needed = {other for other, info in links.items() if self._is_needed(info, regions)}
@@ -320,7 +320,8 @@ class Views:
 
     def _send_addresses(self, link: int, now: Now) -> list[Effect]:
         """Send a peer the addresses of other live nodes (HyParView's shuffle)."""
-        alive, targets = self._regions(now).keys() - {self.own}, self.membership.targets
+        alive = self._regions(now).keys() - {self.own}
+        targets = self.membership.targets
         if len(alive) < ALL_PAIRS_MAX:
             return []
         pairs = ((key, targets.get(key)) for key in sorted(alive))
@@ -371,7 +372,8 @@ def _adjacent_regions(own_region: str, regions: Mapping[NodeKey, str]) -> set[st
     names = sorted({*regions.values(), own_region})
     if len(names) <= REGIONS_ALL_MAX:
         return {*names} - {own_region}
-    index, steps = names.index(own_region), [1 << n for n in range((len(names) // 2).bit_length())]
+    index = names.index(own_region)
+    steps = [1 << n for n in range((len(names) // 2).bit_length())]
     return {
         names[(index + direction * step) % len(names)] for step in steps for direction in (1, -1)
     }
@@ -440,7 +442,8 @@ def pin_link(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
     target.pinned_until_ms = now.mono_ms + PIN_MS
     if not (target.idle and target.is_postponed):
         return []
-    target.is_postponed, target.next_ms = False, now.mono_ms
+    target.is_postponed = False
+    target.next_ms = now.mono_ms
     return membership.handle(Tick(), now)
 
 

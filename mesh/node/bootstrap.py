@@ -101,7 +101,8 @@ class Bootstrap:
         Returns:
             The number of log entries that the download covers, or 0 if nothing changed.
         """
-        limit, reported_bytes = trio.move_on_after(TRANSFER_S_MAX), 0
+        limit = trio.move_on_after(TRANSFER_S_MAX)
+        reported_bytes = 0
 
         def on_progress(size: int) -> None:
             nonlocal reported_bytes
@@ -318,8 +319,12 @@ class _ChunkReader(RawIOBase):
     def __init__(
         self, connection: _PeerConnection, request: bytes, on_progress: Callable[[int], None]
     ) -> None:
-        self._connection, self._request, self._on_progress = connection, request, on_progress
-        self._unread, self._size, self._is_done = memoryview(b""), 0, False
+        self._connection = connection
+        self._request = request
+        self._on_progress = on_progress
+        self._unread = memoryview(b"")
+        self._size = 0
+        self._is_done = False
 
     def readable(self) -> bool:
         return True
@@ -327,7 +332,8 @@ class _ChunkReader(RawIOBase):
     def readinto(self, buffer: Any) -> int:
         while not self._unread and not self._is_done:
             trio.from_thread.run(self._next)
-        data, self._unread = self._unread[: len(buffer)], self._unread[len(buffer) :]
+        data = self._unread[: len(buffer)]
+        self._unread = self._unread[len(buffer) :]
         buffer[: len(data)] = data
         return len(data)
 

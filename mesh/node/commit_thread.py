@@ -70,7 +70,8 @@ class Worker:
             # Pass only the queue, so that the thread does not keep this object alive.
             Thread(target=_run_jobs, args=(self._jobs,), name=_NAME, daemon=True).start()
             weakref.finalize(self, self._jobs.put, None).atexit = False
-        task, loop = trio.lowlevel.current_task(), trio.lowlevel.current_trio_token()
+        task = trio.lowlevel.current_task()
+        loop = trio.lowlevel.current_trio_token()
         job = _Job(run, arguments, task, loop)
         self._jobs.put(job)
         await trio.lowlevel.wait_task_rescheduled(_refuse_abort)

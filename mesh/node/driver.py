@@ -207,7 +207,8 @@ class Driver(Generic[E]):
     @asynccontextmanager
     async def one_entry(self) -> AsyncIterator[None]:
         """Gather the calling task's writes in a write window. They are durable after the block."""
-        task, members = trio.lowlevel.current_task(), self._windows.members
+        task = trio.lowlevel.current_task()
+        members = self._windows.members
         if task in members:
             yield
             return
@@ -380,7 +381,8 @@ class Driver(Generic[E]):
         self.readers.close_barrier()
         reach("before_engine")
         now = self._clock()
-        started_ms, worked_ms = now.mono_ms, 0
+        started_ms = now.mono_ms
+        worked_ms = 0
         while len(taken) < BATCH_INPUTS_MAX and (item := self.inbox.pop()) is not None:
             if self._is_stale(item) or not self.requests.mark_accepted(item):
                 continue
@@ -390,7 +392,8 @@ class Driver(Generic[E]):
             if isinstance(item, Found):
                 self._remember(item)
             effects += self._handle(item, now)
-            now, before_ms = self._clock(), worked_ms
+            now = self._clock()
+            before_ms = worked_ms
             worked_ms = now.mono_ms - started_ms
             self.inbox.charge(item, worked_ms - before_ms)
             if worked_ms >= BATCH_MS_MAX:

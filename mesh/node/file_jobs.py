@@ -32,7 +32,9 @@ class FileJobs:
     def __init__(
         self, home: Path, replica: Callable[[], Replica], put: Callable[[Input], Awaitable[None]]
     ) -> None:
-        self._home, self._replica, self._put = home, replica, put
+        self._home = home
+        self._replica = replica
+        self._put = put
         self._reads = trio.open_memory_channel[ReadRange](math.inf)
         self._stores = trio.open_memory_channel[StoreRange](math.inf)
 

@@ -93,11 +93,13 @@ def content_of(home: Path, replica: Replica, subject: bytes) -> Content:
     Return the path of an attached file or of a task run's output, the encoded state of such an
     output, the paths of a pack's files, or None if this node does not serve it.
     """
-    kind, key = subject[:1], subject[1:]
+    kind = subject[:1]
+    key = subject[1:]
     if kind == _FILE:
         return _blob_of(home, replica, WorknodeId(key))
     if kind == _PACK and len(key) % PREFIX_BYTES == 0:
-        index, rest = index_of(replica.store), b"\xff" * (WORKNODE_BYTES - PREFIX_BYTES)
+        index = index_of(replica.store)
+        rest = b"\xff" * (WORKNODE_BYTES - PREFIX_BYTES)
         prefixes = (key[at : at + PREFIX_BYTES] for at in range(0, len(key), PREFIX_BYTES))
         matches = (index.between(prefix, prefix + rest) for prefix in prefixes)
         return [_blob_of(home, replica, ids[0]) if ids else None for ids in matches]

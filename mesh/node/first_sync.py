@@ -71,7 +71,8 @@ def _awaits_contact(node: Node) -> bool:
 
 async def catch_up(node: Node, timeout_s: float) -> bool:
     """Wait up to *timeout_s* while the node `is_catching_up`, and return whether that has ended."""
-    contact, began_s = node.services.get(_FirstContact), trio.current_time()
+    contact = node.services.get(_FirstContact)
+    began_s = trio.current_time()
     if contact.began_s is None:
         contact.began_s = began_s
     return await _wait_while(is_catching_up, node, began_s + timeout_s)
@@ -101,7 +102,8 @@ async def _wait_while(condition: Callable[[Node], bool], node: Node, deadline_s:
 async def require_caught_up(node: Node, *, may_wait: bool = True) -> None:
     """Raise CatchingUp unless the node may hand out tasks, now or within `CALL_WAIT_S_MAX`."""
     if not await catch_up(node, CALL_WAIT_S_MAX if may_wait else 0):
-        missing, why = missing_entries(node), why_claims_wait(node)
+        missing = missing_entries(node)
+        why = why_claims_wait(node)
         attempt = node.prunings.attempt() if node.prunings.holds_claims() else None
         remedy = attempt.error.hint if attempt and attempt.error else None
         raise CatchingUp(

@@ -65,7 +65,8 @@ async def issue_ticket(
 
     Each has its own key, because two nodes that signed with the same key would fork its log.
     """
-    seed, perms = os.urandom(SEED_BYTES), delegable(node, terms.perms, terms.scopes)
+    seed = os.urandom(SEED_BYTES)
+    perms = delegable(node, terms.perms, terms.scopes)
     key = SeedSigner(seed).public
     grant = await node.issue_grant(
         reusable_audience(key) if is_reusable else key,
@@ -150,7 +151,9 @@ class Admitter:
         return {record.act.id: record for record in map(Reusable.of, held) if record}
 
     async def _exchange(self, record: Reusable | None) -> tuple[Exchanged, str]:
-        node, replica, now = self.node, self.node.replica, self.node.now()
+        node = self.node
+        replica = self.node.replica
+        now = self.node.now()
         if record is None or not record.act.is_settled:
             return Exchanged.UNABLE, "it has not received the ticket's record"
         fields = (("id", record.act.id.hex()[:8]),)

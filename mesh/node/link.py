@@ -321,7 +321,8 @@ class Link:
     async def _write(self) -> None:
         while True:
             self._wake = trio.Event()
-            output, self._unsent = self._unsent or self._fill(), b""
+            output = self._unsent or self._fill()
+            self._unsent = b""
             if output:
                 self._is_writing = True
                 await self._write_all(output)
@@ -374,7 +375,8 @@ class Link:
             await self._put(OutboxDrained(self.number))
 
     def _request_ping(self, now_s: float) -> None:
-        self._pinged_s, self._ping_wanted = now_s, True
+        self._pinged_s = now_s
+        self._ping_wanted = True
 
     def check_liveness(self, now_s: float) -> float:
         """

@@ -266,7 +266,8 @@ class Links:
                 opened = await self._try_dial(address, node, self.routes)
             except DIAL_ERRORS as error:
                 reason = str(error) or type(error).__name__
-                is_other, is_own = isinstance(error, OtherNode), isinstance(error, OwnNode)
+                is_other = isinstance(error, OtherNode)
+                is_own = isinstance(error, OwnNode)
                 is_absent = isinstance(error, DialError) and error.is_absent
                 await self.put(DialFailed(address, reason, is_other, is_own, is_absent))
                 return

@@ -152,7 +152,8 @@ class Node:
             self._tasks = Backlog(store, self.now().wall_ms, Enforcement(self.replica))
             if earlier is not None:
                 # Claims that are under way outlast the state on which they began.
-                self._tasks.promised, self._tasks.claiming = earlier.promised, earlier.claiming
+                self._tasks.promised = earlier.promised
+                self._tasks.claiming = earlier.claiming
         return self._tasks
 
     @property
@@ -182,7 +183,8 @@ class Node:
 
     def status(self) -> dict[str, object]:
         """Return the node's status report: its peers, sync state, addresses and queue lengths."""
-        parts, failure = self._parts, self.failure
+        parts = self._parts
+        failure = self.failure
         heard_ms = {
             link: int(connection.received_s * 1000) for link, connection in parts.links.open.items()
         }
@@ -264,7 +266,8 @@ class Node:
 
     def peers_with_own_log(self) -> set[NodeKey]:
         """Return the connected peers that are known to store all entries of this node."""
-        engine, ledger = self._parts.driver.engine, self.replica.entry_store.ledger
+        engine = self._parts.driver.engine
+        ledger = self.replica.entry_store.ledger
         lanes = (ledger.lane(self.node_key, number) for number in (LANE_AUTHORITY, LANE_DATA))
         authority_hlc, data_hlc = (lane.facts(len(lane))[0] if lane else 0 for lane in lanes)
         # Digests rarely match in a busy mesh, but confirmations cover only the data lane.
@@ -291,7 +294,8 @@ class Node:
 
     def expects_peer(self) -> bool:
         """Whether a peer may be about to connect: there is one, and the search has not failed."""
-        parts, now_ms = self._parts, self.now().mono_ms
+        parts = self._parts
+        now_ms = self.now().mono_ms
         if parts.links.is_offline or len(self.replica.entry_store.ledger.members()) <= 1:
             return False
         views = self.known_peers()
@@ -449,7 +453,8 @@ class Node:
         relays: Sequence[str] | None = None,
     ) -> None:
         """Replace the settings that are given, as if the node had started with them."""
-        parts, before = self._parts, self.advertised
+        parts = self._parts
+        before = self.advertised
         await parts.tunnels.change(relays=relays, peers=peers)
         if advertise is not None:
             parts.advertise = advertise
@@ -486,7 +491,8 @@ async def open_node(
     However the block ends, buffered writes are appended (within `SEAL_S_MAX`) and peers notified.
     """
     self_test()
-    region_label, beat_ms = region_name(region), _beat_ms(beat_s)
+    region_label = region_name(region)
+    beat_ms = _beat_ms(beat_s)
     failure: Exception | None = None
     with ExitStack() as stack:
         opened_home, store, log = _open_home(Path(home), stack)

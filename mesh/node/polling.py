@@ -32,13 +32,15 @@ async def poll(
     once while it repeats, by *report* or as a warning about the service *name*; the next pass tries
     again. Any other error ends the loop.
     """
-    pause_s, last_error = None, ""
+    pause_s = None
+    last_error = ""
     if not starts_now:
         await trio.sleep(period_s)
     while True:
         change = node.next_change
         try:
-            pause_s, last_error = await step(), ""
+            pause_s = await step()
+            last_error = ""
             if pause_s is None and quiet_s:
                 with trio.move_on_after(quiet_s):
                     await change.wait()

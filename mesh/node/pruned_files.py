@@ -73,7 +73,8 @@ class PrunedFiles:
 
     async def erase(self, rewrite: Rewrite) -> None:
         """Delete the stored files that contain redacted text, and overwrite it in all output."""
-        eraser, searched = Eraser(rewrite.secrets()), dict[bytes, bool]()
+        eraser = Eraser(rewrite.secrets())
+        searched = dict[bytes, bool]()
         await self._search(eraser, searched)
         async with self.lock:
             await self._search(eraser, searched)
@@ -105,7 +106,8 @@ class PrunedFiles:
 
     async def delete_unused(self) -> bool:
         """Delete the files of pruned items, once for each pruning. False if it is too early."""
-        order, marker = self.driver.engine.machines.prunings.own, self.home / MARKER
+        order = self.driver.engine.machines.prunings.own
+        marker = self.home / MARKER
         if order is None or (marker.exists() and marker.read_bytes() == order.digest):
             return True
         # A late file has no record until the stub of its task is written.
@@ -125,7 +127,8 @@ class PrunedFiles:
         if not unused:
             return
         await self.driver.readers.settled()
-        entry_store, read = self._replica.entry_store, self._replica.table.last
+        entry_store = self._replica.entry_store
+        read = self._replica.table.last
         items = entry_store.store.in_page_order(entry_store.store.origins)
         work = partial(in_slices, self.driver, entry_store=entry_store)
         await work(self._discard_used(unused, items))
@@ -165,7 +168,8 @@ def _tainted(
     rewrite: Rewrite, digests: Collection[bytes], eraser: Eraser
 ) -> Generator[None, None, list[WorknodeId]]:
     """Return the kept files that have one of *digests*, or are read from a result with a secret."""
-    store, found = rewrite.old.store, []
+    store = rewrite.old.store
+    found = []
     for item in store.in_page_order(rewrite.new.store.origins):
         yield
         if (record := file_record(store, item)) is None or record.is_deleted:

@@ -163,7 +163,8 @@ class Pruner:
     async def _swap_when_unused(self, rewrite: Rewrite, target: SqliteStore) -> float:
         """Swap *target* in once nothing else has the database open. Return the stall in seconds."""
         give_up_s = trio.current_time() + IN_USE_S_MAX
-        finish, swap = partial(self._finish, rewrite, target), partial(self._swap, rewrite, target)
+        finish = partial(self._finish, rewrite, target)
+        swap = partial(self._swap, rewrite, target)
         while True:
             await self._build(rewrite, rewrite.prepare_to_finish())
             reach("pruning_built")

@@ -41,7 +41,8 @@ class Readers:
             is_answered: Requests have just been answered, so yield even if no reader is waiting
                 yet: their callers will read the result.
         """
-        self._is_closed, self._refusal = False, None
+        self._is_closed = False
+        self._refusal = None
         if self._waiters or is_answered:
             self._waiters.unpark_all()
             for _ in range(_ROUNDS):

@@ -239,7 +239,8 @@ def _put_in_place(staging: Home, home: Home) -> None:
     for name in (DATABASE, *SETTINGS):
         if (staging.path / name).exists():
             (staging.path / name).replace(home.path / name)
-    staged, store = BlobStore.of(staging.path), BlobStore.of(home.path)
+    staged = BlobStore.of(staging.path)
+    store = BlobStore.of(home.path)
     for digest in staged.scan():
         store.partial_folder()
         store.install(staged.path(digest), digest)

@@ -110,7 +110,8 @@ class Tunnels:
 
     async def find_members(self) -> None:
         """Have the engine dial the ticket's addresses, and where members may be on the relays."""
-        engine, routes = self.driver.engine, self.links.routes
+        engine = self.driver.engine
+        routes = self.links.routes
         peers = [peer for peer in engine.membership.peers_view() if peer.node]
         addresses = routes.ticket if peers else routes.first_addresses()
         found = [Found(address, "ticket") for address in addresses]
@@ -122,7 +123,8 @@ class Tunnels:
             await self.links.put(item)
 
     def _attach(self) -> None:
-        links, routes = self.links, self.links.routes
+        links = self.links
+        routes = self.links.routes
         for login in routes.logins:
             login.on_change = partial(self._login_changed, login)
         for login in routes.relays:

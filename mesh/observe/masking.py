@@ -120,7 +120,8 @@ class Masker:
         self._formats = _FORMATS if for_data else (*_FORMATS, *_TICKET_FORMATS)
 
     def mask(self, text: str) -> str:
-        parts, position = [], 0
+        parts = []
+        position = 0
         for start, end in self.spans(text):
             parts += [text[position:start], HIDDEN]
             position = end
@@ -141,7 +142,8 @@ class Masker:
 
         # A colour code may part a secret from the word before it, or stand in its middle.
         matches = list(find(_COLOUR.sub(lambda code: "\0" * len(code[0]), text)))
-        places, removed = [], [0]
+        places = []
+        removed = [0]
         for code in _COLOUR.finditer(text):
             places.append(code.start() - removed[-1])
             removed.append(removed[-1] + len(code[0]))

@@ -60,7 +60,8 @@ def inspect_process(pid: int) -> ProcessInfo | None:
     """Return information about the OS process with this PID, or None if there is none."""
     if not _has_proc():
         return _inspect_by_psutil(pid) if _psutil() else _inspect_by_ps(pid)
-    fields, arguments = _stat(pid), _read(pid, "cmdline")
+    fields = _stat(pid)
+    arguments = _read(pid, "cmdline")
     if not fields or arguments is None:
         return None
     command = arguments.decode(errors="replace")
@@ -130,7 +131,9 @@ def usage(leader: int) -> Usage | None:
     """
     if not _has_proc():
         return _usage_by_psutil(leader) if _psutil() else None
-    memory = ticks = count = 0
+    memory = 0
+    ticks = 0
+    count = 0
     for pid in _pids():
         fields = _stat(pid)
         if fields and leader in {int(fields[3]), pid}:
@@ -257,7 +260,10 @@ def _rows_by_psutil() -> Iterator[tuple[int, int, str]]:
 
 
 def _usage_by_psutil(leader: int) -> Usage:
-    psutil, memory, cpu_s, count = _psutil(), 0, 0.0, 0
+    psutil = _psutil()
+    memory = 0
+    cpu_s = 0.0
+    count = 0
     for entry in process_table():
         if leader in {entry.session, entry.pid}:
             with suppress(psutil.Error):

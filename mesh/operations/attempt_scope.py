@@ -82,7 +82,8 @@ def attempt_token(replica: Replica, request: object) -> AttemptToken:
     names = ("session", "process", "node")
     if not isinstance(request, dict) or not all(isinstance(request.get(n), str) for n in names):
         raise UsageError("confine needs session, process and node", hint="pass each as text")
-    store, item = replica.store, resolve(replica, request["node"])
+    store = replica.store
+    item = resolve(replica, request["node"])
     lineage = (item, *ancestors_of(store, item))
     project = next((other for other in lineage if kind_of(store, other) == "project"), store.root)
     task = item if kind_of(store, item) in CLAIMABLE else None
@@ -136,7 +137,8 @@ def has_own_default(store: Store, token: Token, operation: Operation) -> bool:
 
 def check_writes(context: Context, token: AttemptToken, writes: Sequence[Write]) -> None:
     """Raise Denied unless a confined command may make these writes."""
-    store, operation = context.node.replica.store, context.operation
+    store = context.node.replica.store
+    operation = context.operation
     author = context.node.node_key
     proposing = proposing_writes(store, author, token.task, writes) if token.task else []
     for write in (write for write in writes if write not in proposing):

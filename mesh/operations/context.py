@@ -117,7 +117,8 @@ class Context:
 
     def views(self) -> Views:
         """Return a builder of items' JSON views. It goes stale across an await."""
-        node, now_ms = self.node, self.node.now().wall_ms
+        node = self.node
+        now_ms = self.node.now().wall_ms
         return Views(
             node.replica,
             label=self.labels(),

@@ -52,7 +52,8 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
         MeshError: The operation failed. After a UsageError, nothing was done.
     """
     arguments = scoped_arguments(context, operation, check(operation.arguments, args))
-    node, emit = context.node, context.emit
+    node = context.node
+    emit = context.emit
     context = evolve(
         context,
         emit=lambda item: emit(redacted(node.replica, item)),

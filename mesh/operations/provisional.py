@@ -62,7 +62,8 @@ async def exactly(
         CatchingUp: The missing work takes too long. It continues in the background.
         NotHereYet: *compute* reads the log, and a new member does not receive that in time.
     """
-    deadline_s, warnings = trio.current_time() + WAIT_S_MAX, len(context.warnings)
+    deadline_s = trio.current_time() + WAIT_S_MAX
+    warnings = len(context.warnings)
     while True:
         may_lack_log = context.node.replica.entry_store.is_behind
         with readings() as missing:

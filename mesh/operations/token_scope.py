@@ -69,7 +69,8 @@ def scoped_arguments(
 
 def require_valid_token(context: Context) -> None:
     """Raise Denied if the caller's API token has expired, or the token or its agent is revoked."""
-    node, token = context.node, context.token
+    node = context.node
+    token = context.token
     if token is None or isinstance(token, AttemptToken):
         return
     if not tokens_of(node).is_valid(token, node.now().wall_ms):
@@ -144,7 +145,8 @@ def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
 
 def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
     """Return the parent that an archived item had before it was archived."""
-    record, origin = store.worknodes.get(worknode_id), store.origins.get(worknode_id)
+    record = store.worknodes.get(worknode_id)
+    origin = store.origins.get(worknode_id)
     moves = [move for move in record.moves.values() if move.parent != TRASH] if record else []
     if moves:
         return max(moves, key=lambda move: move.key).parent
@@ -153,7 +155,8 @@ def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | N
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """Refuse writes that change or link to items outside the subtree of the caller's API token."""
-    token, store = context.token, context.node.replica.store
+    token = context.token
+    store = context.node.replica.store
     if isinstance(token, AttemptToken):
         check_writes(context, token, writes)
         # That has checked where items are created, which may be outside what the token can read.

@@ -146,7 +146,8 @@ class Tokens:
                 self._by_digest = {token.digest: token for token in tokens}
                 self._version = version
         except FileNotFoundError:
-            self._by_digest, self._version = {}, ()
+            self._by_digest = {}
+            self._version = ()
         except (OSError, ValueError, TypeError) as error:
             raise StorageError(
                 f"{self._path} cannot be read: {error}",

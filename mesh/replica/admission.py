@@ -163,7 +163,8 @@ class Admission:
 
         Its position goes into `outcome.mismatches`, so that the node searches for it with the peer.
         """
-        key, before = (signed.header.author, signed.header.lane), signed.header.seq - 1
+        key = (signed.header.author, signed.header.lane)
+        before = signed.header.seq - 1
         lane = self.entry_store.ledger.lane(*key)
         if lane is None or lane.lacks(before) or lane.holds(before, signed.header.prev):
             return

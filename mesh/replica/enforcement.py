@@ -77,7 +77,8 @@ class Enforcement:
         return applies is not False
 
     def _matches(self, gate: Gate, task_id: WorknodeId, hlc: int) -> bool:
-        condition, replica = gate.rules.get("where"), self.replica
+        condition = gate.rules.get("where")
+        replica = self.replica
         if not condition:
             return True
         registry = KindRegistry.from_store(replica.store)
@@ -94,7 +95,8 @@ class Enforcement:
 
     def _written_after(self, task_id: WorknodeId, hlc: int) -> set[str]:
         """Return the fields written after *hlc*, from the log, since sets forget removals."""
-        entry_store, names = self.replica.entry_store, set[str]()
+        entry_store = self.replica.entry_store
+        names = set[str]()
         for n in entry_store.touching(task_id):
             data = (
                 entry_store.data_at(n)

@@ -162,7 +162,8 @@ class Inquiries:
         return self._pass_back(message)
 
     def _on_inquiry(self, link: int, inquiry: Inquiry, now: Now) -> list[Effect]:
-        known, own = self._paths.get(inquiry.author), self.replica.author
+        known = self._paths.get(inquiry.author)
+        own = self.replica.author
         if inquiry.number > now.wall_ms + SKEW_MS_MAX:
             return []
         if known is not None:

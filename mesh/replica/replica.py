@@ -149,7 +149,8 @@ class Replica:
 
         `entry_store` and `store` become new objects, and all local numbers and dots change.
         """
-        old, verifier = self.entry_store, self.admission.verifier
+        old = self.entry_store
+        verifier = self.admission.verifier
         new = load_entry_store(
             old.reader,
             mesh_id=self.mesh_id,
@@ -293,7 +294,8 @@ class Replica:
         try:
             outcome = self.admission.receive(batch, wall_ms=now.wall_ms)
         except BadEntry as error:
-            outcome, offence = error.outcome, error.message
+            outcome = error.outcome
+            offence = error.message
         return outcome, self._after_admission(outcome, now), offence
 
     def receive_proof(
@@ -400,7 +402,8 @@ class Replica:
 
     def events(self) -> list[Effect]:
         """Number the pending change events, and return effects that store and then publish them."""
-        drafts, parked = self.entry_store.fold.drafts, self.entry_store.note_parked()
+        drafts = self.entry_store.fold.drafts
+        parked = self.entry_store.note_parked()
         if not drafts:
             return [Persist(tuple(parked))] if parked else []
         cursors = range(self.next_cursor, self.next_cursor + len(drafts))
@@ -412,10 +415,8 @@ class Replica:
     @property
     def wake_mono_ms(self) -> int | None:
         """When a parked entry, reissue step or displacement check is due, in monotonic ms."""
-        wake, dues = (
-            self.entry_store.next_wake_ms(),
-            [self.reissue.due_ms, self.entry_store.displacement_due_ms],
-        )
+        wake = self.entry_store.next_wake_ms()
+        dues = [self.reissue.due_ms, self.entry_store.displacement_due_ms]
         if wake is not None:
             dues.append(wake - self.clock_offset_ms)
         return min([due for due in dues if due is not None], default=None)
@@ -465,7 +466,8 @@ class Replica:
         recovery = self.recovery
         if not (recovery.is_active or recovery.unsaved or self.startup_rows.unsaved):
             return []
-        records, recovery.unsaved = recovery.unsaved + self.startup_rows.unsaved, []
+        records = recovery.unsaved + self.startup_rows.unsaved
+        recovery.unsaved = []
         self.startup_rows.unsaved = []
         effects: list[Effect] = [Persist(tuple(records))] if records else []
         if not recovery.is_active or self.writer.blocked == DIVERGED_STORED:
@@ -555,7 +557,8 @@ def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
 
 
 def _release(writer: Writer, node: WorknodeId, claim: Step, now: Now) -> list[Effect]:
-    store, session = writer.entry_store.store, claim.session
+    store = writer.entry_store.store
+    session = claim.session
     draft = Op(OP_RELEASE, 0, node, (), Release(((0, 0),)))
     try:
         authority = writer.session_grants.covering(

@@ -10,7 +10,8 @@ from mesh.replica.state.authorize import VALID, authorize_op
 
 def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:
     """Whether *op* would be valid if the default session of *author* wrote it."""
-    origins, ledger = replica.store.authorization_origins(), replica.entry_store.ledger
+    origins = replica.store.authorization_origins()
+    ledger = replica.entry_store.ledger
     # The founder has no grant.
     root = ledger.authority(b"", author) if ledger.is_current_root(author) else None
     authorities = [root, *(granted for _, granted in ledger.grants_to(author))]

@@ -66,7 +66,8 @@ class Serving:
         """Return the lengths of an author's two lanes, including entries beyond the frontier."""
         # Called for every input, so the loop is unrolled.
         ledger = self.entry_store.ledger
-        authority, data = ledger.lane(author, LANE_AUTHORITY), ledger.lane(author, LANE_DATA)
+        authority = ledger.lane(author, LANE_AUTHORITY)
+        data = ledger.lane(author, LANE_DATA)
         return (
             authority.height if authority is not None else 0,
             data.height if data is not None else 0,

@@ -92,7 +92,8 @@ def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeK
 
     Ephemeral and forgotten members are left out too, except this node and those in *listed*.
     """
-    marks, entry_store = forgotten(replica), replica.entry_store
+    marks = forgotten(replica)
+    entry_store = replica.entry_store
     members = {key for key in permanent_members(entry_store) if key not in marks}
     members.update(filter(entry_store.ledger.is_member, (replica.author, *listed)))
     return sorted(key for key in members if not has_left(replica.store, key))

@@ -178,7 +178,8 @@ class Attempt:
             case Tick():
                 self._check_deadlines(now_s)
             case Exited(report, by_signal):
-                self._exit, self._was_signalled = report, by_signal
+                self._exit = report
+                self._was_signalled = by_signal
             case _:
                 self._cooperate(event)
 

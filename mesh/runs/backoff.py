@@ -39,4 +39,6 @@ class Backoff:
 
     def reset(self) -> None:
         """End the pause, and let the next one be as short as the first."""
-        self.tries, self.pause_s, self.due_s = 0, 0.0, -math.inf
+        self.tries = 0
+        self.pause_s = 0.0
+        self.due_s = -math.inf

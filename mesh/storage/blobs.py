@@ -191,7 +191,8 @@ class BlobStore:
             if is_growing(source):
                 return None
             with temporary.open("rb") as file:
-                digest, size = hashlib.file_digest(file, "sha256").digest(), file.tell()
+                digest = hashlib.file_digest(file, "sha256").digest()
+                size = file.tell()
                 os.fsync(file.fileno())
             temporary.replace(self.path(digest))
         return digest, size

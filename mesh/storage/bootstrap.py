@@ -136,7 +136,9 @@ def import_all(
         ValueError: The chunks are malformed or out of order.
     """
     delete_log(connection)
-    execute, last, covered = connection.execute, 0, -1
+    execute = connection.execute
+    last = 0
+    covered = -1
     keys: dict[bytes, int] = {}
     for kind, *fields in pieces:
         if covered >= 0:
@@ -185,7 +187,8 @@ def import_state(
         ValueError: The chunks are malformed or out of order.
     """
     delete_log(connection)
-    last, covered = 0, -1
+    last = 0
+    covered = -1
     for kind, *fields, data in pieces:
         if covered >= 0:
             raise ValueError("the peer sent unexpected data after the snapshot")

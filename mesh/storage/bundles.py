@@ -97,7 +97,8 @@ class Bundle:
             ValueError: The data is not a valid bundle.
         """
         at = count * _SIGNATURE_BYTES
-        self._signatures, self._entries = data[:at], list[Entry]()
+        self._signatures = data[:at]
+        self._entries = list[Entry]()
         try:
             opener = zlib.decompressobj()
             plain = opener.decompress(data[at:], _SIZE_MAX)

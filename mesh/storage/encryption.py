@@ -26,7 +26,8 @@ from mesh.storage.keyfile import sync_folder
 
 _ATTRIBUTE: Final = "user.worknode-mesh.key"
 #: Constants of renameat2(2).
-_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
+_AT_FDCWD = -100
+_RENAME_EXCHANGE = 2
 
 
 def staging_folder(home: Home) -> Path:

@@ -105,9 +105,13 @@ class MemoryStore:
 
     def replace_log_with(self, other: MemoryStore) -> None:
         """Take the log of a pruned store and what derives from it, but keep the local data."""
-        self._entries, self._numbers = other._entries, other._numbers
-        self._touching, self._proofs, self._pruning = other._touching, other._proofs, other._pruning
-        self._snapshot, self._table_pages = other._snapshot, other._table_pages
+        self._entries = other._entries
+        self._numbers = other._numbers
+        self._touching = other._touching
+        self._proofs = other._proofs
+        self._pruning = other._pruning
+        self._snapshot = other._snapshot
+        self._table_pages = other._table_pages
 
     # ---- writing
 

@@ -29,7 +29,8 @@ EventRow = tuple[int, int, bytes]
 
 def _runs(column: Iterable[Value]) -> Value:
     # Compare by identity: True == 1 in Python, and an entry's events share the same objects.
-    values, counts = [], []
+    values = []
+    counts = []
     for _, run in groupby(column, key=id):
         items = list(run)
         values.append(items[0])

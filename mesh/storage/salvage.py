@@ -198,7 +198,8 @@ def _read_pruning(connection: sqlite3.Connection, salvaged: Salvage, *, is_whole
 
 def _looks_pruned(salvaged: Salvage, *, is_whole: bool) -> bool:
     """Whether the log has a blanked entry, or a gap that damage does not explain."""
-    entries, mesh_id = salvaged.entries, salvaged.mesh_id() or b""
+    entries = salvaged.entries
+    mesh_id = salvaged.mesh_id() or b""
     if any(entry.is_blanked for entry in entries):
         return True
     ids = {entry.id for entry in entries}

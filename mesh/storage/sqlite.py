@@ -107,7 +107,8 @@ class SqliteStore:
             StorageError: Disk I/O failed. Nothing is applied, and the store stays usable.
         """
         with self._lock:
-            committing, began_s = False, perf_counter()
+            committing = False
+            began_s = perf_counter()
             try:
                 self._writer.execute("BEGIN IMMEDIATE")
                 Transaction(self._writer, self._keys).write(records)

@@ -104,7 +104,8 @@ class Transaction:
         if not self._entries:
             return
         self._insert("log", self._entries)
-        keys, touched = self._keys_of(self._touched), self._touched.items()
+        keys = self._keys_of(self._touched)
+        touched = self._touched.items()
         self._insert("touch", [(keys[node], ns[0], pack_numbers(ns)) for node, ns in touched])
         self._pack_old()
 
@@ -176,7 +177,9 @@ class Transaction:
     def _write_backfill(self, record: PutLent | PutTouches) -> None:
         execute = self._connection.execute
         if isinstance(record, PutLent):
-            first, last, data = record.first, record.last, record.data
+            first = record.first
+            last = record.last
+            data = record.data
             execute("DELETE FROM log WHERE n BETWEEN ? AND ?", (first, last))
             row = (first, b"", 0, last, bundle_checksum(first, data), b"", b"", data)
             execute("INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row)
@@ -224,7 +227,8 @@ class Transaction:
     def _write_events(self) -> None:
         if not (events := self._events):
             return
-        before, cursors = self._number(LAST_CURSOR), [event.cursor for event in events]
+        before = self._number(LAST_CURSOR)
+        cursors = [event.cursor for event in events]
         last = before + len(events)
         assert cursors == list(range(before + 1, last + 1)), f"cursors {cursors} after {before}"
         insert = "INSERT INTO events VALUES (?, ?, ?)"

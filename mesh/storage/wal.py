@@ -197,7 +197,9 @@ class _Log:
             end, commits = self._after_break(count, seen)
             if commits < commits_min:
                 break
-            count, seen, commits_min = end, self._stored(end - 1), 2
+            count = end
+            seen = self._stored(end - 1)
+            commits_min = 2
         return count
 
     def healed(self) -> bytes:

@@ -135,7 +135,8 @@ class Confirmations:
 
     def confirm(self, item: Confirm, now: Now) -> list[Effect]:
         """Reply once the peers have seen this node's writes so far, or after a timeout."""
-        seq, beats = self._seq(self.beats.signer.public), self.beats
+        seq = self._seq(self.beats.signer.public)
+        beats = self.beats
         others = {*beats.links.values(), *beats.alive(now)} if beats.links else set()
         unasked = others - {state.peer for state in self._links.values()}
         if self._requested_ms is None or now.mono_ms - self._requested_ms >= QUIET_MS:
@@ -170,7 +171,8 @@ class Confirmations:
         if state is None:
             return []
         if isinstance(message, Written):
-            state.peer_requests[1:], state.is_rival = [message.seq], True
+            state.peer_requests[1:] = [message.seq]
+            state.is_rival = True
         else:
             state.responses[1:], state.stored = [message], message.seq
         return self.tick(now)

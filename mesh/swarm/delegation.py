@@ -135,7 +135,8 @@ class Permissions:
 
     def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> HelperGrant | None:
         """Return the grant that *delegator* could issue now; None if not allowed or not yet due."""
-        opt_in, own_grant = self.opt_in(swarm), self.own_grant(helper)
+        opt_in = self.opt_in(swarm)
+        own_grant = self.own_grant(helper)
         if opt_in is None or own_grant is None or self._is_barred(helper, swarm, opt_in.hlc):
             return None
         perms = HELPER_PERMS & own_grant.perms
@@ -184,8 +185,10 @@ class Delegation:
         self, ledger: Ledger, beats: Beats, now: Now
     ) -> list[HelperGrant | HelperRevocation]:
         """Return the grants to issue or revoke now. Any not carried out are returned again."""
-        permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
-        alive, swarms = beats.alive(now), self._swarms()
+        permissions = Permissions(self.backlog.store, ledger, now.wall_ms)
+        own = beats.signer.public
+        alive = beats.alive(now)
+        swarms = self._swarms()
         due: list[HelperGrant | HelperRevocation] = []
         waiting, self._since_ms = self._since_ms, {}
         for helper in sorted(alive):
@@ -206,7 +209,8 @@ class Delegation:
 
     def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
         """Return the swarms with ready tasks that a live peer should soon let this node help."""
-        permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
+        permissions = Permissions(self.backlog.store, ledger, now.wall_ms)
+        own = beats.signer.public
         return [
             swarm
             for swarm in self._swarms()
@@ -221,7 +225,8 @@ class Delegation:
 
         Cost: O(items changed since the last call).
         """
-        backlog, store = self.backlog, self.backlog.store
+        backlog = self.backlog
+        store = self.backlog.store
         if self._changed is None:
             self._changed = store.follow_rarely()
             self._changed.update(store.unfinished())
@@ -249,7 +254,8 @@ class Delegation:
         return self._any_within(swarm, self.backlog.claims.tasks((helper,)))
 
     def _any_within(self, swarm: WorknodeId, tasks: Iterator[WorknodeId]) -> bool:
-        origins, scope = self.backlog.store.authorization_origins(), frozenset((swarm,))
+        origins = self.backlog.store.authorization_origins()
+        scope = frozenset((swarm,))
         return any(origins.missing_ancestor(task, scope)[0] for task in tasks)
 
     def _withdrawals(

@@ -294,7 +294,8 @@ class Beats:
         if not self._is_signed(message):
             raise ProtocolViolation("the peer sent a heartbeat with an invalid signature")
         known = self._mark_alive(author, now, ago_ms=-ahead_ms)
-        known.beat, known.beat_heard_ms = message, now.mono_ms
+        known.beat = message
+        known.beat_heard_ms = now.mono_ms
         known.data, known.delay_ms = self.encode(message), abs(ahead_ms)
         self.relays.on_first_arrival(link, author)
         skipped = {link, *(n for n, key in self.links.items() if key == author)}
@@ -315,7 +316,8 @@ class Beats:
             header = entry.header
             if header.lane != LANE_DATA or header.author == self.signer.public:
                 continue
-            known, written_ms = self.heard.get(header.author, _NEVER), milliseconds(header.hlc)
+            known = self.heard.get(header.author, _NEVER)
+            written_ms = milliseconds(header.hlc)
             if known.beat is None or written_ms > known.beat.wall_ms:
                 known = self._mark_alive(header.author, now, now.wall_ms - written_ms)
             known.entry_heard_ms, known.delay_ms = now.mono_ms, abs(now.wall_ms - written_ms)
@@ -377,7 +379,8 @@ class Beats:
         return self._announce(now)
 
     def _announce(self, now: Now) -> list[Effect]:
-        self.own_beat, self.sent_ms = self._beat(now), now.mono_ms
+        self.own_beat = self._beat(now)
+        self.sent_ms = now.mono_ms
         self.has_agent_stopped = False
         return [*self._relay(now), *self._send(self.encode(self.own_beat), self.signer.public)]
 

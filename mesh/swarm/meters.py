@@ -78,7 +78,8 @@ class Meters:
     message_types: tuple[type, ...] = (Totals,)
 
     def set_own(self, item: Metered, now: Now) -> list[Effect]:
-        self.own, self._has_news = item.runs, True
+        self.own = item.runs
+        self._has_news = True
         return self.tick(now)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - protocol
@@ -99,7 +100,8 @@ class Meters:
     def tick(self, now: Now) -> list[Effect]:
         if (due_ms := self.deadline) is None or now.mono_ms < due_ms:
             return []
-        self._has_news, self._sent_ms = False, now.mono_ms
+        self._has_news = False
+        self._sent_ms = now.mono_ms
         self._number = max(self._number + 1, now.wall_ms)
         totals = Totals(self.beats.signer.public, self._number, self.own[-TASKS_MAX:])
         signature = self.beats.signer.sign(totals.signed_bytes(self.beats.mesh_id))
@@ -107,7 +109,9 @@ class Meters:
 
     def handle(self, link: int, message: Totals, now: Now) -> list[Effect]:
         """Store and relay a member's new totals. Raises ProtocolViolation for a bad signature."""
-        author, beats, known = message.author, self.beats, self.heard.get(message.author)
+        author = message.author
+        beats = self.beats
+        known = self.heard.get(message.author)
         is_new = (known.number if known else -1) < message.number <= now.wall_ms + SKEW_MS_MAX
         if not is_new or author == beats.signer.public or not beats.is_member(author, now):
             return []
@@ -120,7 +124,8 @@ class Meters:
         return self._send(message, source=link)
 
     def _send(self, totals: Totals, *, source: int | None) -> list[Effect]:
-        data, spares = self.encode(totals), self.beats.relays.is_pruned
+        data = self.encode(totals)
+        spares = self.beats.relays.is_pruned
         return [
             Send(link, data)
             for link, peer in self._links.items()

@@ -100,7 +100,8 @@ class Offers:
 
     def _abandoned(self, in_regions: Callable[[WorknodeId], bool]) -> Iterator[WorknodeId]:
         """Yield the tasks with an unresponsive holder, unless a job here is taking them over."""
-        beats, backlog = self.beats, self.backlog
+        beats = self.beats
+        backlog = self.backlog
         # Reading a claim is costly, and after a start all nodes are missing. So skip the nodes on
         # which not even the shortest lease has expired, and read claims only as they are needed.
         gone = [
@@ -124,7 +125,8 @@ class Offers:
     def _offered(
         self, regions: Collection[str] | None, in_regions: Callable[[WorknodeId], bool]
     ) -> Iterator[WorknodeId]:
-        backlog, abandoned = self.backlog, self._abandoned(in_regions)
+        backlog = self.backlog
+        abandoned = self._abandoned(in_regions)
         free = backlog.ready(
             self.now.wall_ms,
             regions,
@@ -223,7 +225,9 @@ class Offers:
         return shares.next_tasks(reversed(equal), self.wanted)
 
     def _from_overloaded_region(self, waited_ms: int) -> Choice:
-        beats, backlog, now = self.beats, self.backlog, self.now
+        beats = self.beats
+        backlog = self.backlog
+        now = self.now
         for region in overloaded_regions(
             beats, backlog, now, distances=self.far, waited_ms=waited_ms
         ):

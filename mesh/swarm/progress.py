@@ -128,10 +128,12 @@ class Progress:
         """Send a report if one is due."""
         if (due_ms := self.deadline) is None or now.mono_ms < due_ms:
             return []
-        own, is_full = self.own.reported(), self._full_ms is None or self._full_ms <= now.mono_ms
+        own = self.own.reported()
+        is_full = self._full_ms is None or self._full_ms <= now.mono_ms
         since = 0 if is_full else self._sent_hlc
         items = tuple(islice(((t, *v) for t, v in own.items() if v[0] > since), TASKS_MAX))
-        self._sent_hlc, self._sent_ms = self.own.soft_hlc, now.mono_ms
+        self._sent_hlc = self.own.soft_hlc
+        self._sent_ms = now.mono_ms
         if is_full:
             self._full_ms = now.mono_ms + FULL_MS if own else None
         # From the clock, so that numbers also grow across a restart.
@@ -148,7 +150,8 @@ class Progress:
         Raises:
             ProtocolViolation: The report's signature is invalid.
         """
-        author, beats = message.author, self.beats
+        author = message.author
+        beats = self.beats
         is_new = self._numbers.get(author, -1) < message.number <= now.wall_ms + SKEW_MS_MAX
         if not is_new or author == beats.signer.public or not beats.is_member(author, now):
             return []

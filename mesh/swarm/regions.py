@@ -71,17 +71,22 @@ def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:
     ages: defaultdict[str, dict[NodeKey, float]] = defaultdict(dict)
     ages[beats.region][beats.signer.public] = 0.0
     for author in beats.heard:
-        beat, age_s = beats.last_beat(author), beats.last_heard_s(author, now)
+        beat = beats.last_beat(author)
+        age_s = beats.last_heard_s(author, now)
         if beat is not None and age_s is not None:
             ages[beat.region][author] = age_s
     return ages
 
 
 def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Region:
-    heard_s, nodes, busy, running = min(ages.values()), 0, 0, 0
+    heard_s = min(ages.values())
+    nodes = 0
+    busy = 0
+    running = 0
     idle = beats.idle if beats.signer.public in ages else 0
     for author, age_s in ages.items():
-        beat, claimed = beats.last_beat(author), backlog.claims.sessions(author)
+        beat = beats.last_beat(author)
+        claimed = backlog.claims.sessions(author)
         beat_ms = beats.beat_ms if beat is None else beat.beat_ms
         if age_s - heard_s > MISSED_MIN * beat_ms / 1000:
             continue
@@ -153,7 +158,8 @@ def task_to_help_with(
     hashing gives each competing node, including those in that location, a share of the tasks. A
     node takes its own share at once, and leaves the others time to take theirs. Cost: O(nodes).
     """
-    own, others = beats.signer.public, competitors(beats, backlog, now)
+    own = beats.signer.public
+    others = competitors(beats, backlog, now)
     # Few nodes rank ahead where this node's hash is low, so only those tasks need counting.
     shares = nsmallest(
         COUNTED_MAX, ((weight(own, task), task) for task in islice(last, CANDIDATES_MAX))

@@ -82,7 +82,8 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
     """Return the live peers that may be claiming tasks now, with their numbers of idle agents."""
     idle_by_node = {}
     for key in beats.alive(now):
-        beat, claimed_ms = beats.last_beat(key), backlog.claims.claimed_ms.get(key, -math.inf)
+        beat = beats.last_beat(key)
+        claimed_ms = backlog.claims.claimed_ms.get(key, -math.inf)
         if beat is not None and (beat.idle or now.wall_ms - claimed_ms < _ACTIVE_MS):
             idle_by_node[key] = beat.idle
     return idle_by_node

@@ -47,7 +47,8 @@ class Shares:
         Those come from the end, which their owner reaches last. The tasks for which this side is
         second in line come first, so that a third side takes others.
         """
-        others, has_own = [], False
+        others = []
+        has_own = False
         for place, task in enumerate(islice(tasks, self.searched_max)):
             own = min([weight(node, task) for node in self.present])
             if ahead := sum([weight(node, task) < own for node in self.absent]):

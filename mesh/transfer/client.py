@@ -190,7 +190,8 @@ class Client:
         return next((transfer for transfer in self.transfers if number in transfer.awaited), None)
 
     def _located(self, transfer: Transfer, offer: Chunk, now: Now) -> list[Effect]:
-        holder, spec = offer.route[-1], transfer.spec
+        holder = offer.route[-1]
+        spec = transfer.spec
         if offer.size is None or holder in transfer.corrupt:
             return []
         if isinstance(spec, FetchFile) and offer.size != spec.size:
@@ -200,7 +201,9 @@ class Client:
 
     def _restart(self, transfer: Transfer, now: Now) -> list[Effect]:
         """Restart a download whose hash was wrong, blaming a peer only if it sent every byte."""
-        suppliers, transfer.suppliers, transfer.offset = transfer.suppliers, set(), 0
+        suppliers = transfer.suppliers
+        transfer.suppliers = set()
+        transfer.offset = 0
         culprit = suppliers.pop() if len(suppliers) == 1 else None
         effects = [] if culprit is None else self._reject(transfer, culprit)
         transfer.mismatches += 1
@@ -230,7 +233,8 @@ class Client:
         if not any(map(self.neighbours.has, holders)):
             number = max(number, 1)
             effects += [effect for key in holders[:DIALS_MAX] for effect in self.dial(key, now)]
-        transfer.phase, transfer.round = Phase.LOCATING, number
+        transfer.phase = Phase.LOCATING
+        transfer.round = number
         transfer.asked_ms = now.mono_ms
         transfer.due_ms = now.mono_ms + SEARCH_ROUNDS[number][1]
         transfer.awaited.add(self.neighbours.next_number(now))

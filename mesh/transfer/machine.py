@@ -69,7 +69,8 @@ class FileTransfer:
 
     def handle(self, link: int, message: TransferMessage, now: Now) -> list[Effect]:
         """Handle a peer's message. Raises ProtocolViolation if its route does not fit the link."""
-        peer, own = self.neighbours.links.get(link), self.neighbours.own
+        peer = self.neighbours.links.get(link)
+        own = self.neighbours.own
         if peer is None:
             raise ProtocolViolation(
                 "a peer sent a file transfer message, but announced no file support"

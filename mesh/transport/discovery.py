@@ -74,7 +74,9 @@ QUESTIONS_MAX: Final = 32
 #: A check of the addresses that comes this late means that the machine has slept. A guess.
 ASLEEP_S_MIN: Final = 30.0
 #: DNS record types, and the class "Internet" (RFC 1035 and 2782).
-_PTR, _SRV, _IN = 12, 33, 1
+_PTR = 12
+_SRV = 33
+_IN = 1
 
 
 def mesh_tag(mesh_id: bytes) -> str:
@@ -176,7 +178,8 @@ def read(info: ServiceInfo, announcement: Announcement) -> tuple[Address, ...]:
 
 def read_request(info: ServiceInfo, mesh_id: bytes) -> Request | None:
     """Return the request to join in an mDNS record, if it is addressed to the network *mesh_id*."""
-    who, addresses = text_in(info, b"who"), addresses_in(info)
+    who = text_in(info, b"who")
+    addresses = addresses_in(info)
     if info.properties.get(b"wants") != mesh_tag(mesh_id).encode() or not who or not addresses:
         return None
     return Request(who, addresses[0])
@@ -288,7 +291,8 @@ class Discovery:
 
     async def _keep_asking(self, zeroconf: Zeroconf, mesh_id: bytes) -> None:
         """Ask for the missing members, with a backoff that restarts when another goes missing."""
-        pause_s, asked = ASK_S_MIN, set[str]()
+        pause_s = ASK_S_MIN
+        asked = set[str]()
         while True:
             await trio.sleep(pause_s)
             names = self._missing().names(mesh_id)
@@ -380,7 +384,8 @@ def open_on(interfaces: Sequence[str]) -> Zeroconf:
 
 def _open_families(interfaces: Sequence[str]) -> list[Zeroconf]:
     """Open zeroconf for each address family that works. Not every system has dual-stack sockets."""
-    opened, errors = [], []
+    opened = []
+    errors = []
     for hosts in by_family(interfaces):
         try:
             opened.append(open_on(hosts))

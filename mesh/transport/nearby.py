@@ -58,7 +58,8 @@ class Network:
         with self._lock:
             records = list(self._records.values())
         for info in records:
-            tag, name = text_in(info, b"mesh"), text_in(info, b"name")
+            tag = text_in(info, b"mesh")
+            name = text_in(info, b"name")
             if tag and name and addresses_in(info):
                 known = meshes.get(tag, Nearby(tag, name, 0))
                 meshes[tag] = Nearby(tag, known.name, known.members + 1)

@@ -59,7 +59,8 @@ class Proxy:
 
     async def _ask(self, stream: trio.abc.Stream, target: str) -> int:
         """Send CONNECT, and return the status of the response."""
-        http, headers = h11.Connection(h11.CLIENT), [("Host", target)]
+        http = h11.Connection(h11.CLIENT)
+        headers = [("Host", target)]
         if self.login:
             coded = base64.b64encode(self.login.encode(errors="surrogateescape")).decode()
             headers.append(("Proxy-Authorization", f"Basic {coded}"))
@@ -116,7 +117,8 @@ def proxy_for(target: Address, environment: Mapping[str, str] = os.environ) -> P
     # Not left to `urlsplit`, since people do not always escape their passwords.
     login, _, host = rest.rpartition("@")
     with suppress(ValueError, KeyError):
-        url, default_port = urlsplit(f"//{host}"), _SCHEME_PORTS[scheme.lower()]
+        url = urlsplit(f"//{host}")
+        default_port = _SCHEME_PORTS[scheme.lower()]
         if url.hostname:
             address = url.hostname, url.port or default_port
             return Proxy(address, scheme.lower() == "https", unquote(login))

@@ -78,7 +78,9 @@ class ShapedStream(trio.abc.Stream):
         outward: Callable[[], Shape],
         inward: Callable[[], Shape],
     ) -> None:
-        self._inner, self._out, self._in = inner, _Direction(outward), _Direction(inward)
+        self._inner = inner
+        self._out = _Direction(outward)
+        self._in = _Direction(inward)
         nursery.start_soon(self._write)
         nursery.start_soon(self._read)
 

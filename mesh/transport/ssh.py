@@ -145,7 +145,8 @@ class Login:
     async def _keep_logged_in(self) -> None:
         wait_s = 0.5
         while True:
-            began_s, is_refused = trio.current_time(), False
+            began_s = trio.current_time()
+            is_refused = False
             try:
                 await self._log_in()
             except DialError as error:
@@ -205,7 +206,8 @@ class Login:
                     raise _Refused(master.error)
                 raise DialError(master.error)
         finally:
-            self._master, self.port = None, None
+            self._master = None
+            self.port = None
             shutil.rmtree(self._folder, ignore_errors=True)
 
     async def _hold(self, master: Program) -> None:

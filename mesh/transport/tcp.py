@@ -78,7 +78,9 @@ class Obstacle(DialError):
         self, cause: str, remedy: str, *, needs_restart: bool = False, is_refusal: bool = False
     ) -> None:
         super().__init__(cause)
-        self.remedy, self.needs_restart, self.is_refusal = remedy, needs_restart, is_refusal
+        self.remedy = remedy
+        self.needs_restart = needs_restart
+        self.is_refusal = is_refusal
 
 
 def is_loopback(host: str) -> bool:

@@ -39,7 +39,8 @@ def activity_notes(
     replica: Readable, gone: AbstractSet[WorknodeId]
 ) -> Generator[None, None, dict[str, bytes]]:
     """Return the note for a pruning of the items *gone*."""
-    store, places = replica.store, {}
+    store = replica.store
+    places = {}
     for item in store.unfinished():
         trigger = None if item in gone else read_trigger(replica, item, is_any=True)
         if trigger is not None and trigger.type == "idle":

@@ -73,16 +73,20 @@ class Trigger:
 def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
     """Return the trigger *node*, or None. Paused and archived triggers need *is_any*."""
     store = replica.store
-    creation, origin = store.creation(node), store.origins.get(node)
+    creation = store.creation(node)
+    origin = store.origins.get(node)
     if creation is None or origin is None or creation[1].kind != KIND:
         return None
-    reader, values = read_fields(replica, node), settings_of(replica, node)
+    reader = read_fields(replica, node)
+    values = settings_of(replica, node)
     is_paused = values["status"] == "disabled"
     if not is_any and (is_paused or is_archived(store, node)):
         return None
     values["title"] = reader.register(NS_PLAIN, "title")
     text = {name: value if isinstance(value, str) else "" for name, value in values.items()}
-    action, span, program = to_json(values["action"]), values["span"], to_json(values[PROGRAM])
+    action = to_json(values["action"])
+    span = values["span"]
+    program = to_json(values[PROGRAM])
     stamps = [reader.stamp(ns, name) for ns, name in _defining_fields(replica, node)]
     return Trigger(
         node=node,

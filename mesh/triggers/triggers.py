@@ -160,7 +160,8 @@ class Triggers:
         watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
         for _ in range(min(len(self._candidates), EVALUATIONS_MAX)):
             node = self._candidates.pop()
-            ancestors, updated_ms = set(ancestors_of(self.store, node)), self._updated_ms(node)
+            ancestors = set(ancestors_of(self.store, node))
+            updated_ms = self._updated_ms(node)
             for trigger in watching:
                 is_old = trigger.type == "event" and updated_ms < trigger.since_ms
                 if is_old or trigger.place not in ancestors:
@@ -203,7 +204,8 @@ class Triggers:
 
     def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Action]:
         """Yield a firing's outstanding actions if it is this node's turn; otherwise reschedule."""
-        view, wall_ms = self._evaluator.view, self._evaluator.wall_ms
+        view = self._evaluator.view
+        wall_ms = self._evaluator.wall_ms
         missing = [
             effect
             for effect in effects(view.replica, trigger, cause)
@@ -264,7 +266,8 @@ class Triggers:
 
     def _worknode_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """Yield the reason, if any, why an event or deadline trigger fires for one item."""
-        subject, replica = item[1], self._evaluator.view.replica
+        subject = item[1]
+        replica = self._evaluator.view.replica
         if is_created_by(replica, subject, trigger.node) or is_archived(self.store, subject):
             return
         if is_stub(self.store, subject):

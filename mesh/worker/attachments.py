@@ -62,7 +62,8 @@ def input_file(task: Mapping[str, Any], folder: Path) -> str | None:
 
 def beyond_prompt(entries: Sequence[Entry]) -> list[Entry]:
     """Return the oldest of people's entries in a work log, for which a prompt has no room."""
-    said, room = [entry for entry in entries if not entry["is_agent"]], SAID_CHARACTERS_MAX
+    said = [entry for entry in entries if not entry["is_agent"]]
+    room = SAID_CHARACTERS_MAX
     while said and (room := room - len(said[-1]["text"]) - _LABEL_CHARACTERS) >= 0:
         said.pop()
     return said
@@ -75,7 +76,8 @@ def _name_of(file: Attachment) -> str:
 
 def _places(brief: Mapping[str, Any]) -> Iterator[tuple[Attachment, str | None]]:
     """Yield the listed files, each with the path of its copy, or None if it is too large."""
-    room, taken = COPIED_BYTES_MAX, set()
+    room = COPIED_BYTES_MAX
+    taken = set()
     for file in brief.get("attachments", ())[:LISTED_MAX]:
         folders = [file["on"]] * bool(file["on"]) + ["from-agents"] * file["is_from_agent"]
         path = "/".join([*folders, name := _name_of(file)])

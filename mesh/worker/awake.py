@@ -84,7 +84,8 @@ class Inhibitor:
 @contextmanager
 def kept_awake(has_work: Callable[[], bool], note: Callable[[str], None]) -> Iterator[None]:
     """Keep the machine awake whenever *has_work* says so, which is called from another thread."""
-    inhibitor, ended = Inhibitor(inhibitors(), note), threading.Event()
+    inhibitor = Inhibitor(inhibitors(), note)
+    ended = threading.Event()
 
     def watch() -> None:
         until_s = 0.0

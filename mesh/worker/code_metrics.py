@@ -229,7 +229,8 @@ def read_lcov(text: str, top: Path) -> dict[str, dict[int, int]]:
     for line in text.splitlines():
         tag, _, value = line.partition(":")
         if tag == "SF":
-            path, top = Path(value), top.resolve()
+            path = Path(value)
+            top = top.resolve()
             path = path.resolve() if path.is_absolute() else path
             is_inside = path.is_absolute() and path.is_relative_to(top)
             file = (path.relative_to(top) if is_inside else path).as_posix()

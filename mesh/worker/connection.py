@@ -122,7 +122,8 @@ class Connection:
 
         Once *until* returns true, the last error is raised instead.
         """
-        backoff, notice_at_s = Backoff(), self.clock.now() + _NOTICE_S
+        backoff = Backoff()
+        notice_at_s = self.clock.now() + _NOTICE_S
         while True:
             try:
                 return action()

@@ -169,7 +169,8 @@ class Execution:
         return self._attempt.was_cut_short
 
     def _masked(self, report: Report) -> Report:
-        message, mask = report.message, self._masker.mask
+        message = report.message
+        mask = self._masker.mask
         if message is not None and not message.is_summary:
             message = evolve(message, text=mask(message.text))
         return evolve(report, text=mask(report.text), message=message)
@@ -229,7 +230,8 @@ class Execution:
             self.connection.clock.start(
                 partial(send_usage, self.connection, run, self._ended, self._stop)
             )
-        command, assignment = run.command, self.assignment
+        command = run.command
+        assignment = self.assignment
         environment = self._environment(command, checkout)
         self._masker = Masker({**os.environ, **environment})
         self._attempt.stall_s = command.stall_s
@@ -299,7 +301,8 @@ class Execution:
 
     @contextmanager
     def _confining(self, command: Command, checkout: Checkout, log: LogWriter) -> Iterator[None]:
-        connection, task = self.connection, self.assignment.task["id"]
+        connection = self.connection
+        task = self.assignment.task["id"]
         seat = Seat(connection.session, connection.process.text(), task, command.resident)
         rules = confinement.UNCONFINED if self.toolkit.is_trusted else confinement.current()
         with rules.cell(checkout.folder, seat) as self._cell:
@@ -324,7 +327,8 @@ class Execution:
         on_output: Callable[[Stream, str], None],
     ) -> int:
         """Run *command* with its services. Raises MachineTrouble if those must start, and fail."""
-        services, errors = checkout.services, Tail(_START_BYTES_MAX)
+        services = checkout.services
+        errors = Tail(_START_BYTES_MAX)
         if self.toolkit.is_trusted:
             # It is unconfined, and starts the services of its gates itself.
             services = Services()
@@ -349,7 +353,8 @@ class Execution:
         environment: Mapping[str, str],
         on_output: Callable[[Stream, str], None],
     ) -> int:
-        session, watchdog = self.connection.session, self.toolkit.watchdog
+        session = self.connection.session
+        watchdog = self.toolkit.watchdog
         watchdog.guard(session)
         argv, environment = self._cell.command(command.argv, environment)
         process = SupervisedProcess(
@@ -360,7 +365,8 @@ class Execution:
             stdin=command.stdin,
             on_output=on_output,
         )
-        self.has_run, self._was_interrupted = True, False
+        self.has_run = True
+        self._was_interrupted = False
         try:
             watchdog.guard(session, process.leader)
             while not process.wait() and not self._should_terminate():
@@ -408,7 +414,8 @@ class Execution:
         if self._ended.wait(STATUS_S):
             return
         self.connection.clock.start(self._report_progress)
-        task, attempt = self.assignment.task["id"], self.assignment.attempt
+        task = self.assignment.task["id"]
+        attempt = self.assignment.attempt
         arguments = {"node": task, "attempt": attempt, "seconds": _WATCH_S}
         can_stream = True
         while not self._ended.is_set():
@@ -445,7 +452,8 @@ class Execution:
 
         Does nothing while the node is unreachable.
         """
-        task, attempt = self.assignment.task["id"], self.assignment.attempt
+        task = self.assignment.task["id"]
+        attempt = self.assignment.attempt
         arguments = {"node": task, "attempt": attempt, "finished": finished}
         with suppress(MeshError):
             status = self.connection.call_once("worker_status", arguments, timeout_s=_CALL_S_MAX)

@@ -82,12 +82,14 @@ class OutcomeSender:
         return True
 
     def _final(self) -> Call | None:
-        task, folder = self.assignment.task["id"], str(self.folder)
+        task = self.assignment.task["id"]
+        folder = str(self.folder)
         return final_call(task, self.report, folder=folder, has_run=self.has_run)
 
     def _notes(self) -> tuple[Call, ...]:
         """Return the call that keeps the run's final message, unless its outcome has all of it."""
-        report, message = self.report, self.report.message
+        report = self.report
+        message = self.report.message
         is_open = report.outcome in {Outcome.TASK_FAILED, Outcome.NEEDS_ANSWER}
         if message is None or not is_open or message.text.strip() in {"", report.text}:
             return ()
@@ -98,7 +100,8 @@ class OutcomeSender:
         return call.operation, self.connection.request_arguments(call.operation, call.arguments)
 
     def _spool(self) -> None:
-        connection, final = self.connection, self._final()
+        connection = self.connection
+        final = self._final()
 
         entry = spool.SpoolEntry(
             connection.session,
@@ -187,7 +190,8 @@ class OutcomeSender:
         return None
 
     def _state(self) -> ClaimState:
-        task, attempt = self.assignment.task["id"], self.assignment.attempt
+        task = self.assignment.task["id"]
+        attempt = self.assignment.attempt
         arguments = {"node": task, "attempt": attempt, "finished": True}
         try:
             return ClaimState(self.connection.call_once("worker_status", arguments)["state"])

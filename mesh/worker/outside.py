@@ -36,7 +36,8 @@ def opened(common: Path) -> Path | None:
 
 def choose(top: Path) -> Path | None:
     """Return a place for the worktrees of the checkout *top*, if possible beside it."""
-    name, digest = top.name.lstrip("."), hashlib.sha256(os.fsencode(top)).hexdigest()[:8]
+    name = top.name.lstrip(".")
+    digest = hashlib.sha256(os.fsencode(top)).hexdigest()[:8]
     for parent in map(Path.resolve, (top.parent, Path.home(), Path("/var/tmp"))):  # noqa: S108
         is_enclosed = any(os.path.lexists(above / ".git") for above in (parent, *parent.parents))
         if "/." not in str(parent) and not is_enclosed and os.access(parent, os.W_OK):

@@ -58,7 +58,8 @@ class OutputEnds:
 
     def text(self) -> str:
         """Return standard output, then standard error. Each may use the room left by the other."""
-        output, errors = self._stdout.lines(), self._stderr.lines()
+        output = self._stdout.lines()
+        errors = self._stderr.lines()
         room = max(REASON_CHARACTERS_MAX // 2, REASON_CHARACTERS_MAX - len(output))
         errors = last_lines(errors, room)
         return f"{last_lines(output, REASON_CHARACTERS_MAX - len(errors))}\n{errors}".strip()
@@ -107,7 +108,8 @@ def brief_of(assignment: Assignment, task: str | None = None) -> Mapping[str, An
 
     The result is empty if the node still runs release 0.1.0, which lacks the `brief` operation.
     """
-    client, arguments = assignment.client, {"node": task or assignment.task["id"]}
+    client = assignment.client
+    arguments = {"node": task or assignment.task["id"]}
     try:
         return client.call("brief", {**arguments, "trust": list(assignment.trust) or None})
     except MeshError as error:

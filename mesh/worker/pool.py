@@ -16,7 +16,8 @@ class Pool:
     """Gives each function a thread, which then calls *on_end*. The caller limits their number."""
 
     def __init__(self, clock: Clock, on_end: Callable[[], None]) -> None:
-        self._clock, self._on_end = clock, on_end
+        self._clock = clock
+        self._on_end = on_end
         self._threads: list[threading.Thread] = []
 
     def submit(self, function: Callable[[], _T]) -> Future[_T]:

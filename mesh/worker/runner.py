@@ -136,7 +136,8 @@ class Worker:
             threads = [self._start(partial(self._work, job)) for job in self.job_connections(jobs)]
             if self.landing is not None:
                 self._start(partial(self._keep_landing, self.landing))
-            reviews, reviewer = [], self.reviewer
+            reviews = []
+            reviewer = self.reviewer
             if reviewer is not None:
                 job = self.job_connections(jobs + 1)[-1]
                 reviews = [self._start(partial(reviewer.assist, job, self._closing, self._busy))]
@@ -151,7 +152,8 @@ class Worker:
 
     def assist(self, job: Connection, closing: threading.Event, busy: set[str]) -> None:
         """Run *job* for the worker that owns *closing* and *busy*, for as long as that runs."""
-        self._closing, self._busy = closing, busy
+        self._closing = closing
+        self._busy = busy
         while not self._is_stopping():
             self._work(job)
             closing.wait(_IDLE_S / 2)
@@ -226,9 +228,11 @@ class Worker:
     # -- a job ----------------------------------------------------------------------------------
 
     def _work(self, job: Connection) -> None:
-        last_token, next_claim = None, None
+        last_token = None
+        next_claim = None
         while next_claim or not self._is_stopping():
-            claim, next_claim = next_claim or self._next_claim(job), None
+            claim = next_claim or self._next_claim(job)
+            next_claim = None
             task = claim["task"]
             if task is None:
                 if claim["empty"] and self._is_finished(job):
@@ -321,7 +325,8 @@ class Worker:
         self, job: Connection, assignment: Assignment, claim: WorkerClaim
     ) -> WorkerClaim | None:
         """Run a task and report its outcome; return the next claim, if one came with that."""
-        task, began_s = assignment.task, self._clock.now()
+        task = assignment.task
+        began_s = self._clock.now()
         execution = Execution(self.toolkit, job, assignment)
         report = self.toolkit.driver.settle(assignment, execution.run())
         with self._lock:
@@ -337,7 +342,8 @@ class Worker:
             if report.skip_s:
                 self._skipped[task["id"]] = self._clock.now() + report.skip_s
         if report.fault is not None and self.until_empty:
-            reason, remedy = _last_line(report.text), _REMEDIES[report.fault]
+            reason = _last_line(report.text)
+            remedy = _REMEDIES[report.fault]
             record_stop(self.connection.home.path, reason, remedy)
             self._fail(Unavailable(reason, hint=remedy))
         if (is_open and not was_open) or report.skip_s:
@@ -358,7 +364,8 @@ class Worker:
         return sender.next
 
     def _announce(self, sender: OutcomeSender, *, is_sent: bool, began_s: float) -> None:
-        report, task = sender.report, sender.assignment.task
+        report = sender.report
+        task = sender.assignment.task
         name = "delivered" if sender.is_pending else _COUNTED_AS[report.outcome]
         if not is_sent and report.outcome is Outcome.DONE:
             name = "spooled"

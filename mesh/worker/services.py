@@ -93,7 +93,8 @@ class Services:
         """
         if not self:
             if prelude:
-                argv, environment = (*PREFIX, *argv), {**environment, SCRIPT: prelude}
+                argv = (*PREFIX, *argv)
+                environment = {**environment, SCRIPT: prelude}
             yield argv, environment
             return
         with _reserved_ports() as port, ExitStack() as resources:

@@ -136,7 +136,8 @@ class Shell:
         folder: Path,
         echo: Callable[[str], object] | None,
     ) -> tuple[int | None, str]:
-        marker, output = f"shell-{os.getpid()}-{threading.get_ident()}", Tail(OUTPUT_BYTES_MAX)
+        marker = f"shell-{os.getpid()}-{threading.get_ident()}"
+        output = Tail(OUTPUT_BYTES_MAX)
 
         def on_output(_: Stream, text: str) -> None:
             output.add(text)
@@ -160,7 +161,8 @@ class Shell:
         return code and cell.exit_code(code), output.text()
 
     def _wait(self, process: SupervisedProcess, marker: str) -> int | None:
-        deadline_s, has_exited = self.clock.now() + self.timeout_s, False
+        deadline_s = self.clock.now() + self.timeout_s
+        has_exited = False
         try:
             self._watchdog.guard(marker, process.leader)
             while not (has_exited or self.stopping.is_set()) and self.clock.now() < deadline_s:

@@ -97,7 +97,8 @@ class Steering:
 
     def take_turn(self, *, was_interrupted: bool) -> str:
         """Return the text of the next turn, which counts as seen from now on."""
-        news, latest = self._news(), self._latest
+        news = self._news()
+        latest = self._latest
         assert latest is not None
         self._seen.update(one["key"] for one in news)
         self.turns_left -= 1

@@ -19,7 +19,9 @@ def send_usage(
     connection: Connection, run: Run, ended: threading.Event, stop: Callable[[str], None]
 ) -> None:
     """Run until *ended*. Call *stop* if the node says so, or cannot keep a hard budget."""
-    clock, sent, alone_s = connection.clock, None, None
+    clock = connection.clock
+    sent = None
+    alone_s = None
     answered_s = clock.now()
     while (usage := run.usage) is not None:
         if usage != sent or clock.now() >= answered_s + _REPEAT_S:

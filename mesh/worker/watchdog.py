@@ -81,7 +81,8 @@ def _start() -> subprocess.Popen[bytes]:
 
 def main() -> None:
     """Read process trees to guard from standard input, and kill them when that pipe closes."""
-    trees, folders = {}, []
+    trees = {}
+    folders = []
     for line in sys.stdin:
         if line.startswith("/"):
             folders.append(Path(line.strip()))

@@ -638,7 +638,8 @@ class Backlog:
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
         """Return the items that directly depend on the item *node*."""
         self.refresh()
-        row, evicted = self.row(node), self.store.worknodes.finished.linking_to(node, DEPENDS_ON)
+        row = self.row(node)
+        evicted = self.store.worknodes.finished.linking_to(node, DEPENDS_ON)
         return sorted({*self._waiting.get(node, ()), *evicted, *(row.blocks if row else ())})
 
     def dependency_path(self, node: WorknodeId, end: WorknodeId) -> tuple[WorknodeId, ...]:
@@ -800,7 +801,8 @@ class Backlog:
 
     def _advance(self, now_ms: int) -> None:
         """Advance the backlog's clock, and re-sort tasks whose priority has risen with time."""
-        self.now_ms, risen = now_ms, set()
+        self.now_ms = now_ms
+        risen = set()
         self.refresh()
         while self._rises and self._rises[0][0] <= now_ms:
             risen.add(heappop(self._rises)[1])
@@ -937,7 +939,8 @@ class Backlog:
     def needs(self, node: WorknodeId) -> frozenset[WorknodeId]:
         """Return all direct dependencies of an item, including finished and waived ones."""
         self.refresh()
-        row, evicted = self.row(node), self.store.worknodes.finished.linking_to(node, BLOCKS)
+        row = self.row(node)
+        evicted = self.store.worknodes.finished.linking_to(node, BLOCKS)
         return frozenset((*(row.needs if row else ()), *self._blockers.get(node, ()), *evicted))
 
     def _open_below(self, node: WorknodeId) -> tuple[WorknodeId, ...]:

@@ -65,7 +65,8 @@ def _restore(record: Worknode, swarm: WorknodeId) -> list[Write]:
 
 def _is_mirrored(record: Worknode) -> bool:
     """Whether the last write of `capacity` is that of a cancellation."""
-    kept, shown = _register(record, KEPT_CAPACITY), _register(record, _CAPACITY)
+    kept = _register(record, KEPT_CAPACITY)
+    shown = _register(record, _CAPACITY)
     if kept is None or shown is None:
         return False
     return shown.value == 0 and dot_entry(kept.dot) == dot_entry(shown.dot)

@@ -90,7 +90,8 @@ def tally_with_siblings(store: Store, node: WorknodeId, name: str) -> Tally:
 
     These are those of its last `SIBLINGS_MAX` siblings that have its kind.
     """
-    total, creation = tally_of(store, node, name), store.creation(node)
+    total = tally_of(store, node, name)
+    creation = store.creation(node)
     parent = store.parent(node)
     if creation is None or parent is None:
         return total

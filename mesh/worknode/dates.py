@@ -119,7 +119,8 @@ def _moment(phrase: str, now: datetime, default: time) -> datetime | None:
 def _time(clock: re.Match[str]) -> time:
     if clock["noon"]:
         return time(12)
-    hour, half = int(clock["hour"] or clock["full"]), clock["half"] or clock["late"]
+    hour = int(clock["hour"] or clock["full"])
+    half = clock["half"] or clock["late"]
     if half:
         if not 1 <= hour <= 12:
             raise ValueError(f"{hour} {half} is not a valid hour on a 12-hour clock")
@@ -204,7 +205,9 @@ def _numeric_date(numbers: re.Match[str]) -> date:
         return date(int(first), int(second), int(third))
     if len(third) != 4:
         raise ValueError("the year of a numeric date must have four digits")
-    first_number, second_number, year = int(first), int(second), int(third)
+    first_number = int(first)
+    second_number = int(second)
+    year = int(third)
     if sign == "." or first_number > 12 or first_number == second_number:
         return date(year, second_number, first_number)
     if second_number > 12:

@@ -36,7 +36,8 @@ def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
     An ordinary retry after a failure is not duplicated work, and neither is anything that
     reviewers and landers do.
     """
-    outcomes, reviews = task_state.outcomes, review_claims(record, task_state)
+    outcomes = task_state.outcomes
+    reviews = review_claims(record, task_state)
     if any(outcomes[result.at] == ALTERNATE for result in distinct_alternates(record, task_state)):
         return Duplication.FINISHED_TWICE
     runs = [claim for claim in task_state.claims.values() if claim.at not in reviews]

@@ -51,7 +51,8 @@ class Eraser:
 
     def in_part(self, before: str, part: str, after: str) -> str:
         """Erase from one *part* of a text that is divided among fields."""
-        whole, start = self.in_bytes((before + part + after).encode()), len(before.encode())
+        whole = self.in_bytes((before + part + after).encode())
+        start = len(before.encode())
         return whole[start : start + len(part.encode())].decode()
 
     def _spans(self, data: bytes, *, may_be_cut: bool) -> Iterator[tuple[int, int]]:

@@ -114,19 +114,22 @@ class FinishedTasks:
         latest_hlc: int,
     ) -> None:
         """Store serialized records, with their hashes, as a new page, or several if big."""
-        start, size = 0, 0
+        start = 0
+        size = 0
         for end, (_, packed) in enumerate(rows, 1):
             size += len(packed)
             if size >= _PAGE_BYTES or end == len(rows):
                 self._add_page(Page.of(rows[start:end], leaves), leaves, latest_hlc)
-                start, size = end, 0
+                start = end
+                size = 0
 
     def _add_page(self, page: Page, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
         fields = (b"".join(page.nodes), page.leaves, page.marks, page.data)
         number = self.pages.add(encode_trusted(fields))
         self._latest[number] = latest_hlc
         for node in page.nodes:
-            bucket, row = _bucket_of(node), node + number.to_bytes(_NUMBER_BYTES, "big")
+            bucket = _bucket_of(node)
+            row = node + number.to_bytes(_NUMBER_BYTES, "big")
             self._buckets[bucket] = self._buckets.get(bucket, b"") + row
             self.hash_sum += int.from_bytes(leaves[node], "big")
         self._count += len(page.nodes)
@@ -138,8 +141,10 @@ class FinishedTasks:
 
     def linking_to(self, target: bytes, by_field: bytes) -> list[WorknodeId]:
         """Return the evicted items that name *target* in `DEPENDS_ON`, `BLOCKS` or `CONTENT`."""
-        key, found = _link_key(target, by_field), []
-        links, start = self._links.get(_bucket_of(key), b""), 0
+        key = _link_key(target, by_field)
+        found = []
+        links = self._links.get(_bucket_of(key), b"")
+        start = 0
         while (start := _find(links, key, _LINK_BYTES, start)) >= 0:
             row = links[start + WORKNODE_BYTES : start + _LINK_BYTES]
             # An item that has changed since is no longer in the same page.
@@ -164,7 +169,8 @@ class FinishedTasks:
 
     def dump(self) -> Value:
         """Return the index, for a snapshot."""
-        buckets, links = tuple(self._buckets.items()), tuple(self._links.items())
+        buckets = tuple(self._buckets.items())
+        links = tuple(self._links.items())
         return hex(self.hash_sum), buckets, tuple(self._latest.items()), links
 
     def restore(self, dumped: Any) -> None:

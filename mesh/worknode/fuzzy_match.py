@@ -72,7 +72,8 @@ def as_choice(text: str) -> str:
 
 def choice_of(text: str, choices: Iterable[str]) -> str | None:
     """Return the choice that *text* spells or is a synonym of; None unless exactly one fits."""
-    word, known = as_choice(text), {as_choice(choice): choice for choice in choices}
+    word = as_choice(text)
+    known = {as_choice(choice): choice for choice in choices}
     if word in known:
         return known[word]
     synonyms = next((words for words in _SYNONYMS if word in words), frozenset())

@@ -246,7 +246,8 @@ class KindRegistry:
     @classmethod
     def from_config(cls, config: Mapping[str, Value]) -> KindRegistry:
         """Add the definitions in *config* to the built-in kinds; invalid ones go in `damaged`."""
-        kinds, damaged = dict(BUILT_IN_KINDS), {}
+        kinds = dict(BUILT_IN_KINDS)
+        damaged = {}
         for name in sorted(config):
             try:
                 defined = Kind.from_value(name, config[name])

@@ -111,7 +111,8 @@ def levels_for(store: Store, node: WorknodeId, kind: str) -> dict[str, Level]:
     levels: dict[str, Level] = {}
     ancestor: WorknodeId | None = node
     while ancestor is not None:
-        configured, own = dict(levels_at(store, ancestor)), f"{kind}."
+        configured = dict(levels_at(store, ancestor))
+        own = f"{kind}."
         for name in sorted(configured, key=lambda name: not name.startswith(own)):
             field = name.removeprefix(own)
             if "." not in field:
@@ -194,7 +195,8 @@ def stored_decisions(
 
 def publish_writes(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
     """Return the writes that publish a decision; none if it is already known here."""
-    decision, (ns, name, _) = Decision.decode(data), DECISIONS
+    decision = Decision.decode(data)
+    (ns, name, _) = DECISIONS
     field = decision.ns, decision.name
     if latest_index(store, node, level, *field) >= decision.index:
         return []

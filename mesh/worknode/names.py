@@ -53,7 +53,9 @@ class IdIndex:
         """Add the item ids that the store has learned since the last call; O(1) if none."""
         born = len(store.origins)
         if self.forgotten != store.forgotten or not self.ids:
-            self.ids, self.seen, self.forgotten = [store.root], 0, store.forgotten
+            self.ids = [store.root]
+            self.seen = 0
+            self.forgotten = store.forgotten
         if born > self.seen:
             new = store.origins.newest(born - self.seen)
             if len(new) > _INSERTED_MAX:
@@ -71,7 +73,8 @@ class IdIndex:
         """Return how many leading base32 characters the id *node* shares with any other id."""
         at = bisect_left(self.ids, node)
         around = self.ids[max(0, at - 1) : at + 2]
-        mine, most = int.from_bytes(node, "big"), 0
+        mine = int.from_bytes(node, "big")
+        most = 0
         for other in around:
             if other != node:
                 unequal = (mine ^ int.from_bytes(other, "big")).bit_length()
@@ -176,7 +179,8 @@ class PathInfo:
 def path_info(replica: Readable, node: WorknodeId) -> PathInfo:
     """Compute an item's path of titles, and whether it is archived. Cost: O(depth)."""
     lineage = [node, *ancestors_of(replica.store, node)]
-    top, depth = lineage[-1], len(lineage) - 1
+    top = lineage[-1]
+    depth = len(lineage) - 1
     before = max(0, depth - 1) // PATH_NAMES_MAX * PATH_NAMES_MAX
     names = [name_of(replica, step) for step in lineage[: depth - before]]
     if before:

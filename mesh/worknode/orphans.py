@@ -66,7 +66,8 @@ class OrphanIndex:
         archived = store.tree.effective_move_key(archived_root)
         if archived is None:
             return False
-        moved, created = store.tree.effective_move_key(node), store.creation(node)
+        moved = store.tree.effective_move_key(node)
+        created = store.creation(node)
         if moved is not None or created is None:
             return moved is not None and moved[0] > archived[0]
         at, creation = created

@@ -273,7 +273,8 @@ class Predicate:
 
 def _tokens(text: str) -> list[tuple[str, str]]:
     """Split a filter expression into (token type, text) pairs, in reverse order."""
-    tokens, at = [], 0
+    tokens = []
+    at = 0
     text = text.rstrip()
     while at < len(text):
         match = _TOKEN.match(text, at)

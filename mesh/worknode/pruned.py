@@ -44,7 +44,8 @@ def is_spent(store: Store, item: WorknodeId) -> bool:
 
 def spent_id(store: Store, text: str) -> WorknodeId | None:
     """Return the pruned keyed item of which *text* is the id or the short id."""
-    keys, prefix = store.pruned_keys, text.lower()
+    keys = store.pruned_keys
+    prefix = text.lower()
     lowest = id_bytes(prefix.ljust(ID_CHARACTERS, "a")) if len(text) >= SHORT_CHARACTERS else None
     if lowest is None or (at := bisect_left(keys, lowest)) == len(keys):
         return None
@@ -145,7 +146,9 @@ class Stubs:
         """Update `items`, and return whether a stub may have changed."""
         is_new = self._store is not store
         if is_new:
-            self._store, self.items, self._changed = store, set(), set()
+            self._store = store
+            self.items = set()
+            self._changed = set()
             if store.manifest:
                 self._changed = store.follow_rarely()
                 self._changed.update(store.unfinished())

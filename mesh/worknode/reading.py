@@ -135,17 +135,20 @@ class FieldReader:
         Unlike `register`, this ignores merges of concurrent text edits and voters' decisions.
         """
         cell = self.cells.get((ns, name, REGISTER))
-        stamp, value = -1, None
+        stamp = -1
+        value = None
         if isinstance(cell, RegisterCell):
             if not self.rows:
                 return cell.value
-            stamp, value = cell.hlc, cell.value
+            stamp = cell.hlc
+            value = cell.value
         for row in self.rows:
             write = row.write
             if not isinstance(write, SetRegister) or (write.ns, write.name) != (ns, name):
                 continue
             if row.hlc > stamp:
-                stamp, value = row.hlc, write.value
+                stamp = row.hlc
+                value = write.value
         return value
 
     def stamp(self, ns: int, name: str) -> int:
@@ -225,7 +228,8 @@ def log(
     replica: Readable, node: WorknodeId, ns: int, name: str
 ) -> list[tuple[int, NodeKey, Value]]:
     """Return the (timestamp, author, value) records of an append-only field, oldest first."""
-    store, authors = replica.store, replica.table.authors
+    store = replica.store
+    authors = replica.table.authors
     cell = store.cell(node, (ns, name, LOG))
     dots = cell.dots if isinstance(cell, DotCell) else {}
 

@@ -117,7 +117,8 @@ class Worknode:
             # Do not cache it: most items have no steps, and it would add half to their size.
             return TaskState(order)
         if self._task_state is None or self._state_inputs:
-            self._task_state, self._state_inputs = TaskState.replay(self.steps, order), ()
+            self._task_state = TaskState.replay(self.steps, order)
+            self._state_inputs = ()
         return self._task_state
 
     @property
@@ -132,7 +133,8 @@ class Worknode:
     @property
     def seats(self) -> tuple[Seat, ...]:
         """The successive sets of nodes whose majority picks this task's claimant, oldest first."""
-        cell, later = self.cells.get(VOTERS), self.cells.get(SUCCESSIONS)
+        cell = self.cells.get(VOTERS)
+        later = self.cells.get(SUCCESSIONS)
         value = cell.value if isinstance(cell, RegisterCell) else None
         named = value if isinstance(value, bytes) else b""
         if not isinstance(later, DotCell):
@@ -198,7 +200,8 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
         return False
     if any(item.kind not in CLAIMABLE for item in record.creates.values()):
         return False
-    state, status = record.task_state(order), record.cells.get(_STATUS)
+    state = record.task_state(order)
+    status = record.cells.get(_STATUS)
     found = (
         state.status if state.highest_attempt or status is None else getattr(status, "value", None)
     )

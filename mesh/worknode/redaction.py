@@ -140,7 +140,8 @@ def _hide_cut(text: str, secret: str, *, is_long: bool) -> str:
 
     Elsewhere the start is left alone, since it may be ordinary words or a prefix that keys share.
     """
-    head, at = secret[:SECRET_CHARS_MIN], -1
+    head = secret[:SECRET_CHARS_MIN]
+    at = -1
     while (at := text.find(head, at + 1)) >= 0:
         end = at + len(head)
         while end - at < len(secret) and text.startswith(secret[end - at], end):

@@ -99,9 +99,11 @@ def by_prefix(store: Store, text: str) -> list[WorknodeId]:
 def _by_source_id(replica: Readable, text: str) -> list[WorknodeId]:
     """Return the imported items whose id in the source is *text*. Cost: O(items with children)."""
     # An import creates each item in its folder, with that id as the key.
-    store, bare = replica.store, text.removeprefix("#")
+    store = replica.store
+    bare = text.removeprefix("#")
     spellings = {bare, bare.casefold(), *((f"#{bare}", f"master {bare}") * bare[:1].isdecimal())}
-    keys, parents = list(map(shared_key, filter(None, spellings))), store.origins.parents()
+    keys = list(map(shared_key, filter(None, spellings)))
+    parents = store.origins.parents()
     candidates = (worknode_id(parent, CLASS_SHARED, key) for parent in parents for key in keys)
     return sorted(
         item

@@ -60,7 +60,8 @@ def review_claims(record: Worknode, state: TaskState) -> dict[Dot, Step]:
         for author, _, report in _values(record, state, (NS_WORK, USAGE, LOG))
         if isinstance(report, dict) and type(report.get("attempt")) is int
     }
-    returns, found = list(_returns(record, state)), {}
+    returns = list(_returns(record, state))
+    found = {}
     for key, claim in state.claims.items():
         if claim in delivered or key in reported:
             continue

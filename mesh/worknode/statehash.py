@@ -102,7 +102,9 @@ class StateHash:
         """Rehash the changed items: all, up to *most* of them, or those in *only*."""
         tree = store.tree  # Applies queued moves, which may mark more items as dirty.
         assert tree is not None
-        leaves, dirty, finished = self.leaves, store.dirty, store.worknodes.finished
+        leaves = self.leaves
+        dirty = store.dirty
+        finished = store.worknodes.finished
         if only is not None:
             nodes = [node for node in only if node in dirty]
         else:

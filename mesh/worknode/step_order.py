@@ -26,7 +26,8 @@ def past_skipped_steps(store: Store, task: WorknodeId, row: Row) -> Row:
     """Return a task's *row*, with the needs that skipped steps pass on to it."""
     if not (row.needs and row.is_open and is_step(store, task)):
         return row
-    needs, unread = set(row.needs), sorted(row.needs - row.waived)
+    needs = set(row.needs)
+    unread = sorted(row.needs - row.waived)
     while unread and len(needs) < SEARCH_MAX:
         step = unread.pop()
         earlier = row_of(store, step)

@@ -134,7 +134,8 @@ def has_steps(store: Store, task: WorknodeId) -> bool:
 
 def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> list[list[Write]]:
     """Return the batches that store a step. A long one counts once its last batch has arrived."""
-    text, place = step.text, {"run": step.run, "number": step.number}
+    text = step.text
+    place = {"run": step.run, "number": step.number}
     first, *rest = (
         text[at : at + _PART_CHARACTERS] for at in range(0, len(text), _PART_CHARACTERS)
     )

@@ -107,7 +107,9 @@ class Activity(Flag):
     LANDING = auto()
 
 
-OFFER, RUN, LANDING = Activity.OFFER, Activity.RUN, Activity.LANDING
+OFFER = Activity.OFFER
+RUN = Activity.RUN
+LANDING = Activity.LANDING
 
 
 class Rule(NamedTuple):
@@ -291,7 +293,8 @@ def _encoded(stop: Stop) -> Value:
 
 def put(writer: HistoryWriter, stop: Stop) -> list[Write]:
     """Return the writes that put a stop on an item, which the same batch may create."""
-    store, item = writer.store, writer.task
+    store = writer.store
+    item = writer.task
     status = _status(store, item)
     if isinstance(stop, Asked):
         kept = _questions(store, item, status)
@@ -307,8 +310,10 @@ def lift(writer: HistoryWriter, *kinds: type[Stop]) -> list[Write]:
 
     After a question the caller sets the task's next status, in the same batch.
     """
-    store, item = writer.store, writer.task
-    record, status = _record(store, item), _status(store, item)
+    store = writer.store
+    item = writer.task
+    record = _record(store, item)
+    status = _status(store, item)
     if Asked in kinds:
         if _QUESTION not in record.cells:
             return []
@@ -348,7 +353,8 @@ def explain_status(writer: HistoryWriter, batch: Collection[Write]) -> list[Writ
 
     `paused` and `cancelled` put a stop. Each status lifts the stops that it contradicts.
     """
-    store, item = writer.store, writer.task
+    store = writer.store
+    item = writer.task
     statuses = [it for it in batch if isinstance(it, SetRegister) and (it.ns, it.name) == STATUS]
     is_explained = any(isinstance(it, Append) and it.name == _MARKS[1] for it in batch)
     # An import dates its writes back, in order to be judged by the clock.
@@ -359,7 +365,8 @@ def explain_status(writer: HistoryWriter, batch: Collection[Write]) -> list[Writ
     kept: set[Stop] = set()
     added: list[Stop] = []
     if statuses[-1].value == "paused":
-        kept, added = _other_stops(store, item, _status(store, item)) - {Cancelled()}, [Paused()]
+        kept = _other_stops(store, item, _status(store, item)) - {Cancelled()}
+        added = [Paused()]
     elif statuses[-1].value == CANCELLED:
         added = [Cancelled()]
     writes = _set_writes(writer, (*PAUSES, Cancelled), kept, added)
@@ -381,7 +388,8 @@ def _set_writes(
     """
     if not writer.may_append:
         return []
-    store, item = writer.store, writer.task
+    store = writer.store
+    item = writer.task
     members = [stop for _, stop in _members(store, _record(store, item)) if isinstance(stop, kinds)]
     gone = [stop for stop in members if stop not in kept and stop not in added]
     missing = sorted((stop for stop in kept if stop not in members and stop not in added), key=repr)
@@ -441,8 +449,11 @@ def mirror_writes(writer: HistoryWriter) -> list[Write]:
 
 
 def _mirror_questions(writer: HistoryWriter) -> list[Write]:
-    store, task, history = writer.store, writer.task, writer.history
-    record, status = _record(store, task), _status(store, task)
+    store = writer.store
+    task = writer.task
+    history = writer.history
+    record = _record(store, task)
+    status = _status(store, task)
     if not _is_marked(store, record, _QUESTION) or status in ENDED or history.is_partial:
         return []
     text = last_question(_questions(store, task, status))
@@ -459,11 +470,14 @@ def _mirror_questions(writer: HistoryWriter) -> list[Write]:
 
 
 def _mirror_pauses(writer: HistoryWriter) -> list[Write]:
-    store, item = writer.store, writer.task
-    record, status = _record(store, item), _status(store, item)
+    store = writer.store
+    item = writer.task
+    record = _record(store, item)
+    status = _status(store, item)
     if not _counts_by_set(store, item, status):
         return []
-    stops, pause = _other_stops(store, item, status), _value(record, _PAUSE)
+    stops = _other_stops(store, item, status)
+    pause = _value(record, _PAUSE)
     due_pause, due_status = _pause_registers(store, item, stops)
     is_shown = status == due_status and (
         _shown_pauses(pause, status) == _shown_pauses(due_pause, status)
@@ -532,7 +546,8 @@ def _unpaused_status(store: Store, item: WorknodeId, stops: set[Stop]) -> str:
 
 
 def _show_pauses(writer: HistoryWriter, stops: set[Stop]) -> list[Write]:
-    store, item = writer.store, writer.task
+    store = writer.store
+    item = writer.task
     record = _record(store, item)
     pause, status = _pause_registers(store, item, stops)
     limit = claims_max(record)

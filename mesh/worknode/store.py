@@ -552,7 +552,8 @@ class Store:
         """Set the finished flag on a just-read item's serialized record, if it now applies."""
         if self.is_flagged_finished(node):
             return
-        packed, record = self.worknodes.packed(node), self.worknodes.unpacked(node)
+        packed = self.worknodes.packed(node)
+        record = self.worknodes.unpacked(node)
         if packed is not None and record is not None:
             known = with_finished_flag(packed, record, self.order)
             if known is not packed:

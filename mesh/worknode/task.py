@@ -200,7 +200,8 @@ def is_ordered(store: Store, node: WorknodeId) -> bool:
 
 def row_of(store: Store, node: WorknodeId) -> Row | None:
     """Return the row of *node*; None if it does not exist."""
-    record, creation = store.worknodes.get(node), store.creation(node)
+    record = store.worknodes.get(node)
+    creation = store.creation(node)
     if record is None or (creation is None and node != store.root):
         return None
     dot, hlc, kind = (creation[0], creation[1].hlc, creation[1].kind) if creation else (0, 0, "")

@@ -99,7 +99,8 @@ class TaskState:
         cls, steps: Iterable[Step], order: EntryOrder, *, skipped_max: int = ATTEMPTS_SKIPPED_MAX
     ) -> TaskState:
         """Return the task state after applying the operations *steps*, given in any order."""
-        state, steps = cls(order, skipped_max), list(steps)
+        state = cls(order, skipped_max)
+        steps = list(steps)
         if len(steps) > 1:
             steps.sort(key=lambda step: sort_key(step, order))
         for step in steps:
@@ -145,10 +146,8 @@ class TaskState:
         if step.attempt > self.highest_attempt + self.skipped_max:
             return REFUSED
         self.claims[self._author(step), step.attempt] = step
-        is_next, self.highest_attempt = (
-            step.attempt > self.highest_attempt,
-            max(step.attempt, self.highest_attempt),
-        )
+        is_next = step.attempt > self.highest_attempt
+        self.highest_attempt = max(step.attempt, self.highest_attempt)
         if self.is_ended:
             self.late.append(step.at)
             return self.status
@@ -157,7 +156,8 @@ class TaskState:
         if self.holder is not None:
             self.takeovers += 1
             self._end_claim(TAKEN_OVER)
-        self.holder, self.status = step, "claimed"
+        self.holder = step
+        self.status = "claimed"
         return HOLDS
 
     def _release(self, step: Step) -> None:
@@ -180,7 +180,8 @@ class TaskState:
             self.outcomes[step.at] = ALTERNATE
         else:
             self._end_claim(COMPLETED)
-            self.result, self.status = step, "completed"
+            self.result = step
+            self.status = "completed"
 
     def _set_status(self, step: Step, status: str) -> None:
         if self.result is not None:
@@ -196,7 +197,8 @@ class TaskState:
                 self.outcomes[step.at] = CLAIMED_MEANWHILE
                 return
             self._end_claim(FREED)
-            self.failures = self.takeovers = 0
+            self.failures = 0
+            self.takeovers = 0
         elif status in ENDED:
             self._end_claim(status)
         self.status = status or "pending"

@@ -108,7 +108,8 @@ def parse_duration(text: str) -> int:
     Raises:
         UsageError: It is invalid, or longer than a century.
     """
-    spans, rest = _DURATION.findall(text), _DURATION.sub("", text).strip()
+    spans = _DURATION.findall(text)
+    rest = _DURATION.sub("", text).strip()
     seconds = sum(int(Decimal(count) * _SECONDS[unit.lower()]) for count, unit in spans)
     if rest or not spans or seconds > _SECONDS_MAX:
         raise UsageError(f"{text!r:.80} is not a duration", hint="write 2h, 30m, 1h 30m or 3d")

@@ -67,10 +67,8 @@ def live_versions(cells: Mapping[CellKey, Cell], name: str, stored: Value) -> li
     stamped = sorted(
         (hlc, version) for hlc, version in cell.dots.values() if isinstance(version, bytes)
     )
-    versions, digest = (
-        list(dict.fromkeys(version for _, version in stamped)),
-        _digest(stored or None),
-    )
+    versions = list(dict.fromkeys(version for _, version in stamped))
+    digest = _digest(stored or None)
     return versions if any(version.startswith(digest) for version in versions) else []
 
 
@@ -105,7 +103,8 @@ class TextHistory:
 
     def merged(self, versions: Sequence[bytes], depth: int = 0) -> str:
         """Return the three-way merge of concurrent text *versions*, like git's recursive merge."""
-        text, ancestors = self._text(versions[0]), self._ancestors(versions[0])
+        text = self._text(versions[0])
+        ancestors = self._ancestors(versions[0])
         for version in versions[1:] if depth < _DEPTH_MAX else ():
             own = self._ancestors(version)
             common = [self._versions[ancestor_id] for ancestor_id in ancestors & own]

@@ -39,7 +39,8 @@ def sibling_key(store: Store, node: WorknodeId) -> bytes:
     position = store.position(node).replace(b"\0", b"\0\1") + b"\0\0"
     if (creation := store.creation(node)) is None:
         return position + bytes(8) + node
-    dot, hlc = creation[0], creation[1].hlc
+    dot = creation[0]
+    hlc = creation[1].hlc
     author, seq, _ = store.order(dot_entry(dot))
     # The ids are truncated to save space. They only break ties between equal timestamps.
     order = author[:6] + seq.to_bytes(5) + dot_index(dot).to_bytes(2)

@@ -262,7 +262,8 @@ class LazyView(Mapping[str, Json]):
     __slots__ = ("_computed", "_place", "kind", "node", "reader", "views")
 
     def __init__(self, views: Views, node: WorknodeId) -> None:
-        self.views, self.node = views, node
+        self.views = views
+        self.node = node
         self.reader = read_fields(views.replica, node)
         self.kind = views.kinds.get(kind_of(views.replica.store, node))
         self._computed: dict[str, Json] = {}

@@ -98,7 +98,8 @@ def fork_data(attacker: Attacker) -> None:
 
 def _grant(attacker: Attacker, audience: NodeKey, leaf: bytes, after: Entry | None) -> Entry:
     root = root_worknode(attacker.mesh_id)
-    depth, label = 6, f"accomplice {attacker.random.getrandbits(32)}"
+    depth = 6
+    label = f"accomplice {attacker.random.getrandbits(32)}"
     body = Grant(
         audience, MEMBER, (Scope(0, (), root),), PERMS, depth, 0, NEVER_MS, (), label
     ).encode()
@@ -130,7 +131,8 @@ def fork_authority(attacker: Attacker) -> None:
         )
         attacker.branches["authority"] = ([first], [second])
         attacker.branches["accomplices"] = ([], [])
-    grants, written = attacker.branches["authority"], attacker.branches["accomplices"]
+    grants = attacker.branches["authority"]
+    written = attacker.branches["accomplices"]
     for signer, branch, log in zip(signers, grants, written, strict=True):
         if len(branch) < GRANTS_MAX:
             branch.append(_grant(attacker, signer.public, branch[0].header.leaf, branch[-1]))

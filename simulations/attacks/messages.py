@@ -72,7 +72,8 @@ def _echo(attacker: Attacker, link: int, reply: RootsReply) -> RootsReply:
 
 def _invented(attacker: Attacker) -> SignedHeader:
     draw = attacker.random.randbytes
-    author, seq = attacker.victim().signer.public, attacker.random.randint(2, INVENTED_SEQ_MAX)
+    author = attacker.victim().signer.public
+    seq = attacker.random.randint(2, INVENTED_SEQ_MAX)
     header = Header(
         author, LANE_DATA, seq, draw(ID_BYTES), attacker.stamp(None), KIND_DATA, b"", 0, ZERO_ID
     )
@@ -82,7 +83,8 @@ def _invented(attacker: Attacker) -> SignedHeader:
 
 def announce_missing(attacker: Attacker) -> None:
     """Announce entries that do not exist, by both real and invented authors."""
-    world, random = attacker.world, attacker.random
+    world = attacker.world
+    random = attacker.random
     for end in attacker.ends:
         authors = sorted({host.signer.public for host in world.hosts})
         authors = sorted([*authors, NodeKey(random.randbytes(PUBLIC_BYTES))])

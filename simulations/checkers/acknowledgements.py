@@ -79,7 +79,8 @@ class HostWrites:
             increments = self.sums[cell] - kept.sums[cell] - decrements
             self.lost_sums[cell] = (low + decrements, high + increments)
         self.lost_appended += self.appended - kept.appended
-        self.sums, self.decrements = kept.sums, kept.decrements
+        self.sums = kept.sums
+        self.decrements = kept.decrements
         # `Acknowledgements.unknown` covers the writes that were never answered.
         self.appended &= kept.appended
 
@@ -169,7 +170,8 @@ class Acknowledgements(Watcher):
         ]
 
     def disk_replaced(self, host: Host, *, lost_data: bool = True) -> None:
-        author, store = host.signer.public, host.disk.store
+        author = host.signer.public
+        store = host.disk.store
         others = {
             stored.entry.id: stored.entry
             for other in self.world.hosts

@@ -82,13 +82,16 @@ class Authority(Checker):
 
 def _is_applied(host: Host, operation: IntruderOp) -> bool | None:
     """Whether the operation took effect; None if it is not stored or leaves no trace."""
-    replica, op = host.running.replica, operation.op
-    n, record = replica.table.number.get(operation.entry), replica.store.worknodes.get(op.node)
+    replica = host.running.replica
+    op = operation.op
+    n = replica.table.number.get(operation.entry)
+    record = replica.store.worknodes.get(op.node)
     if n is None:
         return None
     if record is None:
         return False
-    at, payload = dot(n, operation.index), op.payload
+    at = dot(n, operation.index)
+    payload = op.payload
     match payload:
         case ops.Create():
             return at in record.creates

@@ -80,7 +80,9 @@ class DelegatedGrants(Checker):
 
     def idle(self, host: Host, backlog: Backlog) -> None:
         """Check how long *host*, whose agent found no task, has been waiting for a grant."""
-        founder, component, now_s = self.world.hosts[0], components_of(self.world), self.world.now_s
+        founder = self.world.hosts[0]
+        component = components_of(self.world)
+        now_s = self.world.now_s
         is_due = (
             host.region != founder.region
             and host.signer.public not in self.issued

@@ -81,7 +81,8 @@ class Durability(Checker):
         decoder = self.world.decoder
         message = decoder.message(data, size_max=MESSAGE_BYTES_MAX)
         assert isinstance(message, Push | Entries), "the message does not match its type tag"
-        durable, own = self._hosts[host.number], host.signer.public
+        durable = self._hosts[host.number]
+        own = host.signer.public
         for encoded in message.entries:
             header = decoder.entry(encoded).header
             if header.author == own:

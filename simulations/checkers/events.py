@@ -49,7 +49,8 @@ class Events(Checker):
         self.started(host)
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
-        subscriber, store = self._subscribers[host.number], host.running.replica.store
+        subscriber = self._subscribers[host.number]
+        store = host.running.replica.store
         for event in events:
             if _is_followed(event.node):
                 subscriber.hashes[event.node] = _hash_node(store, event.node)

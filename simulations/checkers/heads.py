@@ -53,7 +53,8 @@ class Heads(Checker):
         del inputs
         if not host.is_honest:
             return
-        arrived, returned = [], _returned_from_set_aside(effects)
+        arrived = []
+        returned = _returned_from_set_aside(effects)
         for record in _data_entries(effects):
             if record.entry.header.author != host.signer.public:
                 self._arrivals[host.number].records.append(record)
@@ -67,7 +68,8 @@ class Heads(Checker):
         self._arrivals[host.number].applied.update(applied)
 
     def _check(self, host: Host, entry: Entry) -> None:
-        arrivals, table = self._arrivals[host.number], host.running.replica.table
+        arrivals = self._arrivals[host.number]
+        table = host.running.replica.table
         latest: dict[NodeKey, PutEntry] = {}
         for record in reversed(arrivals.records):
             latest.setdefault(record.entry.header.author, record)

@@ -54,7 +54,8 @@ class NoIdleAgents(Checker):
 
     def _claimable(self, host: Host, backlog: Backlog) -> Iterator[tuple[WorknodeId, bool]]:
         """Yield each open task that no reachable host works on, and whether it is claimed."""
-        store, component = host.running.replica.store, components_of(self.world)
+        store = host.running.replica.store
+        component = components_of(self.world)
         reachable = {
             self.world.hosts[n].signer.public
             for n in component

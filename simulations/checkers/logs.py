@@ -80,8 +80,10 @@ class CausalOrder(Checker):
                     self._add_entry(host, record.entry)
 
     def _add_entry(self, host: Host, entry: Entry) -> None:
-        disk, header = self._disks[host.number], entry.header
-        key, intern = (header.author, header.lane), self._shared.setdefault
+        disk = self._disks[host.number]
+        header = entry.header
+        key = (header.author, header.lane)
+        intern = self._shared.setdefault
         before = disk.headers.get(header.prev)
         if header.seq == 1:
             mesh_id = host.running.replica.mesh_id
@@ -130,7 +132,8 @@ class NoFork(Checker):
 
     def disk_replaced(self, host: Host, *, lost_data: bool = True) -> None:
         self._restored.add(host.number)
-        author, stored_ids = host.signer.public, set()
+        author = host.signer.public
+        stored_ids = set()
         for other in self.world.hosts:
             stored_ids |= {stored.entry.id for stored in other.disk.store.entries()}
         lost = [at for at, found in self._at.items() if at[0] == author and found not in stored_ids]

@@ -61,12 +61,15 @@ class KeptItems(_PruningChecker):
     NAME: ClassVar[str] = "kept items"
 
     def quiesced(self) -> None:
-        keeper, whole = self.world.hosts[0], self.history.unpruned()
-        store, other = keeper.running.replica.store, whole.running.replica.store
+        keeper = self.world.hosts[0]
+        whole = self.history.unpruned()
+        store = keeper.running.replica.store
+        other = whole.running.replica.store
         for node in sorted({store.root, *store.origins, *other.origins} - {*self.history.items}):
             if _lacks_origin(store, other, node, self.history):
                 continue  # `LateWrites` decides whether it may wait for a stub.
-            shown, expected = self._facts(keeper, node), self._facts(whole, node)
+            shown = self._facts(keeper, node)
+            expected = self._facts(whole, node)
             if any(it in self.history.items for it in _ever_above(other, node)):
                 # A stub has neither the earlier moves nor the gates of its item.
                 for name in ("parent", "lacks approval"):
@@ -74,20 +77,24 @@ class KeptItems(_PruningChecker):
             if shown["lacks approval"] and self._is_in_doubt(whole.running.replica, node):
                 expected["lacks approval"] = True
             for name in {**shown, **expected}:
-                found, wanted = shown.get(name), expected.get(name)
+                found = shown.get(name)
+                wanted = expected.get(name)
                 what = f"item {node.hex()[:8]} has the {name} {found}, but {wanted} without pruning"
                 self.require(keeper, what, that=found == wanted)
 
     def _is_in_doubt(self, whole: Replica, task: WorknodeId) -> bool:
         """Whether a pruned head hides which gates the task's author had seen."""
-        unmet, entries = unmet_gates(whole.store, task), whole.entry_store
+        unmet = unmet_gates(whole.store, task)
+        entries = whole.entry_store
         late = (whole.table.number[it] for it in self.history.lacking_heads)
         return unmet is not None and any(has_seen(entries, dot_entry(unmet.dot), n) for n in late)
 
     def _facts(self, host: Host, node: WorknodeId) -> dict[str, object]:
         """Return an item's fields and all that its stage follows from."""
-        replica, store = host.running.replica, host.running.replica.store
-        creation, task = store.creation(node), view_task(host, node)
+        replica = host.running.replica
+        store = host.running.replica.store
+        creation = store.creation(node)
+        task = view_task(host, node)
         facts: dict[str, object] = {
             "creation": creation and creation[1],
             "parent": store.parent(node),
@@ -122,7 +129,8 @@ def _ever_above(store: Store, node: WorknodeId) -> list[WorknodeId]:
     """Return an item, every parent that it has had, and theirs."""
     found = [node]
     for item in found:
-        origin, record = store.origins.get(item), store.worknodes.get(item)
+        origin = store.origins.get(item)
+        record = store.worknodes.get(item)
         parents = [origin.parent] if origin else []
         parents += [move.parent for move in record.moves.values()] if record else []
         found += [it for it in dict.fromkeys(parents) if it not in found]
@@ -145,9 +153,11 @@ class LateWrites(_PruningChecker):
     NAME: ClassVar[str] = "late writes"
 
     def quiesced(self) -> None:
-        keeper, whole = self.world.hosts[0], self.history.unpruned()
+        keeper = self.world.hosts[0]
+        whole = self.history.unpruned()
         honest = {host.signer.public for host in self.world.honest}
-        replica, other = keeper.running.replica, whole.running.replica
+        replica = keeper.running.replica
+        other = whole.running.replica
         for entry in (it.entry for it in whole.disk.store.entries()):
             if entry.header.author not in honest:
                 continue
@@ -177,10 +187,13 @@ def _is_last_restore(whole: Replica, entry: Entry, op: ops.Op) -> bool:
 
 def _shows(replica: Replica, entry: Entry, index: int, op: ops.Op) -> bool:
     """Whether an operation has left its trace on an item that exists."""
-    store, n = replica.store, replica.table.number.get(entry.id)
+    store = replica.store
+    n = replica.table.number.get(entry.id)
     if n is None or not store.exists(op.node) or op.node not in store.worknodes:
         return False
-    record, at, write = store.worknodes[op.node], dot(n, index), op.payload
+    record = store.worknodes[op.node]
+    at = dot(n, index)
+    write = op.payload
     match write:
         case ops.Create():
             return at in record.creates
@@ -213,7 +226,8 @@ class NoRerun(_PruningChecker):
         self._check(host, [node for it in records if type(it) is PutEntry for node in it.touched])
 
     def swapping(self, host: Host, rewrite: Rewrite) -> None:
-        prunings, floors = host.running.machines.prunings, rewrite.pruning.manifest.floors
+        prunings = host.running.machines.prunings
+        floors = rewrite.pruning.manifest.floors
         heads = host.running.replica.port.own_heads
         is_behind = any(heads(author)[lane] < seq for (author, lane), (seq, _) in floors.items())
         if is_behind and rewrite.pruning.order in prunings.offers.values():
@@ -266,7 +280,8 @@ class WholeDatabase(_PruningChecker):
     NAME: ClassVar[str] = "whole database"
 
     def swapping(self, host: Host, rewrite: Rewrite) -> None:
-        manifest, ids = rewrite.pruning.manifest, [it.entry.id for it in rewrite.target.entries()]
+        manifest = rewrite.pruning.manifest
+        ids = [it.entry.id for it in rewrite.target.entries()]
         has_kept = b"".join(ids).startswith(manifest.kept)
         self.require(host, "the new database lacks a kept entry", that=has_kept)
         authors = {it.signer.public for it in (host, *self.world.honest)}
@@ -280,7 +295,8 @@ class WholeDatabase(_PruningChecker):
 
     def quiesced(self) -> None:
         host = self.world.random.choice(self.world.honest)
-        store, verifier = host.disk.copy().store, self.world.decoder.verifier
+        store = host.disk.copy().store
+        verifier = self.world.decoder.verifier
         for source in ("snapshot", "log"):
             loaded = Replica.load(store, signer=host.signer, now=host.now, verifier=verifier)
             loaded.wake(host.now)
@@ -300,10 +316,12 @@ class NoResidue(_PruningChecker):
     NAME: ClassVar[str] = "no residue"
 
     def swapping(self, host: Host, rewrite: Rewrite) -> None:
-        manifest, named = rewrite.pruning.manifest, {rewrite.new.store.root}
+        manifest = rewrite.pruning.manifest
+        named = {rewrite.new.store.root}
         gone = self.history.choices[rewrite.pruning.order.generation - 1].items
         for entry in (it.entry for it in rewrite.target.entries()):
-            key, seq = (entry.header.author, entry.header.lane), entry.header.seq
+            key = (entry.header.author, entry.header.lane)
+            seq = entry.header.seq
             nodes = {op.node for op in self.world.decoder.operations(entry) if op}
             named |= nodes
             self.require(host, "keeps a departed lane", that=key not in manifest.departed)

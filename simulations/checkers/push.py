@@ -110,7 +110,8 @@ class Pushed(Checker):
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         if not host.is_honest:
             return
-        links, now_ms = self._hosts[host.number], host.now.mono_ms
+        links = self._hosts[host.number]
+        now_ms = host.now.mono_ms
         # By link: the entries mentioned in this step that are stored at its end.
         peer_heads: _PeerHeads = {}
         for item in inputs:
@@ -268,7 +269,8 @@ def _add_debts(
     host: Host,
 ) -> None:
     """Record that newly *stored* entries must be sent to each peer not yet aware of them."""
-    beats, now_ms = host.running.machines.beats, host.now.mono_ms
+    beats = host.running.machines.beats
+    now_ms = host.now.mono_ms
     may_be_large = beats.beat_ms > 0 and len(beats.heard) >= ALL_PAIRS_MAX
     for number, link in links.ready.items():
         link_heads = peer_heads.get(number, {})

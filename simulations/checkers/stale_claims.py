@@ -110,7 +110,9 @@ class NoStaleClaims(Checker):
     def _check(
         self, host: Host, received: list[tuple[int, int]], effects: Sequence[Effect]
     ) -> None:
-        seen, now_ms, waits = self._hosts[host.number], host.now.mono_ms, is_catching_up(host)
+        seen = self._hosts[host.number]
+        now_ms = host.now.mono_ms
+        waits = is_catching_up(host)
         if waits:
             is_recent = now_ms <= seen.news_ms + STALL_MS
             self.require(host, "hands out no tasks, although nothing arrives", that=is_recent)
@@ -129,10 +131,12 @@ class NoStaleClaims(Checker):
                 self.require(host, what, that=waits)
 
     def _connected(self, host: Host, seen: _Observed, link: int) -> None:
-        transfer, state = self._offered.pop(link, None), host.running.links.get(link)
+        transfer = self._offered.pop(link, None)
+        state = host.running.links.get(link)
         if state is None:
             return
-        now_ms, parted_ms = host.now.mono_ms, seen.parted_ms.get(state.peer)
+        now_ms = host.now.mono_ms
+        parted_ms = seen.parted_ms.get(state.peer)
         is_repeated = state.peer in seen.peers.values() or (
             parted_ms is not None and now_ms <= parted_ms + RESUME_MS
         )
@@ -154,7 +158,8 @@ def _missing(host: Host, transfer: _Transfer) -> int:
         return 0
     if not generation_of(host) == generation_of(transfer.peer) == transfer.generation:
         return 0  # Only a rewrite brings entries across a pruning; `no rerun` checks that wait.
-    own, theirs = host.running.replica.port, transfer.peer.running.replica.port
+    own = host.running.replica.port
+    theirs = transfer.peer.running.replica.port
     missing = 0
     for row in transfer.rows:
         log = row.author, row.lane

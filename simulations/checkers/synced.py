@@ -85,7 +85,8 @@ class InSync(Checker):
         return found if isinstance(found, Roots | RootsReply) else None
 
     def _check_link(self, host: Host, link: int) -> None:
-        replica, session = host.running.replica, host.running.reconcile._sessions.get(link)
+        replica = host.running.replica
+        session = host.running.reconcile._sessions.get(link)
         # Query only this link: the status of all links would cost as much as the step.
         if session is None or not session.status(replica.port.version).in_sync:
             return

@@ -72,7 +72,8 @@ class TimelyTakeovers(Checker):
         self._check(host, seen)
 
     def _check(self, host: Host, seen: _Observed) -> None:
-        beats, now = host.running.machines.beats, host.now
+        beats = host.running.machines.beats
+        now = host.now
         others = {it.signer.public: it.name for it in self.world.honest if it is not host}
         expired = {key for key in others if beats.is_lease_expired(key, lease_ms=1)}
         if seen.trusted is None and not beats.links:

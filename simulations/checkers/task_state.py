@@ -72,7 +72,8 @@ def view_task(host: Host, node: WorknodeId) -> TaskView | None:
     record = store.worknodes.get(node)
     if record is None or not record.steps:
         return None
-    global_id, state = store.dot_id, store.task_state(node)
+    global_id = store.dot_id
+    state = store.task_state(node)
 
     def name_of(step: Step | None) -> bytes:
         return b"" if step is None else global_id(step.at)
@@ -131,7 +132,8 @@ class TaskViews(Watcher):
             return
         views = self.views[host.number]
         for node in sorted(changed):
-            now, before = view_task(host, node), views.get(node)
+            now = view_task(host, node)
+            before = views.get(node)
             if now is not None and now != before:
                 views[node] = now
                 for listener in self.listeners:
@@ -193,7 +195,8 @@ class Reopened(_TaskChecker):
         # Steps can disappear after a fork or a revocation.
         if before is None or not before.result or not before.steps.keys() <= now.steps.keys():
             return
-        added, done = now.steps.keys() - before.steps.keys(), now.successes()
+        added = now.steps.keys() - before.steps.keys()
+        done = now.successes()
         # A reopening takes effect once both it and the result that it cites have arrived.
         cites_result = any(
             rules.is_status_change(step)
@@ -214,7 +217,8 @@ class NoStaleCompletion(_TaskChecker):
         if not now.result:
             return
         store = host.running.replica.store
-        state, result = store.task_state(node), now.steps[now.result]
+        state = store.task_state(node)
+        result = now.steps[now.result]
         claim = state.claims[now.authors[now.result], result.attempt]
         reopened = [
             now.steps[global_id] for global_id, outcome in now.outcomes if outcome == rules.REOPENED

@@ -283,7 +283,8 @@ class ExactlyOnce(Checker):
         exists = host.running.replica.store.exists
         if exists(node):
             return False
-        by_host, restored = self._acks.by_host.items(), self._acks.restored
+        by_host = self._acks.by_host.items()
+        restored = self._acks.restored
         if self._has_only_dishonest_creates(host, node):
             return True
         origin_parents = _origin_parents(host)
@@ -351,7 +352,8 @@ class ExactlyOnce(Checker):
         return not self._acks.restored.isdisjoint(self._acks.writers.get(cell, ()))
 
     def _sets(self, host: Host) -> None:
-        acks, replica = self._acks, host.running.replica
+        acks = self._acks
+        replica = host.running.replica
         for item in acks.added:
             cell, value = item
             if item in acks.removed or self._has_restored_writer(cell):

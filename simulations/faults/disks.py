@@ -191,7 +191,8 @@ class RestoreBackup:
                 return
             host.is_honest = False
         world.watch.fault_injected(strike.kind)
-        host.was_restored = host.may_lack_own_entries = True
+        host.was_restored = True
+        host.may_lack_own_entries = True
         host.die(is_power_loss=True)
         host.disk.replace(backup.store)
         world.watch.disk_replaced(host)

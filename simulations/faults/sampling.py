@@ -106,7 +106,8 @@ def has_recovered_log(host: Host) -> bool:
     if host.disk.unreadable:
         return False
     if host.may_lack_own_entries:
-        author, store = host.signer.public, host.disk.store
+        author = host.signer.public
+        store = host.disk.store
         others = (other.disk.store for other in host.world.hosts if other is not host)
         stored = {
             s.entry.id
@@ -120,7 +121,8 @@ def has_recovered_log(host: Host) -> bool:
 
 def any_path_up(pairs: Iterable[tuple[int, int]], world: World) -> bool:
     """Whether any of these (source, target) host pairs are both running and not yet partitioned."""
-    hosts, conditions = world.hosts, world.network.conditions
+    hosts = world.hosts
+    conditions = world.network.conditions
     return any(
         hosts[first].is_up and hosts[second].is_up and conditions.reaches(first, second)
         for first, second in pairs

@@ -221,7 +221,8 @@ def run_own(
     schedule = _Schedule(
         world, workload, node, [Random(f"{seed} keys {at}") for at in range(len(topology))]
     )
-    phases, victims = Random(f"{seed} phases"), Random(f"{seed} churn")
+    phases = Random(f"{seed} phases")
+    victims = Random(f"{seed} churn")
     meter = _Meter(world)
     world.watch.add(meter)
     begin_us = world.now_us

@@ -59,7 +59,8 @@ def plans(workloads: Iterable[str], algorithms: Sequence[str], *, seed: int) -> 
 
 def perform_one(plan: Plan) -> Row:
     """Perform one run."""
-    workload, topology = WORKLOADS[plan.workload], TOPOLOGIES[plan.topology]
+    workload = WORKLOADS[plan.workload]
+    topology = TOPOLOGIES[plan.topology]
     if plan.algorithm == OURS:
         return Row(plan, run_own(workload, topology, seed=plan.seed))
     if plan.algorithm == CHURNED:
@@ -80,7 +81,8 @@ def perform(wanted: Sequence[Plan], *, jobs: int, on_row: Callable[[Row], None])
 
 def value_of(row: Row) -> dict[str, object]:
     """Return one benchmark run's parameters and metrics, including derived ones, as JSON values."""
-    plan, metrics = row.plan, row.metrics
+    plan = row.plan
+    metrics = row.metrics
     value: dict[str, object] = {**asdict(plan), **asdict(metrics), "ratio": metrics.ratio}
     if isinstance(metrics, OwnMetrics):
         value["unsigned_bytes"] = metrics.unsigned_bytes

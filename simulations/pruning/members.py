@@ -91,7 +91,8 @@ class PruningLoad:
         self._within(0.3, 1.7, self._prune)
 
     def _invite(self, then: Callable[[Host], None], for_ms: int | None = None) -> None:
-        inviter, name = self._random.choice(self.world.hosts[:_LAPTOP]), f"new{self.world.now_us}"
+        inviter = self._random.choice(self.world.hosts[:_LAPTOP])
+        name = f"new{self.world.now_us}"
         if inviter.is_up:
             self.world.invite(name, by=inviter, is_open=False, for_ms=for_ms, then=then)
 
@@ -118,7 +119,8 @@ class PruningLoad:
 
     def _leave(self, others: list[Host]) -> None:
         """Cut the laptop off, perhaps with other hosts or copies of them, which may split too."""
-        world, away = self.world, [_LAPTOP]
+        world = self.world
+        away = [_LAPTOP]
         for host in others:
             draw = self._random.random()
             if draw < 0.5 and host.is_honest:

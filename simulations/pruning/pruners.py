@@ -55,7 +55,9 @@ _SPARED: Final = 0.25
 def hasty(keeper: Host, horizon_ms: int) -> Generator[None, None, Choice]:
     """Choose most of what has ended or is archived. The protocol must hold under any policy."""
     replica = keeper.running.replica
-    store, floors, candidates = replica.store, Floors.of(replica.entry_store), []
+    store = replica.store
+    floors = Floors.of(replica.entry_store)
+    candidates = []
     for node in sorted(store.origins):
         if (creation := store.creation(node)) is None:
             continue
@@ -185,7 +187,9 @@ class Pruners(Watcher):
             self.world.watch.pruning_failed(host, error)
 
     def _prune(self, host: Host, pruning: Pruning, composed: Composed | None) -> _Steps:
-        target, store, watch = MemoryStore(), host.disk.store, self.world.watch
+        target = MemoryStore()
+        store = host.disk.store
+        watch = self.world.watch
         assert isinstance(store, MemoryStore)
         rewrite = Rewrite(host.running.replica, pruning, target, lambda: host.now, composed)
         yield from rewrite.steps()

@@ -89,7 +89,8 @@ class Work:
         self.world.submit(host, *(self._new(parent, kind) for kind in kinds))
 
     def _import(self, host: Host, _item: WorknodeId) -> None:
-        store, name = host.running.replica.store, b"folder %d" % self.random.randrange(_FOLDERS)
+        store = host.running.replica.store
+        name = b"folder %d" % self.random.randrange(_FOLDERS)
         folder = worknode_id(store.root, CLASS_SHARED, name)
         writes: list[Write] = [] if store.exists(folder) else [Create(store.root, "project", name)]
         for number in self.random.sample(range(_KEYS), 2):
@@ -103,7 +104,8 @@ class Work:
 
     def run_task(self, host: Host, _item: WorknodeId | None = None) -> None:
         """Claim a free task, and finish it a little later."""
-        engine, store = host.running, host.running.replica.store
+        engine = host.running
+        store = host.running.replica.store
         if is_catching_up(host) or engine.machines.prunings.holds_claims():
             return
         states = {it: store.task_state(it) for it in items_of(host) if is_task(store, it)}
@@ -160,7 +162,8 @@ class Work:
         self.world.submit(keeper, SetRegister(on, NS_PLAN, f"{gates.PREFIX}{self._count}", rules))
 
     def _redact(self, keeper: Host, _item: WorknodeId) -> None:
-        store, writes = keeper.running.replica.store, []
+        store = keeper.running.replica.store
+        writes = []
         done = set(redacted_entries(store))
         for entry in (it.entry for it in keeper.disk.store.entries() if it.entry.id not in done):
             for op in filter(None, self.world.decoder.operations(entry)):

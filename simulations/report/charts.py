@@ -23,14 +23,12 @@ from simulations.meters import DOWN, PAUSED
 if TYPE_CHECKING:
     from simulations.sharing import SharingResult
 
-BLUE, ORANGE, GREEN, RED, PURPLE, SKY = (
-    "#0072B2",
-    "#E69F00",
-    "#009E73",
-    "#D55E00",
-    "#CC79A7",
-    "#56B4E9",
-)
+BLUE = "#0072B2"
+ORANGE = "#E69F00"
+GREEN = "#009E73"
+RED = "#D55E00"
+PURPLE = "#CC79A7"
+SKY = "#56B4E9"
 COMPONENT_COLOURS: Final = (BLUE, ORANGE, GREEN, PURPLE, SKY, "#F0E442", "#999999", "#661100")
 DOWN_COLOUR: Final = "#222222"
 PAUSED_COLOUR: Final = "#DDDDDD"
@@ -95,7 +93,8 @@ def _over_time(data: ReportData, height_in: float, *, title: str, y: str) -> tup
 
 def reach(data: ReportData) -> str:
     """Chart network partitions over time: one row per host, one colour per connected component."""
-    samples, hosts = data["samples"], data["hosts"]
+    samples = data["samples"]
+    hosts = data["hosts"]
     height = 1.4 + 0.22 * len(hosts) if len(hosts) <= 40 else 6.0
     figure, axes = _over_time(data, height, title="Connectivity", y="host")
     rows, components = _coloured(samples["reach"])
@@ -134,7 +133,8 @@ def _coloured(samples: Sequence[Sequence[int]]) -> tuple[list[list[int]], int]:
 
     Connected components are numbered from the largest; down and paused hosts are negative.
     """
-    columns, most = [], 1
+    columns = []
+    most = 1
     for states in samples:
         sizes: dict[int, int] = {}
         for state in states:
@@ -151,7 +151,8 @@ def _coloured(samples: Sequence[Sequence[int]]) -> tuple[list[list[int]], int]:
 
 def strikes(data: ReportData) -> str:
     """Chart the injected faults: one row per kind, with each fault's duration and hosts."""
-    result, last_s = data["result"], data["samples"]["at_s"][-1]
+    result = data["result"]
+    last_s = data["samples"]["at_s"][-1]
     counted: dict[str, int] = result["faults"]
     spans = _spans(data)
     kinds = list(dict.fromkeys([*(kind for kind, *_ in spans), *counted]))
@@ -159,7 +160,8 @@ def strikes(data: ReportData) -> str:
     figure, axes = _over_time(data, height, title="Injected faults", y="")
     free_s = dict.fromkeys(kinds, 0.0)
     for (kind, begin_s, end_s), hosts in sorted(spans.items(), key=lambda span: span[0][1]):
-        row, left = kinds.index(kind), begin_s / _unit(data)
+        row = kinds.index(kind)
+        left = begin_s / _unit(data)
         # Keep instantaneous faults visible.
         width = max(end_s - begin_s, last_s / COLUMNS) / _unit(data)
         axes.barh(row, width, left=left, height=0.7, color=SKY)
@@ -198,7 +200,8 @@ def _spans(data: ReportData) -> dict[tuple[str, float, float], list[int]]:
 
 def divergence(data: ReportData) -> str:
     """Chart how many different replica states the running honest hosts have over time."""
-    samples, unit_s = data["samples"], _unit(data)
+    samples = data["samples"]
+    unit_s = _unit(data)
     title = "Distinct states among the hosts"
     figure, axes = _over_time(data, 2.8, title=title, y="states")
     times = [at_s / unit_s for at_s in samples["at_s"]]
@@ -216,7 +219,8 @@ def divergence(data: ReportData) -> str:
         healed = data["result"]["healed_s"] / unit_s
         axes.axvline(healed, color=DOWN_COLOUR, lw=1, ls=":", label="workload and faults ended")
         if (took_s := data["result"]["converged_after_s"]) is not None:
-            skipped_s, label = data["result"]["skipped_s"], f"converged {took_s:,.1f} s later"
+            skipped_s = data["result"]["skipped_s"]
+            label = f"converged {took_s:,.1f} s later"
             label += f"\n({skipped_s:,.0f} s of waiting not drawn)" if skipped_s else ""
             at = healed + (took_s - skipped_s) / unit_s
             axes.axvline(at, color=GREEN, lw=1, ls="--", label=label, clip_on=False)
@@ -228,7 +232,8 @@ def divergence(data: ReportData) -> str:
 
 def traffic(data: ReportData) -> str:
     """Chart the messages and bytes that each host sent."""
-    hosts, sent = data["hosts"], data["sent"]
+    hosts = data["hosts"]
+    sent = data["sent"]
     figure = Figure(figsize=(WIDTH_IN, 2.6), layout="constrained")
     for axes, key, colour, scale, unit in zip(
         figure.subplots(1, 2),
@@ -301,10 +306,8 @@ def sharing(runs: Sequence[SharingResult]) -> str:
     long, lost = figure.subplots(1, 2)
     for colour, work_s in zip((BLUE, ORANGE), sorted({run.work_s for run in runs}), strict=False):
         matching = [run for run in runs if run.work_s == work_s]
-        tasks_per_agent, name = (
-            [run.tasks / run.agents for run in matching],
-            f"tasks of {work_s:g} s",
-        )
+        tasks_per_agent = [run.tasks / run.agents for run in matching]
+        name = f"tasks of {work_s:g} s"
         long.plot(tasks_per_agent, [run.took_s for run in matching], "o-", color=colour, label=name)
         long.plot(
             tasks_per_agent,

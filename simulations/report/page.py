@@ -97,7 +97,9 @@ def _machine(machine: ReportData) -> str:
 
 
 def _spread(values: Sequence[int], scale: int, unit: str) -> str:
-    least, middle, most = min(values), median(values), max(values)
+    least = min(values)
+    middle = median(values)
+    most = max(values)
     shown = [f"{value / scale:,.0f}{unit}" for value in (least, middle, most)]
     return f"min {shown[0]}, median {shown[1]}, max {shown[2]}"
 

@@ -32,7 +32,8 @@ SCHEMA_VERSION: Final = 1
 
 def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
     """Return the full data of one run."""
-    hosts, least = meters.world.hosts, meters.received
+    hosts = meters.world.hosts
+    least = meters.received
     strikes = strikes_of(plan)
     chosen = range(len(strikes)) if plan.only is None else plan.only
     return {

@@ -35,7 +35,8 @@ def git_settings(settings: CloneSettings) -> GitSettings:
 @contextmanager
 def confined(home: Home, repository: Repository, settings: CloneSettings) -> Iterator[Sandbox]:
     """Confine the block's commands, even if the sandbox is off. Raises Precondition."""
-    agent, top = settings.text("agent"), repository.top
+    agent = settings.text("agent")
+    top = repository.top
     login = AGENTS[agent].login if agent else None
     sandbox = open_sandbox(
         home, top, wrap=settings.text("wrap"), login=login, words=settings.agent_words

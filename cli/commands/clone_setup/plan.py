@@ -146,7 +146,8 @@ class Plan:
 def make_plan(app: App, repository: Repository, agent: str | None, words: Sequence[str]) -> Plan:
     """Raises UsageError for a wrong agent or project file, and Precondition for a wrong clone."""
     repository.full_identity()
-    settings, found = CloneSettings.read(repository.top), list[str]()
+    settings = CloneSettings.read(repository.top)
+    found = list[str]()
     chosen = _choose_agent(settings, agent, words, found)
     target, source = _find_file(repository, settings)
     plan = Plan(
@@ -231,7 +232,8 @@ def _recall_dropped(plan: Plan) -> None:
 
 
 def _propose(plan: Plan, settings: CloneSettings) -> None:
-    repository, target = plan.repository, plan.target
+    repository = plan.repository
+    target = plan.target
     survey = plan.survey = plan.new_survey()
     proposal = survey.proposal
     plan.found += [f"built with: {', '.join(proposal.tools) or 'nothing known'}", *survey.notes()]

@@ -40,7 +40,9 @@ class Project:
 
 def find_project(app: App, repository: Repository, node_id: str) -> Project:
     """Return the project that is linked to this clone or its repository, or one to link."""
-    identity, title, linked = repository.full_identity(), repository.top.name, linked_project()
+    identity = repository.full_identity()
+    title = repository.top.name
+    linked = linked_project()
     items = app.call("list", {"kind": "project", "limit": _PROJECTS_MAX})
     try:
         items = [app.call("show", {"node": linked}), *items] if linked else items

@@ -62,7 +62,8 @@ class Refinement:
 
     def run(self, *, drafts: bool) -> Trial:
         retried = [addition for addition in self.plan.dropped if self._may_retry(addition)]
-        trial, survey = self._try(retried), self.plan.survey
+        trial = self._try(retried)
+        survey = self.plan.survey
         if retried and not trial.failures:
             trial = self._take_back(retried, trial)
         self._record_dropped()
@@ -93,7 +94,8 @@ class Refinement:
 
     def _take_back(self, retried: Sequence[Addition], trial: Trial) -> Trial:
         """Add the steps that have now passed alone, unless the whole check then fails."""
-        plan, failed = self.plan, dict(trial.failed_again)
+        plan = self.plan
+        failed = dict(trial.failed_again)
         if passing := [addition for addition in retried if addition not in failed]:
             before = {name: plan.values[name] for name in _COMMANDS if name in plan.values}
             self._adopt(dropped.restored(plan.values, passing), _COMMANDS)
@@ -182,20 +184,24 @@ class Refinement:
                 del document[name]
             document.update(tomlkit.parse(render(new)).unwrap())
             write_file(plan, text := tomlkit.dumps(document))
-            plan.data, plan.is_own_file = text.encode(), True
+            plan.data = text.encode()
+            plan.is_own_file = True
         plan.values = values
         acceptance.accept(plan.repository, values, commit=plan.target.tip)
 
     def _draft(self, trial: Trial) -> Trial:
-        plan, mistake = self.plan, ""
+        plan = self.plan
+        mistake = ""
         survey = plan.survey or plan.new_survey()
         known = (*survey.notes(), *omissions.listing(plan.all_omissions(), draft.OMISSIONS_MAX))
-        before, has_passed = plan.values, not trial.failures
+        before = plan.values
+        has_passed = not trial.failures
         for number in range(1, draft.ROUNDS_MAX + 1):
             self._say(f"the agent is writing draft {number}; this may take minutes…")
             facts = (*known, as_text(trial.findings), *trial.doubts, trial.output, mistake)
             try:
-                values, mistake = self._request(draft.prompt(plan.values, facts)), ""
+                values = self._request(draft.prompt(plan.values, facts))
+                mistake = ""
             except InvalidFile as error:
                 self._say(mistake := f"{error.message} — {error.hint}")
                 continue
@@ -206,7 +212,8 @@ class Refinement:
                 break
             # A draft that forgets the tests' patterns must not switch their protection off.
             self._adopt(values, [name for name in draft.KEYS if name != "tests"])
-            plan.survey, self.breaks = None, True
+            plan.survey = None
+            self.breaks = True
             self.app.warned.clear()
             if not (trial := self._try()).failures:
                 missing = dropped.missing_from(plan.values, plan.dropped)
@@ -214,7 +221,8 @@ class Refinement:
                 return trial
         if has_passed and trial.failures:
             self._adopt({name: before[name] for name in draft.KEYS if name in before}, draft.KEYS)
-            trial, mistake = Trial(), "no draft has passed, so the earlier settings stay"
+            trial = Trial()
+            mistake = "no draft has passed, so the earlier settings stay"
         if mistake:
             trial.findings.append(Finding("draft", False, mistake, f"repeat it, or edit {PATH}"))
         return trial
@@ -225,7 +233,8 @@ class Refinement:
         if report.outcome is not Outcome.DONE:
             raise LocalError(f"the agent gave no draft: {mask(report.text)}")
         values, refused, remarks = draft.read(report.text)
-        values, remarks = draft.keeping_ci(values, self.plan.values), mask(remarks)
+        values = draft.keeping_ci(values, self.plan.values)
+        remarks = mask(remarks)
         self._say(f"{remarks}\n\nthe agent's draft:\n\n{indent(render(values), '    ')}".lstrip())
         # Masking would spoil a test password, so a person must tell it from a real one.
         if mask(render(values)) != render(values):

@@ -123,7 +123,8 @@ def _without_private_grants(app: App, plan: Plan) -> Values:
 
 
 def _apply(app: App, plan: Plan) -> dict[str, Any]:
-    repository, recovery_code = plan.repository, None
+    repository = plan.repository
+    recovery_code = None
     if not plan.has_mesh:
         from mesh.node.setup import init_mesh  # noqa: PLC0415 - slow to import
 

@@ -99,7 +99,8 @@ class Trial:
 
 def ask_agent(app: App, prompt: str) -> Report:
     """Return the agent's answer in a throwaway worktree of the target. It is always confined."""
-    connection, repository = connect(app, "draft"), Repository.open(Path.cwd())
+    connection = connect(app, "draft")
+    repository = Repository.open(Path.cwd())
     run = _Run(app, connection, repository, CloneSettings.read(repository.top))
     with stop_signals(connection.stopping), ExitStack() as resources:
         lander = run.lander(resources)
@@ -123,7 +124,8 @@ def run_trial(
     ignores them now. With *breaks*, a check that passes is tried on broken files too. After such a
     check, each of the *retried* additions, which it lacks, is run alone.
     """
-    connection, repository = connect(app, "trial"), Repository.open(Path.cwd())
+    connection = connect(app, "trial")
+    repository = Repository.open(Path.cwd())
     settings = CloneSettings.read(repository.top)
     run = _Run(app, connection, repository, settings, survey, breaks, retried)
     with ExitStack() as resources:
@@ -211,7 +213,8 @@ class _Run:
         return patterns
 
     def lander(self, resources: ExitStack) -> Lander:
-        git, connection = git_settings(self.settings), self.connection
+        git = git_settings(self.settings)
+        connection = self.connection
         shell = resources.enter_context(closing(git.shell(connection.stopping, connection.clock)))
         return git.lander(self.repository, shell)
 
@@ -232,7 +235,9 @@ class _Run:
         return target
 
     def _confine(self, resources: ExitStack) -> None:
-        settings, top, wrap = self.settings, self.repository.top, self.settings.text("wrap")
+        settings = self.settings
+        top = self.repository.top
+        wrap = self.settings.text("wrap")
         if not (wrap or settings.value("sandbox")):
             self.add(Finding("sandbox", True, "off: commands run with your files and credentials"))
             return
@@ -274,7 +279,8 @@ class _Run:
             remedy = f'add check = "COMMAND" to {PATH}; "true" lands everything'
             self.add(Finding("check", False, found, remedy))
             return []
-        place, began_s = f"{target.branch} ({target.tip[:8]})", self.connection.clock.now()
+        place = f"{target.branch} ({target.tip[:8]})"
+        began_s = self.connection.clock.now()
         self.app.note(printable(f"running the set-up command and the check on {place}…"))
         files = Files.of(self.repository.git, target.tip)
         idle = diagnosis.idle_patterns(self.settings.entries("tests"), files)
@@ -283,7 +289,8 @@ class _Run:
         local_files.learn_secrets(self.repository, copies.listed(self.repository))
         with _showing(merger.shell):
             run = merger.run_check(target.tip)
-        took_s, worktree = self.connection.clock.now() - began_s, merger.worktree
+        took_s = self.connection.clock.now() - began_s
+        worktree = merger.worktree
         name = {merger.shell.services.start: "start", merger.check: "check"}.get(run.command)
         if merger.setup and name:
             self.add(Finding("setup", True, f"`{mask(merger.setup)}` succeeds"))
@@ -295,7 +302,8 @@ class _Run:
         if run.has_failed:
             causes = list(diagnosis.neighbours(files, self.repository.top, run))
             self._failed(name or "setup", run, place, [*causes, *diagnosis.missing(worktree, run)])
-        changed, patterns = diagnosis.changed_files(worktree), by_products.patterns_in(worktree)
+        changed = diagnosis.changed_files(worktree)
+        patterns = by_products.patterns_in(worktree)
         if self.survey and self.survey.added and (run.has_failed or changed):
             usual = evolve(merger, setup=" && ".join(self.survey.base.setup))
             self.trial.failed = self._try_alone(self.survey.added, usual, target.tip)
@@ -333,7 +341,8 @@ class _Run:
     def _failed(self, name: str, run: ShellResult, place: str, causes: list[str]) -> None:
         lines = click.unstyle(run.output).strip().splitlines()
         self.trial.output = last_lines("\n".join(lines), _OUTPUT_CHARACTERS_MAX)
-        found, edit = f"`{mask(run.command)}` {run.ending} on {place}", f"correct {name} in {PATH}"
+        found = f"`{mask(run.command)}` {run.ending} on {place}"
+        edit = f"correct {name} in {PATH}"
         sandbox = self.sandbox
         is_deaf = isinstance(sandbox, Srt) and sandbox.is_mac and not sandbox.allows_binding
         if isinstance(sandbox, Srt) and sandbox.is_mac:
@@ -378,19 +387,22 @@ class _Run:
     def request(
         self, lander: Lander, tip: str, send: Callable[[AgentDriver, Path, Seat, Shell], Report]
     ) -> Report:
-        name, words = str(self.settings.text("agent")), self.settings.agent_words
+        name = str(self.settings.text("agent"))
+        words = self.settings.agent_words
         program, *home = shlex.split(mesh_command(self.app))
         server = (program, *(() if self.sandbox else home), "mcp")
         model = next(iter(self.settings.entries(f"models.{name}.implement")), None)
         driver = AgentDriver(AGENTS[name], Launch(model, server, arguments=words), Template(""))
-        session, process = self.connection.session, self.connection.process.text()
+        session = self.connection.session
+        process = self.connection.process.text()
         seat = Seat(session, process, linked_project() or "/")
         with throwaway(self.repository, tip) as worktree:
             local_files.copy_in(worktree)
             return send(driver, worktree.folder, seat, lander.shell)
 
     def _agent(self, lander: Lander, tip: str) -> None:
-        name, words = self.settings.text("agent"), self.settings.agent_words
+        name = self.settings.text("agent")
+        words = self.settings.agent_words
         if name is None or not (words or name in PROFILES):
             remedy = (
                 f"install one of {', '.join(PROFILES)}; or name another: mesh setup --agent custom "

@@ -78,7 +78,8 @@ def _is_ended(view: Worknode) -> bool:
 
 def mesh_state(view: Worknode) -> MeshState:
     """Classify a task, as `mesh show` returns it, by who can work on it."""
-    claim, stage = view.get("claim"), view.get("stage")
+    claim = view.get("claim")
+    stage = view.get("stage")
     if stage is None or _is_ended(view):
         return "ended"
     if stage in _PARKED:
@@ -346,7 +347,8 @@ class Bridge:
 
         The import cannot for a task that was created in the mesh, or that has gates or a plan.
         """
-        state, is_completed = self._states[view.id], outcome.status == "completed"
+        state = self._states[view.id]
+        is_completed = outcome.status == "completed"
         if state == "ended" or (not task.is_from_mesh and _is_imported_as_ended(view)):
             return False
         if state not in _RESERVED and is_completed and _is_delivered_by_bridge(view):
@@ -393,7 +395,8 @@ class Bridge:
 
     async def _retake(self, task: Task) -> None:
         if await to_thread.run_sync(task.store.retake, task.row):
-            task.flow_state, task.outcome = "reserved_for_mesh", None
+            task.flow_state = "reserved_for_mesh"
+            task.outcome = None
         # Import the row now: later, its status could overwrite a reviewer's decision.
         await self._import_changes()
 

@@ -32,7 +32,8 @@ def locked(path: Path) -> Iterator[None]:
     Raises:
         Unavailable: Another program held the lock for the whole timeout.
     """
-    lock, until_s = path.with_name(f"{path.name}.lock"), time.monotonic() + WAIT_S_MAX
+    lock = path.with_name(f"{path.name}.lock")
+    until_s = time.monotonic() + WAIT_S_MAX
     while not _try_acquire(lock):
         if time.monotonic() > until_s:
             raise Unavailable(

@@ -95,7 +95,8 @@ class Source:
                 continue
             legacy = item.fields[LEGACY]
             ident = text(first_value(legacy["row"], "id", "task_id", "taskId"))
-            holders, reported = holders_of(legacy["row"]), _outcome(legacy["row"])
+            holders = holders_of(legacy["row"])
+            reported = _outcome(legacy["row"])
             # A task in a memory table is not a row that agents can claim.
             store = self._store(files[legacy["store"]]) if legacy["table"] == "tasks" else None
             flow_state = _flow_state(item.fields["source_status"], holders)

@@ -72,7 +72,8 @@ class Guard:
             await self.app({**scope, TOKEN: outcome}, receive, send_with_headers)
 
     def _authenticate(self, headers: Headers, path: str) -> Token | Response | None:
-        host, origin = headers.get("host", "").lower(), headers.get("origin")
+        host = headers.get("host", "").lower()
+        origin = headers.get("origin")
         if host not in self.hosts():
             return _error_response(
                 403,

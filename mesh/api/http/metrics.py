@@ -47,7 +47,8 @@ async def serve_metrics(node: Node, address: tuple[str, int]) -> None:
 
     config = Config()
     config.bind = [tcp.text_of(address)]
-    config.accesslog = config.errorlog = None
+    config.accesslog = None
+    config.errorlog = None
     config.include_server_header = False
     routes = [Route("/metrics", metrics), Route("/health", healthy)]
     guard = Middleware(TrustedHostMiddleware, allowed_hosts=list(_HOSTS))

@@ -86,7 +86,8 @@ class RestRoutes:
         To paginate, the client passes `limit`, and the last id that it received as `past`.
         """
         query = dict(request.query_params)
-        assignee, limit = query.pop("assigned_to", None), query.pop("limit", None)
+        assignee = query.pop("assigned_to", None)
+        limit = query.pop("limit", None)
         if limit is not None and not limit.isdecimal():
             raise UsageError(
                 f"the query parameter `limit` is {limit!r:.60}, which is not a whole number",
@@ -102,7 +103,8 @@ class RestRoutes:
 
     async def create(self, request: Request) -> Response:
         body = await object_of(request, _BODY_BYTES)
-        title, under = _pop_first(body, _TITLE), _pop_first(body, _PARENT)
+        title = _pop_first(body, _TITLE)
+        under = _pop_first(body, _PARENT)
         if title is None:
             raise UsageError(
                 "the request body has no `name` for the task",
@@ -118,7 +120,8 @@ class RestRoutes:
         """Update a task, writing only changed values, as many clients send the whole object."""
         task = _task(await self._call_on_item(request, "show"))
         body = await object_of(request, _BODY_BYTES)
-        title, under = _pop_first(body, _TITLE), _pop_first(body, _PARENT)
+        title = _pop_first(body, _TITLE)
+        under = _pop_first(body, _PARENT)
         body |= {} if title is None else {"title": title}
         changed = {name: value for name, value in body.items() if value != task.get(name)}
         if fields := _fields(changed):
@@ -210,7 +213,8 @@ class RestRoutes:
         args = {"under": request.query_params.get("under"), "kind": "task"}
         tasks = await call_operation(self.calls, request, "list", args)
         count = Counter(task["status"] for task in tasks)
-        total, done = len(tasks) - count["cancelled"], count["completed"]
+        total = len(tasks) - count["cancelled"]
+        done = count["completed"]
         percent = round(100 * done / total, 1) if total else 0.0
         metrics = {"total": total, "completed": done, "percent": percent, "by_status": dict(count)}
         return _json_response(metrics)
@@ -219,9 +223,11 @@ class RestRoutes:
         """Report the sales pipeline: the number and value, per currency, of deals by status."""
         stages: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"count": 0, "value": {}})
         for deal in await call_operation(self.calls, request, "list", {"kind": "deal"}):
-            stage, fields = stages[deal["status"]], deal["fields"]
+            stage = stages[deal["status"]]
+            fields = deal["fields"]
             stage["count"] += 1
-            amount, currency = Decimal(fields.get("amount") or 0), fields.get("currency") or ""
+            amount = Decimal(fields.get("amount") or 0)
+            currency = fields.get("currency") or ""
             total = Decimal(stage["value"].get(currency, 0))
             stage["value"][currency] = str(total + amount)
         return _json_response(stages)

@@ -99,7 +99,8 @@ async def confine_session(
         Conflict: The session already has permissions for the whole tree.
         Denied: This node may not delegate permissions in that subtree.
     """
-    session_grants, session_key = node.replica.writer.session_grants, session_id(session)
+    session_grants = node.replica.writer.session_grants
+    session_key = session_id(session)
     if session_grants.has_full_scope(session_key):
         raise Conflict(
             f"the session {session!r:.80} already has mesh-wide permissions, so its token cannot "

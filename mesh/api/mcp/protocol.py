@@ -199,7 +199,8 @@ _ABOUT: Final = {"capabilities": _CAPABILITIES, "instructions": INSTRUCTIONS}
 
 
 def _call(message: Mapping[str, Any], params: dict[str, Any]) -> Call | dict[str, Any]:
-    name, arguments = params.get("name"), params.get("arguments") or {}
+    name = params.get("name")
+    arguments = params.get("arguments") or {}
     if not isinstance(name, str) or name not in TOOLS or not isinstance(arguments, dict):
         names = ", ".join(TOOLS)
         return error_reply(message, INVALID_PARAMS, f"no tool {name!r:.80}; there are {names}")

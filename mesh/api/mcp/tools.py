@@ -160,7 +160,8 @@ async def _create(client: _Client, params: dict[str, Any]) -> str:
 
 
 async def _update(client: _Client, params: dict[str, Any]) -> str:
-    node, result = params["id"], None
+    node = params["id"]
+    result = None
     changed = [[name, value] for name, value in (params.get("fields") or {}).items()]
     after = [["depends_on", other] for other in params.get("after") or ()]
     if params.get("answer") is not None:
@@ -177,14 +178,17 @@ async def _update(client: _Client, params: dict[str, Any]) -> str:
     lines = [f"Updated {_line(result)}"] if result else []
     if is_telling:
         task = await client.do("show", node=node)
-        text, is_now = params.get("tell") or "", params.get("now")
+        text = params.get("tell") or ""
+        is_now = params.get("now")
         told = await client.do("tell", to=task["id"], text=text, now=is_now)
         lines.append(f"Told {task['short']}: {told['outlook'] or 'sent'}")
     return "\n".join(lines)
 
 
 async def _finish(client: _Client, params: dict[str, Any]) -> str:
-    node, text, outcome = params["id"], params.get("text"), params["outcome"]
+    node = params["id"]
+    text = params.get("text")
+    outcome = params["outcome"]
     match outcome:
         case "done":
             result = await client.do("done", node=node, result=text)
@@ -213,7 +217,8 @@ async def _finish(client: _Client, params: dict[str, Any]) -> str:
 
 
 async def _search(client: _Client, params: dict[str, Any]) -> str:
-    text, limit = params["text"], params.get("limit", 10)
+    text = params["text"]
+    limit = params.get("limit", 10)
     errors = await client.do("error_find", text=text, limit=limit)
     if errors and errors[0]["likeness"] >= SAME:
         return "\n".join(map(_memory_line, errors))
@@ -225,7 +230,8 @@ async def _search(client: _Client, params: dict[str, Any]) -> str:
 
 
 async def _remember(client: _Client, params: dict[str, Any]) -> str:
-    text, why = params["text"], params.get("why")
+    text = params["text"]
+    why = params.get("why")
     if params.get("fix"):
         result = await client.do("error_add", text=text, fix=params["fix"], cause=why)
     elif params.get("choice"):

@@ -76,7 +76,8 @@ class Claims:
     """
 
     def __init__(self, link: Link) -> None:
-        self.link, self.has_claimed = link, False
+        self.link = link
+        self.has_claimed = False
         #: The ids of the tasks that the program was given, and has not ended.
         self._claimed: set[str] = set()
         self.polled = PolledQueue(link)
@@ -93,7 +94,8 @@ class Claims:
         """Record a claim that an ordinary operation has made, and tell the node whose it is."""
         self._claimed.add(view["id"])
         if self.keep(view) and await self.link.has_loops():
-            owner, claim = self.link.caller.owner, [view["id"], view["claim"]["attempt"]]
+            owner = self.link.caller.owner
+            claim = [view["id"], view["claim"]["attempt"]]
             with suppress(MeshError):
                 await self.link.ask("loop_watch", claims=[claim], owner=owner)
 
@@ -171,7 +173,9 @@ class Claims:
 
     async def _start_watches(self) -> None:
         await anyio.sleep(WATCH_AFTER_S)
-        holders, self._unwatched, self._is_watch_due = list(self._unwatched), {}, False
+        holders = list(self._unwatched)
+        self._unwatched = {}
+        self._is_watch_due = False
         due = [(watched, holder) for holder in holders if (watched := holder.watched())]
         for at in range(0, len(due), _WATCHED_MAX):
             self.link.start(self._watch, due[at : at + _WATCHED_MAX])

@@ -150,7 +150,8 @@ class SocketSession(ConnectedSession):
         # A read changes nothing, so it is safe to retry.
         is_read = spec is not None and spec.is_repeatable(arguments)
         is_counted = not (spec is None or spec.is_long_poll or operation in _UNCOUNTED)
-        room, retry = self._room if is_counted else nullcontext(), RetryTimer()
+        room = self._room if is_counted else nullcontext()
+        retry = RetryTimer()
         while True:
             try:
                 async with room, self.request(operation, arguments) as request:

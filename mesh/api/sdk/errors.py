@@ -125,7 +125,9 @@ class TaskFailed(Precondition):
         cause = "its swarm is cancelled" if swarm else reason
         message = f"task {short} {what}" + (f": {cause}" if cause else "")
         error = cls(message, hint=f"to run it again: mesh {command} {(swarm or task)[:8]}")
-        error.stage, error.reason, error.traceback = str(stage), reason, traceback
+        error.stage = str(stage)
+        error.reason = reason
+        error.traceback = traceback
         if traceback:
             error.add_note(f"\nIn the worker (mesh logs {short}):\n{traceback.rstrip()}")
         return error
@@ -134,7 +136,8 @@ class TaskFailed(Precondition):
     def behind(cls, stage: str, cause: str, hint: str) -> TaskFailed:
         """Return the error for a task that waits for a failed one, or is below a cancelled item."""
         error = cls(f"the task cannot start: {cause}", hint=hint)
-        error.stage, error.reason = str(stage), cause
+        error.stage = str(stage)
+        error.reason = cause
         return error
 
 

@@ -49,7 +49,8 @@ class Interruption:
         on_long_shield: Callable[[], None],
         shield: bool,
     ) -> None:
-        self.was_felt = self.has_overrun = False
+        self.was_felt = False
+        self.has_overrun = False
         self._is_due = is_due
         self._is_program_ending = is_program_ending
         self._on_long_shield = on_long_shield
@@ -61,7 +62,9 @@ class Interruption:
         self._before_ours: int | None = None
         self._call: asyncio.Handle | None = None
         self._shield_warning: asyncio.Handle | None = None
-        self._is_given_time = self._is_waiting_for_shield = self._has_ended = False
+        self._is_given_time = False
+        self._is_waiting_for_shield = False
+        self._has_ended = False
         #: The exceptions that were raised to end the block, and that still exist.
         self._raised: set[weakref.ref[BaseException]] = set()
 

@@ -87,7 +87,9 @@ class Link:
         home: Path | None,
         root: Link | None = None,
     ) -> None:
-        self.client, self.background, self.home = client, background, home
+        self.client = client
+        self.background = background
+        self.home = home
         self.root: Link = root or self
         self._has_loops: bool | None = False if home is None else None
         self._has_runs = False

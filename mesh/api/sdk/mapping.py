@@ -105,16 +105,24 @@ class Batch:
             )
         self.outcomes: deque[Outcome] = deque()
         self.is_read = False
-        self._link, self._under = link, under
-        self._name, self._options, self._number_of = name or str(key or ""), options, number_of
+        self._link = link
+        self._under = under
+        self._name = name or str(key or "")
+        self._options = options
+        self._number_of = number_of
         self._key = str(key or "") or os.urandom(12).hex()
         size = len(inputs) if isinstance(inputs, Sized) else None
         self._total = None if size is None or size > BATCH_SIZE_MAX else size
         self._unsent: list[_Input] = []
         self._open: dict[str, _Input] = {}
-        self._read = self._ended = self._failed = self._open_characters = 0
-        self._unsent_characters = self._running = 0
-        self._counted_s, self._is_growing = -math.inf, False
+        self._read = 0
+        self._ended = 0
+        self._failed = 0
+        self._open_characters = 0
+        self._unsent_characters = 0
+        self._running = 0
+        self._counted_s = -math.inf
+        self._is_growing = False
         self._began_s = self._stepped_s = time.monotonic()
         self._is_unused = self._total != 0
 
@@ -140,7 +148,8 @@ class Batch:
         return has_room and not (self.is_read or is_full or is_late)
 
     def end_inputs(self) -> None:
-        self.is_read, self._is_unused = True, False
+        self.is_read = True
+        self._is_unused = False
 
     def add(self, value: object) -> None:
         self._is_unused = False
@@ -180,7 +189,8 @@ class Batch:
             self._counted_s = anyio.current_time()
             if await self._link.has_runs():
                 running = await self._link.repeated("values_running", under=self._under)
-                self._is_growing, self._running = running > self._running, running
+                self._is_growing = running > self._running
+                self._running = running
 
     async def _create(self) -> None:
         if not await self._link.has_values():
@@ -211,7 +221,8 @@ class Batch:
         if response.get("is_batch_cancelled"):
             count = self._read - len(self._unsent)
             _warn(f"the batch is cancelled, so this map ends after {count:,} of its inputs")
-            self._read, self._unsent = count, []
+            self._read = count
+            self._unsent = []
             self.end_inputs()
         # A swarm that is at its limit of open tasks has room again when some have ended.
         if response["refusal"] and not isinstance(
@@ -307,7 +318,8 @@ class Map:
         return self
 
     async def __anext__(self) -> Outcome:
-        batch, inputs = self._batch, self._inputs
+        batch = self._batch
+        inputs = self._inputs
         while not batch.outcomes:
             while batch.wants_input:
                 try:

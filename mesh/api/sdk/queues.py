@@ -175,7 +175,9 @@ class PolledQueue:
 
     async def end_directly(self, call: Call) -> None:
         """End a claim with an ordinary operation, and raise any refusal."""
-        link, arguments, is_final = self.link, dict(call.arguments), False
+        link = self.link
+        arguments = dict(call.arguments)
+        is_final = False
         if not await link.has_values():
             arguments.pop("result_type", None)
             is_final = arguments.pop("final", False)
@@ -231,7 +233,8 @@ class NodeQueue:
     async def _take(
         self, wanted: Wanted, most: int, more: Mapping[str, object]
     ) -> list[Claim] | None:
-        link, request = self.link, os.urandom(8).hex()
+        link = self.link
+        request = os.urandom(8).hex()
         try:
             taken = await link.ask(
                 "loop_take", **wanted.filters, count=most, until_empty=wanted.until_empty,
@@ -259,7 +262,9 @@ class NodeQueue:
         """Wait until there is news for some of the claims, and return it by task and attempt."""
         runs = [[it.id, it.attempt] for it in watched if it.can_be_stopped]
         claims = [[it.id, it.attempt] for it in watched if not it.can_be_stopped]
-        ask, owner, polled = self.link.ask, self.link.caller.owner, {}
+        ask = self.link.ask
+        owner = self.link.caller.owner
+        polled = {}
         try:
             news = await ask("loop_watch", runs=runs, claims=claims, seconds=_WAIT_S, owner=owner)
         except BackPressure:

@@ -67,12 +67,15 @@ class Awaited:
     """
 
     def __init__(self, waits: ResultWaits, warn: Callable[[str], None] = log_warning) -> None:
-        self.why, self.raises_if_stuck = "", False
-        self.waits, self.warn = waits, warn
+        self.why = ""
+        self.raises_if_stuck = False
+        self.waits = waits
+        self.warn = warn
         self.open: set[str] = set()
         #: Each lasting cause is logged once.
         self.causes: set[_CauseKey] = set()
-        self.deadline_s, self.quiet_since_s = math.inf, math.inf
+        self.deadline_s = math.inf
+        self.quiet_since_s = math.inf
         self.woken = anyio.Event()
         self.error: MeshError | None = None
         self.ends: list[dict[str, Any]] = []
@@ -96,12 +99,15 @@ class Awaited:
             self.deadline_s, self.quiet_since_s = now_s + wait_s, min(self.quiet_since_s, now_s)
             await self.waits.block(self)
         if not self.ends and self.error is not None:
-            error, self.error, self._has_failed = self.error, None, True
+            error = self.error
+            self.error = None
+            self._has_failed = True
             raise error
         await self._fetch_tracebacks()
         ends, self.ends = self.ends, []
         if ends:
-            self.why, self.quiet_since_s = "", math.inf
+            self.why = ""
+            self.quiet_since_s = math.inf
         return ends
 
     async def _fetch_tracebacks(self) -> None:
@@ -123,7 +129,8 @@ class ResultWaits:
     """
 
     def __init__(self, link: Link) -> None:
-        self.link, self.serve_error = link, ""
+        self.link = link
+        self.serve_error = ""
         self.abandoned: list[Awaited] = []
         self._by_task: dict[str, list[Awaited]] = {}
         self._blocked: set[Awaited] = set()
@@ -202,14 +209,16 @@ class ResultWaits:
         if self._watch is None:
             self._untold = list(self._by_task)
         watch, self._watch = self._watch, None
-        nodes, self._untold = self._untold[:ITEMS_MAX], self._untold[ITEMS_MAX:]
+        nodes = self._untold[:ITEMS_MAX]
+        self._untold = self._untold[ITEMS_MAX:]
         timed = [it for it in self._blocked if it.deadline_s < math.inf]
         until_s = min([self._explained_s + WAIT_S, *(it.deadline_s for it in timed)])
         wait_s = 0 if self._untold else min(max(0.0, until_s - now_s), WAIT_S)
         has_all = not self._untold
         # A call that does not wait is never cut short, so that all tasks get told.
         with anyio.CancelScope() as call:
-            self._call, self._call_began_s = call if wait_s else None, now_s
+            self._call = call if wait_s else None
+            self._call_began_s = now_s
             try:
                 found = await self.link.ask(
                     "values_results", nodes=nodes, watch=watch, seconds=wait_s
@@ -274,10 +283,13 @@ class ResultWaits:
         self._tell(causes)
 
     def _tell(self, causes: list[dict[str, Any]]) -> None:
-        logged, self._causes, room = self._causes, set(), _LOGGED_AT_ONCE_MAX
+        logged = self._causes
+        self._causes = set()
+        room = _LOGGED_AT_ONCE_MAX
         # The cause with a next step comes last, so that it is what `why` keeps.
         for cause in sorted(causes, key=lambda it: bool(it["hint"])):
-            text, hint = cause["text"], cause["hint"]
+            text = cause["text"]
+            hint = cause["hint"]
             if hint and self.serve_error and "m.serve" in hint:
                 hint = f"this session's serve has stopped: {self.serve_error}"
             for awaited in {it for task in cause["tasks"] for it in self._by_task.get(task, ())}:
@@ -296,7 +308,8 @@ class ResultWaits:
 async def result_of(waits: ResultWaits, name: str, timeout_s: Any, *, raise_if_stuck: bool) -> Any:
     if timeout_s is not None and not (isinstance(timeout_s, int | float) and timeout_s >= 0):
         raise UsageError(f"invalid timeout_s: {timeout_s!r:.40}", hint="pass seconds, or None")
-    link, wait_s = waits.link, math.inf if timeout_s is None else timeout_s
+    link = waits.link
+    wait_s = math.inf if timeout_s is None else timeout_s
     with closing(Awaited(waits)) as awaited:
         if await link.has_values():
             task = name if _FULL_ID.fullmatch(name) else (await link.ask("show", node=name))["id"]

@@ -67,7 +67,9 @@ class Trace:
         self.add(_FAILED + "".join(traceback.format_exception(type(error), error, first)))
 
     def close(self) -> None:
-        writer, self._writer, self._is_over = self._writer, None, True
+        writer = self._writer
+        self._writer = None
+        self._is_over = True
         if writer is not None:
             writer.close()
 
@@ -93,7 +95,9 @@ class Logs:
     """The asynchronous iterator that `Session.logs` returns."""
 
     def __init__(self, link: Link, task: str, *, follow: bool) -> None:
-        self._link, self._task, self._follows = link, task, follow
+        self._link = link
+        self._task = task
+        self._follows = follow
         self._attempt: int | None = None
         self._place = 0
         self._lines: deque[str] = deque()
@@ -137,7 +141,8 @@ class Logs:
         if latest is None or self._attempt is None or latest["attempt"] <= self._attempt:
             return False
         self._end_line()
-        self._attempt, self._place = self._attempt + 1, 0
+        self._attempt = self._attempt + 1
+        self._place = 0
         return True
 
     def _end_line(self) -> None:

@@ -105,7 +105,8 @@ def fields_of(value: Any) -> Mapping[str, Any] | None:
 
 def _unpacked(value: Any, *, is_round_trip: bool = False) -> Any:
     """Return the members of a model or an array; *value* itself for any other type."""
-    kind, numpy = type(value), sys.modules.get("numpy")
+    kind = type(value)
+    numpy = sys.modules.get("numpy")
     if hasattr(kind, "model_dump"):
         return value.model_dump(mode="json", **{"round_trip": True} if is_round_trip else {})
     if hasattr(kind, "__fields__") and hasattr(kind, "json"):  # Pydantic 1

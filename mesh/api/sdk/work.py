@@ -86,7 +86,8 @@ class ClaimedTask(Worknode):
     ) -> Self:
         """Load the task's input, unless *text* has it."""
         run = self._run
-        run.origin, run.loop = origin, loop
+        run.origin = origin
+        run.loop = loop
         self._has_values = await run.link.has_values()
         if text is None and self.get("has_input"):
             try:
@@ -175,7 +176,8 @@ class ClaimedTask(Worknode):
     async def _spend(
         self, model: str | None, provider: str | None, *, last: bool, **amounts: Any
     ) -> None:
-        spent, names = self._run.spent, (str(model or ""), str(provider or ""))
+        spent = self._run.spent
+        names = (str(model or ""), str(provider or ""))
         given = {name: _number(value) for name, value in amounts.items() if value is not None}
         if isinstance(given.get("cost", 0), Real | str):
             spent.add(names[0], given, names[1])
@@ -706,7 +708,8 @@ class Work:
         policy: StepPolicy | None = None,
     ) -> None:
         self._policy = policy or StepPolicy()
-        self._session, self._filters = session, filters
+        self._session = session
+        self._filters = filters
         self._patience_s = patience_s
         self._wanted = Wanted(filters, until_empty=until_empty, is_served=False)
         self._loop: Loop | None = None

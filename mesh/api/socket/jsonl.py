@@ -171,7 +171,8 @@ class JsonLinesConnection:
         """
         if not self.buffer and not await self._receive():
             return None
-        scanned, bytes_max = 0, LARGE_BYTES
+        scanned = 0
+        bytes_max = LARGE_BYTES
         deadline = trio.current_time() + BODY_S_MAX
         while (end := self.buffer.find(b"\n", scanned)) < 0:
             scanned = len(self.buffer)

@@ -85,7 +85,8 @@ async def serve(
     `mesh down` calls *on_down*, or without one sets *stop*.
     """
     path = Path(listener.getsockname())
-    http_path, web_path = path.with_suffix(".http"), path.with_suffix(".web")
+    http_path = path.with_suffix(".http")
+    web_path = path.with_suffix(".web")
     http_path.unlink(missing_ok=True)
     web_path.unlink(missing_ok=True)
     with _bound(http_path) as http, _bound(web_path) as web_socket:

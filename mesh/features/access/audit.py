@@ -99,8 +99,10 @@ def _chain_of(context: Context, leaf: bytes) -> list[ChainLink]:
 
 
 def _link(context: Context, act: AuthorityEntry) -> ChainLink:
-    replica, label = context.node.replica, context.labels()
-    ledger, grant = replica.entry_store.ledger, act.grant
+    replica = context.node.replica
+    label = context.labels()
+    ledger = replica.entry_store.ledger
+    grant = act.grant
     link: ChainLink = {
         "grant": act.id.hex(),
         "at": iso(milliseconds(act.header.hlc)),
@@ -309,9 +311,11 @@ def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int
 def _row(context: Context, n: int) -> AuditEntry:
     """Build the audit report's row for log entry *n*: its author, grant and valid operations."""
     replica = context.node.replica
-    entry, table = replica.entry_store.read(n), replica.table
+    entry = replica.entry_store.read(n)
+    table = replica.table
     views = Views(replica, label=context.labels())
-    data, header = data_of(entry), entry.header
+    data = data_of(entry)
+    header = entry.header
     is_valid = table.verdicts[n] == Verdict.COUNTS
     session = data.session if data is not None else b""
     act = replica.entry_store.ledger.links.acts.get(entry.id)
@@ -355,15 +359,18 @@ def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[
         return []
     acts = context.node.replica.entry_store.ledger.links.acts
     subject: NodeKey | None
-    verb, subject = "pin", None
+    verb = "pin"
+    subject = None
     if act.grant is not None:
-        verb, subject = "grant", act.grant.audience
+        verb = "grant"
+        subject = act.grant.audience
     elif act.cut is not None:
         target = acts.get(act.cut.target)
         verb = "revoke"
         subject = target.grant.audience if target is not None and target.grant is not None else None
     elif act.adopt is not None:
-        verb, subject = "adopt", act.adopt.ranges[0].author if act.adopt.ranges else None
+        verb = "adopt"
+        subject = act.adopt.ranges[0].author if act.adopt.ranges else None
     name, short = (label(subject), subject.hex()[:8]) if subject else ("", "")
     return [
         {
@@ -379,9 +386,11 @@ def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[
 
 def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
     """Describe each operation in a log entry that changes data, with the reason if invalid."""
-    data, ledger = data_of(entry), replica.entry_store.ledger
+    data = data_of(entry)
+    ledger = replica.entry_store.ledger
     assert data is not None
-    is_valid, origins = replica.table.should_apply(n), replica.store.authorization_origins()
+    is_valid = replica.table.should_apply(n)
+    origins = replica.store.authorization_origins()
     authority = (
         ledger.adopter(entry.header, entry.id)
         if n in replica.table.adopted

@@ -127,7 +127,8 @@ def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]
     hash chain if the author's permissions were revoked, if its log has forked, or if `mesh adopt`
     made exported entries valid again after a revocation.
     """
-    table, ledger = replica.table, replica.entry_store.ledger
+    table = replica.table
+    ledger = replica.entry_store.ledger
     first: dict[NodeKey, int] = {}
     for n in requested:
         if table.lanes[n] == LANE_DATA:

@@ -78,7 +78,8 @@ class HistoryRow(Change):
 async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
-    views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, worknode_id)
+    views = Views(replica, label=context.labels())
+    skipped = _skipped(replica.store, worknode_id)
     rows = _pending_rows(replica, views, worknode_id)
     entry_store = replica.entry_store
     for count, n in enumerate(entry_store.touching(worknode_id)[-args["limit"] :]):
@@ -89,10 +90,8 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
             await context.node.settled()
             # Fetch it again: after a failed commit the old replica shows data that is not on disk.
             replica = context.node.replica
-            views, skipped = (
-                Views(replica, label=context.labels()),
-                _skipped(replica.store, worknode_id),
-            )
+            views = Views(replica, label=context.labels())
+            skipped = _skipped(replica.store, worknode_id)
     rows.sort(key=lambda row: (row["at"], row["entry"] or ""))
     return rows
 
@@ -151,9 +150,11 @@ def _rows_of(
 def invalid_reason(replica: Replica, views: Views, entry: Entry) -> str:
     """Explain why a log entry is invalid; if its grant was revoked, say by whom and why."""
     ledger = replica.entry_store.ledger
-    reason, leaf = ledger.validate(entry.header, entry.id)[1], entry.header.leaf
+    reason = ledger.validate(entry.header, entry.id)[1]
+    leaf = entry.header.leaf
     while reason is Reason.GRANT_VOID and (act := ledger.links.acts.get(leaf)) is not None:
-        reason, leaf = act.reason, act.header.leaf
+        reason = act.reason
+        leaf = act.header.leaf
     cut = next(iter(ledger.cuts_of(leaf)), None)
     if reason is not Reason.REVOKED or cut is None or cut.cut is None:
         return describe_rejection(ledger.validate(entry.header, entry.id)[1])

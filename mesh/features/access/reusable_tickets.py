@@ -46,7 +46,8 @@ class TicketView(TypedDict):
 
 
 def ticket_views(context: Context) -> list[TicketView]:
-    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    replica = context.node.replica
+    now_ms = context.node.now().wall_ms
     ledger = replica.entry_store.ledger
     return [
         {
@@ -65,7 +66,8 @@ def ticket_views(context: Context) -> list[TicketView]:
 
 def revocable_uses(node: Node, tickets: Collection[Reusable], after_ms: int) -> list[bytes]:
     """Return the grants given for *tickets* that outlast *after_ms* and that *node* may revoke."""
-    replica, now = node.replica, node.now()
+    replica = node.replica
+    now = node.now()
     return [
         act.id
         for act in exchanged_for(replica.entry_store.ledger, tickets)

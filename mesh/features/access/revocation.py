@@ -132,7 +132,8 @@ class _Selection:
 
 async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     await context.node.settled()
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     target = target_of(context, args["who"])
     scope = resolve(replica, args["on"]) if args["on"] else None
     if scope is not None:
@@ -180,8 +181,11 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
 def _select(
     context: Context, target: Target, since_ms: int | None, *, with_machines: bool
 ) -> _Selection:
-    node, replica, now = context.node, context.node.replica, context.node.now()
-    ledger, ticket = replica.entry_store.ledger, None
+    node = context.node
+    replica = context.node.replica
+    now = context.node.now()
+    ledger = replica.entry_store.ledger
+    ticket = None
     if target.what == "ticket":
         ticket = Reusable.of(ledger.links.acts[target.grants[0]])
     elif with_machines:
@@ -300,7 +304,8 @@ def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[Memb
 
     That includes nodes whose membership derives from a ticket from a revoked node.
     """
-    ledger, label = context.node.replica.entry_store.ledger, context.labels()
+    ledger = context.node.replica.entry_store.ledger
+    label = context.labels()
     revoked = {grant for plan in plans for grant in plan.grants}
     removed: list[MemberRef] = []
     for author in dict.fromkeys(author for plan in plans for author in plan.authors):
@@ -319,7 +324,8 @@ def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[Memb
 
 async def impact_of(context: Context, entries: Sequence[int]) -> Impact:
     """Summarize who wrote the given log entries, and which items those entries change."""
-    replica, label = context.node.replica, context.labels()
+    replica = context.node.replica
+    label = context.labels()
     by_author: dict[NodeKey, int] = {}
     nodes: dict[WorknodeId, None] = {}
     for index, n in enumerate(entries):

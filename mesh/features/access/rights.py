@@ -30,7 +30,8 @@ class ExpiringGrant(TypedDict):
 def grant_end_ms(replica: Replica, entry: int) -> int:
     """Return when the grant that authorized a log entry expires, in Unix ms; 0 if it is revoked."""
     ledger = replica.entry_store.ledger
-    author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
+    author = replica.table.authors[entry]
+    leaf = replica.table.leaves[entry]
     used = ledger.authority(leaf, author)
     return (
         0 if used is None or ledger.is_retired_root(author) or ledger.cuts_of(leaf) else used.exp_ms
@@ -48,7 +49,8 @@ def has_lost_permission(
     was revoked does not fall back on its node's permissions.
     """
     ledger = replica.entry_store.ledger
-    author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
+    author = replica.table.authors[entry]
+    leaf = replica.table.leaves[entry]
     if at_ms < grant_end_ms(replica, entry):
         return False
     if ledger.is_retired_root(author):
@@ -64,7 +66,8 @@ def has_permission(
     replica: Replica, author: NodeKey, worknode_id: WorknodeId, perms: int, *, at_ms: int
 ) -> bool:
     """Whether the node *author* has one of *perms* on an item."""
-    ledger, births = replica.entry_store.ledger, replica.store.authorization_origins()
+    ledger = replica.entry_store.ledger
+    births = replica.store.authorization_origins()
     return ledger.is_current_root(author) or any(
         grant.perms & perms and births.missing_ancestor(worknode_id, frozenset(grant.scopes))[0]
         for grant in _grants(ledger, author, at_ms)
@@ -84,8 +87,10 @@ def _grants(ledger: Ledger, member: NodeKey, at_ms: int) -> Iterator[Authority]:
 
 def expiring_grants(context: Context) -> list[ExpiringGrant]:
     """Return the grants to or from this node that expire within a week, unreplaced."""
-    replica, now_ms = context.node.replica, context.node.now().wall_ms
-    ledger, expiring = replica.entry_store.ledger, []
+    replica = context.node.replica
+    now_ms = context.node.now().wall_ms
+    ledger = replica.entry_store.ledger
+    expiring = []
     for member in lasting_members(replica.entry_store):
         grants = list(_grants(ledger, member, now_ms))
         for grant in grants:
@@ -106,7 +111,8 @@ def expiring_grants(context: Context) -> list[ExpiringGrant]:
 
 
 def _replaces(replica: Replica, other: Authority, grant: Authority) -> bool:
-    births, scopes = replica.store.authorization_origins(), frozenset(other.scopes)
+    births = replica.store.authorization_origins()
+    scopes = frozenset(other.scopes)
     return (
         other.exp_ms > grant.exp_ms
         and not grant.perms & ~other.perms

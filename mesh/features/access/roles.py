@@ -98,8 +98,10 @@ def _role_view(role: Role) -> RoleView:
 async def restrict(context: Context, args: RestrictArgs) -> RoleView:
     """Limit a named agent on this node to a role's permissions, by issuing it a narrower grant."""
     await context.node.settled()
-    node, store = context.node, context.node.replica.store
-    requested, session_grants = role_of(store, args["role"]), node.replica.writer.session_grants
+    node = context.node
+    store = context.node.replica.store
+    requested = role_of(store, args["role"])
+    session_grants = node.replica.writer.session_grants
     own = next(iter(session_grants.candidates(b"", node.now())), None)
     available = own.perms & ~permissions.DELEGATE if own else 0
     if own is None or not available & ~requested.perms:
@@ -123,7 +125,8 @@ async def restrict(context: Context, args: RestrictArgs) -> RoleView:
 
 async def grant(context: Context, args: GrantArgs) -> GrantResult:
     await context.node.settled()
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     member = node_of(context, args["who"])
     assert member.node is not None
     if not member.grants:

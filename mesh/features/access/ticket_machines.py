@@ -37,7 +37,8 @@ def _admitted_with(ledger: Ledger, use: AuthorityEntry) -> Iterator[Admission]:
 
 def members_from(node: Node, ticket: Reusable) -> set[NodeKey]:
     """Return the machines of *ticket* that still have access, including those that have left."""
-    replica, now = node.replica, node.now()
+    replica = node.replica
+    now = node.now()
     machines = {it.machine for it in admissions(replica.entry_store.ledger, ticket)}
     return {machine for machine in machines if is_member(replica, machine, now)}
 
@@ -49,9 +50,11 @@ def machine_grants(node: Node, ticket: Reusable, since_ms: int | None) -> list[b
     These include the ordinary tickets that were issued for it and are still unused. With
     *since_ms*, they include revoked grants, whose cutoff then moves back.
     """
-    ledger, now = node.replica.entry_store.ledger, node.now()
+    ledger = node.replica.entry_store.ledger
+    now = node.now()
     uses = {use.id: use for use in exchanged_for(ledger, [ticket], with_revoked=True)}
-    use_ids, found = set(uses), dict[bytes, AuthorityEntry]()
+    use_ids = set(uses)
+    found = dict[bytes, AuthorityEntry]()
     for use in uses.values():
         machines = [it.machine for it in _admitted_with(ledger, use)]
         if node.node_key in machines:

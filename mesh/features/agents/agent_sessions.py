@@ -55,7 +55,8 @@ def session_views(home: Path, task: str, attempts: list[Attempt]) -> list[Sessio
 
 
 def _command(home: Path, record: SessionRecord) -> str:
-    agent, folder = shlex.join(record.take_over), shlex.quote(record.folder)
+    agent = shlex.join(record.take_over)
+    folder = shlex.quote(record.folder)
     enter = f"cd {shlex.quote(record.origin)}"
     if record.is_confined:
         # That command finds the session by its id, and checks its folder out under confinement.
@@ -65,7 +66,8 @@ def _command(home: Path, record: SessionRecord) -> str:
     if record.head is None:
         return f"({'' if is_there else f'mkdir -p {folder} && '}cd {folder} && {agent})"
     # The lock keeps workers from using or removing the worktree.
-    lock, head = f"--reason {TAKEN_OVER} {folder}", shlex.quote(record.head)
+    lock = f"--reason {TAKEN_OVER} {folder}"
+    head = shlex.quote(record.head)
     # The branch of a task that has landed is gone.
     start = f'"$(git rev-parse -q --verify {head} >/dev/null && echo {head} || git rev-parse HEAD)"'
     step = f"lock {lock}" if is_there else f"add -q --lock {lock} {start}"
@@ -82,7 +84,8 @@ async def prune_sessions(node: Node) -> None:
 
 
 def _has_ended(node: Node, name: str) -> bool:
-    store, task = node.replica.store, id_bytes(name)
+    store = node.replica.store
+    task = id_bytes(name)
     if task is None or not store.exists(task):
         return True
     return store.task_state(task).is_ended or is_archived(store, task)

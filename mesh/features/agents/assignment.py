@@ -20,7 +20,8 @@ from mesh.worknode.reading import read_fields
 
 def ownership_filter(context: Context) -> Callable[[WorknodeId], bool]:
     """Return a predicate for whether the caller has claimed an item or is assigned to it."""
-    replica, caller = context.node.replica, Caller.of(context)
+    replica = context.node.replica
+    caller = Caller.of(context)
     names = names_of(context, caller)
 
     def is_mine(worknode_id: WorknodeId) -> bool:

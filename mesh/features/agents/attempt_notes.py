@@ -89,7 +89,8 @@ def summary_of(replica: Replica, task: WorknodeId) -> str | None:
         # Work from the other side of a partition is no part of this change.
         facts = filter(history.is_of_this_round, history.of(Delivered))
         own = {(it.hlc, it.author) for it in facts if it is delivery.fact or delivery.fact.saw(it)}
-        notes, stored = [note for note in notes if (note.hlc, note.signer) in own], None
+        notes = [note for note in notes if (note.hlc, note.signer) in own]
+        stored = None
     else:
         notes = [note for note in notes if note.hlc > reopened_hlc(state)]
     texts = {note.attempt: note.text for note in notes}

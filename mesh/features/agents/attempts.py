@@ -93,21 +93,23 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
     }
     attempts: list[Attempt] = []
     for number, run in list(enumerate(runs_of(replica, task_id), 1))[-ATTEMPTS_LISTED_MAX:]:
-        claim, author = run.claim, replica.author_of(run.claim.at)
-        outcome, reason = (
-            _outcome(state, run),
-            run.reported.stopped and f"stopped: {run.reported.stopped}",
-        )
+        claim = run.claim
+        author = replica.author_of(run.claim.at)
+        outcome = _outcome(state, run)
+        reason = run.reported.stopped and f"stopped: {run.reported.stopped}"
         if run.result is not None:
             reason = result_summary(replica, run.result)
         elif outcome == "failed" and run.end is not None and run.end.code == OP_RESULT:
             reason = result_summary(replica, run.end)
         elif outcome == "released" and history_of(replica.store, task_id).is_met_in(claim):
-            outcome, reason = "done", "found the goal met"
+            outcome = "done"
+            reason = "found the goal met"
         elif outcome == "released" and claim.attempt in questions_by_attempt:
-            outcome, reason = "asked", questions_by_attempt[claim.attempt]
+            outcome = "asked"
+            reason = questions_by_attempt[claim.attempt]
         elif outcome == "delivered" and claim.attempt in returns:
-            outcome, reason = "returned", returns[claim.attempt]
+            outcome = "returned"
+            reason = returns[claim.attempt]
         attempts.append(
             {
                 "attempt": claim.attempt,

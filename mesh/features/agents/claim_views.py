@@ -133,7 +133,8 @@ def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
 
 
 def writer_for(context: Context, task_id: WorknodeId) -> HistoryWriter:
-    node, may_append = context.node, not is_restricted_to_fields(context)
+    node = context.node
+    may_append = not is_restricted_to_fields(context)
     return HistoryWriter(node.replica.store, node.node_key, task_id, may_append)
 
 

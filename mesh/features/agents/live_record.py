@@ -18,7 +18,8 @@ def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) ->
 
     These are derived from task claims and heartbeats rather than stored.
     """
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     origin = replica.store.origins.get(agent)
     if origin is None or origin.parent != folder(replica):
         return view

@@ -35,17 +35,16 @@ class Rates(NamedTuple):
 
     def micros(self, part: Mapping[str, Any]) -> float:
         """Return the cost of *part*, which has the keys of `SPENT`."""
-        fresh, written = part["input_tokens"] or 0, part.get("cache_write_tokens")
+        fresh = part["input_tokens"] or 0
+        written = part.get("cache_write_tokens")
         if written is None:
             # Coding agents write most fresh input to the cache.
             written = fresh if self.written > self.plain else 0
         for_an_hour = part.get("cache_write_1h_tokens") or 0
         written = max(written, for_an_hour)
-        plain, cached, output = (
-            max(0, fresh - written),
-            part["cached_tokens"],
-            part["output_tokens"],
-        )
+        plain = max(0, fresh - written)
+        cached = part["cached_tokens"]
+        output = part["output_tokens"]
         counts = plain, cached, output, written - for_an_hour, for_an_hour
         return sum(rate * (count or 0) for rate, count in zip(self, counts, strict=True))
 

@@ -137,7 +137,8 @@ def node_of(context: Context, reference: str) -> Target:
 
 
 def nodes_of(context: Context, reference: str) -> list[Target]:
-    ledger, label = context.node.replica.entry_store.ledger, context.labels()
+    ledger = context.node.replica.entry_store.ledger
+    label = context.labels()
     known = {a for a in ledger.links.audiences() if _is_node(context.node.replica, a)}
     known |= ledger.links.roots
     names = {peer_key: name for peer_key in known if (name := label(peer_key))}
@@ -175,10 +176,8 @@ def agents_of(context: Context, reference: str) -> list[Target]:
     replica = context.node.replica
     agents = []
     for agent in replica.store.siblings(folder(replica)):
-        title, session_label = (
-            agent_name(replica, agent),
-            sessions.label(session_name(replica, agent)),
-        )
+        title = agent_name(replica, agent)
+        session_label = sessions.label(session_name(replica, agent))
         is_id = len(reference) >= _PREFIX_CHARACTERS_MIN and id_text(agent).startswith(
             reference.lower()
         )
@@ -187,7 +186,8 @@ def agents_of(context: Context, reference: str) -> list[Target]:
             searchable(name) for name in (title, session_label) if name
         }
         if (is_named or is_id) and origin is not None:
-            author, nonce = NodeKey(origin.key[:32]), origin.key[32:]
+            author = NodeKey(origin.key[:32])
+            nonce = origin.key[32:]
             grants = session_grants_of(replica.entry_store, author, nonce)
             name = title or short_id(replica, agent)
             # The node's default session has a nonce of zeros.

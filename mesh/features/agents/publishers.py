@@ -32,9 +32,11 @@ class _Publishers:
 
     def _changed_members(self, replica: Replica) -> set[NodeKey]:
         """Return the members that are new since the last call, or whose profile has changed."""
-        store, members = replica.store, replica.entry_store.ledger.members()
+        store = replica.store
+        members = replica.entry_store.ledger.members()
         if not store.feeds(self._changed):
-            self._changed, self._by_field = store.follow_rarely(), {}
+            self._changed = store.follow_rarely()
+            self._by_field = {}
         changed = {self._by_profile[item] for item in self._changed if item in self._by_profile}
         self._changed.clear()
         if members is not self._members:

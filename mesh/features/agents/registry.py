@@ -64,13 +64,15 @@ def agent_writes(
     to date.
     """
     session_key = session_id(session)
-    agent, parent = agent_of(replica, replica.author, session_key), folder(replica)
+    agent = agent_of(replica, replica.author, session_key)
+    parent = folder(replica)
     existing = read_fields(replica, agent) if replica.store.exists(agent) else None
     updates: list[Write] = []
     if sessions.has_program_id(session) and not _is_alive(process):
         # A sandbox numbers its processes by itself, so the caller's may mean nothing here. The
         # process of an earlier run of a resumed session must not end the new claim either.
-        process, earlier = "", process_of(replica, agent)
+        process = ""
+        earlier = process_of(replica, agent)
         if earlier is not None and not is_running(earlier):
             updates.append(SetRegister(agent, NS_SELF, _PROCESS, None))
     updates += [

@@ -169,7 +169,8 @@ class Reported:
         """
         changes: dict[str, object] = {}
         for name in _COUNTS:
-            count, known = report.get(name), getattr(self, name)
+            count = report.get(name)
+            known = getattr(self, name)
             if type(count) is int and count > (-1 if known is None else known):
                 changes[name] = count
         estimate = report.get("estimate_micros")
@@ -223,7 +224,8 @@ class Run:
     def used(self) -> Used:
         reported = self.reported
         tokens = reported.input_tokens, reported.cached_tokens, reported.output_tokens
-        cost, estimate = reported.cost_micros, reported.estimate_micros
+        cost = reported.cost_micros
+        estimate = reported.estimate_micros
         return Used(
             self.duration_ms, *tokens, cost, None if estimate is None else estimate - (cost or 0)
         )
@@ -234,12 +236,16 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
     record = replica.store.worknodes.get(task_id)
     if record is None or not record.steps:
         return []
-    final, reports = replica.store.task_state(task_id), reports_of(replica, task_id)
-    delivered, reviews = delivering_claims(record, final), review_claims(record, final)
+    final = replica.store.task_state(task_id)
+    reports = reports_of(replica, task_id)
+    delivered = delivering_claims(record, final)
+    reviews = review_claims(record, final)
     # When each run ended is not stored, so the task is replayed.
-    state, runs = TaskState(replica.store.order), dict[Step, Run]()
+    state = TaskState(replica.store.order)
+    runs = dict[Step, Run]()
     for step in sorted(record.steps, key=lambda step: sort_key(step, replica.store.order)):
-        holder, key = state.holder, (replica.author_of(step.at), step.attempt)
+        holder = state.holder
+        key = (replica.author_of(step.at), step.attempt)
         state.apply(step)
         claim = state.claims.get(key)
         if step.code == OP_CLAIM and claim is step and step.at not in reviews:

@@ -65,7 +65,8 @@ async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
             "the last contact of an escalation must be a person",
             hint="name one as @NAME, such as @anna",
         )
-    every_s, steps = parse_duration(args["every"]), []
+    every_s = parse_duration(args["every"])
+    steps = []
     for number, recipient in enumerate(args["whom"]):
         to, label = await address_of(context, recipient)
         steps.append({"to": to, "called": label, "after_s": every_s if number else 0})
@@ -126,7 +127,8 @@ async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
             "cannot escalate: no contacts are set to be notified about stuck work",
             hint="set them: mesh escalation set WHOM… @PERSON",
         )
-    parent, nonce = replica.store.parent(about), os.urandom(NONCE_BYTES)
+    parent = replica.store.parent(about)
+    nonce = os.urandom(NONCE_BYTES)
     if parent is None:
         raise Precondition(
             "the root of the task tree cannot be escalated", hint="name the task that is stuck"

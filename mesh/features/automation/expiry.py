@@ -71,12 +71,15 @@ class _GrantEnds:
 
         Only changed tasks are read, or all claimed ones after a new grant or revocation.
         """
-        replica, backlog = node.replica, node.tasks
+        replica = node.replica
+        backlog = node.tasks
         backlog.refresh()
         if not replica.store.feeds(self._changed):
-            self._changed, self._authority = replica.store.follow(), b""
+            self._changed = replica.store.follow()
+            self._authority = b""
         if (authority := replica.port.roots()[0]) != self._authority:
-            self._authority, self._ends_ms = authority, {}
+            self._authority = authority
+            self._ends_ms = {}
             self._changed.update(backlog.claims.tasks(None))
         for task_id in self._changed:
             self._ends_ms.pop(task_id, None)
@@ -97,8 +100,10 @@ async def clean_up(node: Node) -> None:
     a token that has ended or is confined to a subtree holds one.
     """
     await node.settled()
-    tokens, now_ms = tokens_of(node), node.now().wall_ms
-    valid, ended = tokens.valid(now_ms), tokens.ended(now_ms)
+    tokens = tokens_of(node)
+    now_ms = node.now().wall_ms
+    valid = tokens.valid(now_ms)
+    ended = tokens.ended(now_ms)
     ending = node.services.get(_GrantEnds).ended(node, now_ms + _NOTICE_MS)
     limited = [*ended, *(token for token in valid if token.under)]
     for task_id in sorted({*ending, *_claimed_with(node, limited)}):

@@ -45,7 +45,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     Return additional writes that record the API token used for a permitted change, and the owner's
     approval if the trigger starts a program.
     """
-    store, token = context.node.replica.store, context.token
+    store = context.node.replica.store
+    token = context.token
     is_creating = any(isinstance(write, Create) and write.kind == KIND for write in writes)
     if is_creating:
         _reject_scoped_token(token)
@@ -63,7 +64,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
 def _check_change(
     context: Context, trigger_id: WorknodeId, changed: dict[str, Value]
 ) -> Iterator[Write]:
-    replica, token = context.node.replica, context.token
+    replica = context.node.replica
+    token = context.token
     _reject_scoped_token(token)
     before = settings_of(replica, trigger_id)
     if before[PROGRAM] is not None or changed.get(PROGRAM) is not None:
@@ -105,7 +107,8 @@ def _require_owner(context: Context, trigger: Trigger | None) -> None:
 
     Only the user of the machine that runs the program may. *trigger* is None for a new one.
     """
-    token, owner = context.token, context.node.node_key
+    token = context.token
+    owner = context.node.node_key
     if trigger is not None and trigger.owner is not None:
         owner = trigger.owner
     # A token that may start programs directly may also do so with the trigger commands.

@@ -27,7 +27,8 @@ _REOPENED: Final = "The pull request has been reopened."
 async def return_(context: Context, args: PullRequestReturnArgs) -> WorkView:
     """The record changes in the same entry, so that feedback is passed on exactly once."""
     replica = context.node.replica
-    task_id, question = resolve(replica, args["node"]), args["question"]
+    task_id = resolve(replica, args["node"])
+    question = args["question"]
     delivery = current_delivery(replica, task_id)
     is_about_delivery = (
         delivery is not None

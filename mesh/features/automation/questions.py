@@ -97,7 +97,8 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     The task must be unclaimed, or claimed by the caller, whose claim is then released. Repeating
     the same question has no effect.
     """
-    task_id, text = _task(context, args["node"]), _require_text(args["text"], "question")
+    task_id = _task(context, args["node"])
+    text = _require_text(args["text"], "question")
     replica = context.node.replica
     task_state = replica.store.task_state(task_id)
     own = Caller.of(context).last_claim(replica, task_state)
@@ -111,8 +112,10 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
 
 
 async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuestion:
-    node, task_id = context.node, _task(context, args["node"])
-    replica, step = node.replica, f"{args['era']} {args['key']}"
+    node = context.node
+    task_id = _task(context, args["node"])
+    replica = node.replica
+    step = f"{args['era']} {args['key']}"
     if (outcome := step_questions.outcome_of(replica, task_id, step)) is not None:
         return {"is_open": False, "is_closed": True, "answer": outcome.answer}
     if args["text"] is None:
@@ -130,7 +133,8 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
         if _is_open(context, task_id, step):
             await _wait_again(context, task_id, text)
         else:
-            seconds, now_ms = args["seconds"], node.now().wall_ms
+            seconds = args["seconds"]
+            now_ms = node.now().wall_ms
             terms = {
                 "step": step,
                 "confirmation": args["confirmation"] or None,
@@ -171,8 +175,10 @@ async def _ask(
     attempt: int | None,
     terms: Mapping[str, Json] | None = None,
 ) -> None:
-    replica, release = context.node.replica, _release(context, task_id)
-    holder, short = replica.store.task_state(task_id).holder, short_id(replica, task_id)
+    replica = context.node.replica
+    release = _release(context, task_id)
+    holder = replica.store.task_state(task_id).holder
+    short = short_id(replica, task_id)
     if (status := read_fields(replica, task_id).register(*STATUS)) in ENDED:
         raise Precondition(
             f"task {short} is {status}, so it cannot be paused for a question",
@@ -212,11 +218,13 @@ def question_writes(
 
 
 async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     parent = replica.store.parent(task_id)
     assert parent is not None, "a task is never the root"
     short = short_id(replica, task_id)
-    title, remedy = title_from(f"Question on {short}: {text}"), f"mesh answer {short} TEXT"
+    title = title_from(f"Question on {short}: {text}")
+    remedy = f"mesh answer {short} TEXT"
     latest = next(reversed(open_threads(replica, task_id)), None)
     if latest is not None and latest.step is not None:
         words = "yes (or no)" if latest.is_confirmation else "TEXT"
@@ -259,7 +267,8 @@ def _escalation(
 
 async def answer(context: Context, args: AnswerArgs) -> Answered:
     """Answer a task's open questions, and unblock the task so that it can be claimed again."""
-    task_id, text = _task(context, args["node"]), _require_text(args["text"], "answer")
+    task_id = _task(context, args["node"])
+    text = _require_text(args["text"], "answer")
     replica = context.node.replica
     is_answered = all(question["answer"] for question in questions_of(context, task_id))
     if is_answered and not is_waiting(context, task_id):
@@ -323,7 +332,8 @@ def _confirmation(context: Context, text: str, *, is_from_run: bool) -> str:
 async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
     """List the unanswered questions that are blocking tasks, oldest first."""
     await refresh_backlog(context.node, TimeSlices(context.node))
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     root = context.subtree(args["under"])
     parked = (
         task_id

@@ -63,12 +63,14 @@ class Runner:
         """Perform the automation actions that are due, and return whether more are already due."""
         node = self.node
         await node.settled()
-        replica, now = node.replica, node.now()
+        replica = node.replica
+        now = node.now()
         if replica.entry_store.is_behind:
             return False  # Other nodes act while this new member is still receiving the log.
         if self._store is not replica.store:
             self._store, self._controllers = replica.store, controllers_of(replica.store)
-        view, is_behind = View(replica, self._live_members), False
+        view = View(replica, self._live_members)
+        is_behind = False
         for controller in self._controllers:
             if self._store is not node.replica.store:
                 return True
@@ -79,7 +81,8 @@ class Runner:
         return is_behind
 
     async def _perform(self, action: Action) -> None:
-        node, trigger = self.node, read_trigger(self.node.replica, action.by, is_any=True)
+        node = self.node
+        trigger = read_trigger(self.node.replica, action.by, is_any=True)
         problem = action.problem or (trigger and why_suspended(node, trigger))
         if not problem:
             try:
@@ -101,7 +104,8 @@ class Runner:
 
     def _live_members(self) -> list[NodeKey]:
         """Return the mesh's nodes that were seen alive in the last minute, including this one."""
-        node, now = self.node, self.node.now()
+        node = self.node
+        now = self.node.now()
         last_heard = (
             (key, node.beats.last_heard_s(key, now))
             for key in sorted({node.node_key, *node.beats.heard})

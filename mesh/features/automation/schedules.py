@@ -37,7 +37,8 @@ _FIRST_VERSION: Final = (0, 7)
 
 
 async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
-    replica, zone = context.node.replica, args["timezone"] or zone_name()
+    replica = context.node.replica
+    zone = args["timezone"] or zone_name()
     check_cron(context, args["cron"], zone)
     parent = context.subtree(args["under"])
     composed = create_writes(
@@ -86,7 +87,8 @@ def _changes(
 
 async def _fire_missed(context: Context, trigger: Trigger) -> None:
     """Fire what is due under the present settings, which the change is about to discard."""
-    node, now_ms = context.node, context.node.now().wall_ms
+    node = context.node
+    now_ms = context.node.now().wall_ms
     try:
         for firing in missed_firings(trigger.schedule, trigger.zone, trigger.since_ms, now_ms):
             for effect in list(effects(node.replica, trigger, Cause(firing.name, firing.at_ms))):

@@ -111,7 +111,8 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     has_project = args["project"] is not None and args["under"] is None
     project = context.subtree(args["project"]) if has_project else None
     parent = _place(context, args, project)
-    title, existing = args["name"] or _name(args), all_triggers(context)
+    title = args["name"] or _name(args)
+    existing = all_triggers(context)
     settings = {**fields, "title": " ".join(title.split())}
     # In a set-up clone, 0.5.0 put every trigger into the project, and earlier releases none.
     for place in (parent,) if project is None else (project, context.subtree(None)):
@@ -191,7 +192,9 @@ def check_cron(context: Context, schedule: str, zone: str) -> None:
 
 def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     """Parse and validate the schedule or condition on which a trigger runs."""
-    kind, text, where = args["type"], args["when"], args["where"]
+    kind = args["type"]
+    text = args["when"]
+    where = args["where"]
     if not kind or not text:
         raise UsageError(
             "the trigger needs a schedule or a condition",
@@ -304,10 +307,12 @@ async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
 def trigger_view(context: Context, node: WorknodeId) -> TriggerView:
     """Describe a trigger for output, with its next run if that is scheduled."""
     replica = context.node.replica
-    view, trigger = context.view(node), read_trigger(replica, node, is_any=True)
+    view = context.view(node)
+    trigger = read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
     is_inactive = trigger.is_paused or view["archived"]
-    upcoming, problem = None, None if is_inactive else why_suspended(context.node, trigger)
+    upcoming = None
+    problem = None if is_inactive else why_suspended(context.node, trigger)
     if trigger.type == "cron" and not is_inactive and not problem:
         try:
             upcoming = next_firing(trigger.schedule, trigger.zone, context.node.now().wall_ms)
@@ -343,7 +348,8 @@ def _resolve(context: Context, name: str) -> WorknodeId:
 
 async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
     """Show when a trigger would run and what it would do, without running it."""
-    replica, node = context.node.replica, _resolve(context, args["node"])
+    replica = context.node.replica
+    node = _resolve(context, args["node"])
     trigger = read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
     causes = list(islice(_causes(context, trigger), SHOWN_MAX))
@@ -364,7 +370,8 @@ async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
 
 def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
     """Yield what would make a trigger run: its next scheduled times, or matching items."""
-    now_ms, replica = context.node.now().wall_ms, context.node.replica
+    now_ms = context.node.now().wall_ms
+    replica = context.node.replica
     if trigger.type == "cron":
         at_ms = now_ms
         while (moment := next_firing(trigger.schedule, trigger.zone, at_ms)) is not None:

@@ -54,7 +54,8 @@ class SnapshotScheduler:
 
     async def save_if_due(self) -> float | None:
         """Save a snapshot if the log has grown enough, or return how long that has to wait."""
-        replica, started_s = self.node.replica, trio.current_time()
+        replica = self.node.replica
+        started_s = trio.current_time()
         last = replica.table.last
         is_long = last - replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE)
         if self._is_first:
@@ -87,7 +88,8 @@ async def _prepare(node: Node) -> None:
     # The snapshot itself finds the same damage, and has the state rebuilt.
     with suppress(DamagedRecord):
         for _ in range(ROUNDS_MAX):
-            before, entry_store = node.replica.table.last, node.replica.entry_store
+            before = node.replica.table.last
+            entry_store = node.replica.entry_store
             for _ in prepare_snapshot(entry_store):
                 await slices.next()
                 # As in background work, so that no commit waits for the interpreter's lock.

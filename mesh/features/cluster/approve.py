@@ -26,7 +26,8 @@ class ApproveResult(TypedDict):
 
 
 async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
-    node, offered = context.node, context.node.offered
+    node = context.node
+    offered = context.node.offered
     if not context.is_running:
         raise Precondition(
             "the node is not running, so it cannot receive join requests", hint="start it: mesh up"

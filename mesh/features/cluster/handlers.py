@@ -167,14 +167,16 @@ def unsent(context: Context) -> int:
     replica = context.node.replica
     if len(replica.entry_store.ledger.members()) < 2:
         return 0
-    own, encoded = replica.port.own_heads(replica.author), replica.entry_store.reader.meta("sent")
+    own = replica.port.own_heads(replica.author)
+    encoded = replica.entry_store.reader.meta("sent")
     sent_heads: Any = decode(encoded, size_max=len(encoded)) if encoded else (0, 0)
     return sum(max(0, head - sent) for head, sent in zip(own, sent_heads, strict=True))
 
 
 def _orphans(context: Context) -> Orphans:
     """Count the items added under an already archived parent, and list the first few."""
-    replica, orphans = context.node.replica, context.node.astray.find()
+    replica = context.node.replica
+    orphans = context.node.astray.find()
     listed = [reference(replica, worknode_id) for worknode_id in orphans[:_ORPHANS_LISTED_MAX]]
     return {"count": len(orphans), "worknodes": listed}
 
@@ -233,7 +235,8 @@ def _unlisted(context: Context, listed: set[str]) -> list[PeerStatus]:
 
     Other nodes may still list them, so they can be named in `mesh forget --everywhere`.
     """
-    node, label = context.node, context.labels()
+    node = context.node
+    label = context.labels()
     return [
         {
             "node_id": key.hex(),
@@ -341,7 +344,8 @@ def _addresses(context: Context) -> list[Address]:
 async def network(context: Context, args: NetworkArgs) -> NetworkResult:
     if not context.is_running:
         raise Precondition("the node is not running", hint="start it: mesh up")
-    peers, advertise = _checked(args["peers"]), _checked(args["advertise"])
+    peers = _checked(args["peers"])
+    advertise = _checked(args["advertise"])
     try:
         relays = None if args["relays"] is None else read_relays(args["relays"])
     except ValueError as error:

@@ -57,7 +57,8 @@ async def hand_over(node: Node, timeout_s: float = HANDOVER_S) -> Handover:
 
     A timeout is no error: the result says what is left. A revoked node does not wait.
     """
-    deadline_s, compared_s = trio.current_time() + timeout_s, -math.inf
+    deadline_s = trio.current_time() + timeout_s
+    compared_s = -math.inf
     while True:
         with suppress(MeshError):  # What is in the log can be handed over even with a full disk.
             await LogPublisher.of(node).step(may_wait=False)
@@ -79,14 +80,16 @@ async def hand_over(node: Node, timeout_s: float = HANDOVER_S) -> Handover:
 
 
 async def _ask_peers(node: Node) -> None:
-    alive, linked = node.beats.alive(node.now()), node.hellos()
+    alive = node.beats.alive(node.now())
+    linked = node.hellos()
     keepers = [key for key in {*alive, *linked} - {node.node_key} if is_permanent(node, key)]
     keepers.sort(key=lambda key: key not in linked)
     await node.request(lambda number: Confirm(number, tuple(keepers[:_DIALLED_MAX])))
 
 
 def _has_sole_writes(node: Node) -> bool:
-    known, heads = node.services.get(_Acknowledged), node.replica.port.own_heads(node.node_key)
+    known = node.services.get(_Acknowledged)
+    heads = node.replica.port.own_heads(node.node_key)
     is_stored = any(is_permanent(node, key) for key in node.peers_with_own_log())
     if is_stored and not _may_owe_stubs(node):
         known.heads = heads

@@ -42,7 +42,8 @@ class LeaveResult(MemberRef):
 
 
 async def rename(context: Context, args: RenameArgs) -> RenameResult:
-    node, name = context.node, args["name"].strip()
+    node = context.node
+    name = args["name"].strip()
     if not name.isprintable() or not 0 < len(name.encode()) <= LABEL_BYTES_MAX:
         raise UsageError(
             f"{args['name']!r:.80} is not a valid node name", hint="use a short, printable name"

@@ -19,7 +19,8 @@ _FOR_A_DAY: Final = "for up to a day (when_apart=share)"
 
 async def leave_shared_swarms(context: Context) -> None:
     """Give this machine's shares back, and warn of what the other machines will still wait for."""
-    node, store = context.node, context.node.replica.store
+    node = context.node
+    store = context.node.replica.store
     await refresh_backlog(node, TimeSlices(node))
     has_others = len(lasting_members(node.replica.entry_store)) > 1
     if not (has_others and node.tasks.has_shared_swarms()):

@@ -45,7 +45,8 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     node = context.node
     await node.settled()
     signer = _recovery_signer(node.replica, args["code"] or "")
-    replica, now = node.replica, node.now()
+    replica = node.replica
+    now = node.now()
     if replica.writer.blocked:
         raise Precondition(
             f"cannot recover the mesh from a node that may not write: {replica.writer.blocked}",

@@ -67,8 +67,10 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
                 "down` and `mesh up`"
             ),
         )
-    node, replica = context.node, context.node.replica
-    hellos, refused = node.hellos(), _refused(node_status(node))
+    node = context.node
+    replica = context.node.replica
+    hellos = node.hellos()
+    refused = _refused(node_status(node))
     members: list[MemberVersion] = []
     for key in current_members(replica, node.peer_names()):
         if key == node.node_key:

@@ -106,7 +106,8 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
 
     With `trust`, what the trust rule does not judge before a claim is left out unless trusted.
     """
-    task_id, trust = resolve(context.node.replica, args["node"]), tuple(args["trust"])
+    task_id = resolve(context.node.replica, args["node"])
+    trust = tuple(args["trust"])
     trusts = Trust.signers(context, trust)
     doubted = Trust.of(context, trust).doubted(task_id) if trust else []
     entries = await work_log(context, task_id, trusts, {text.hlc for text in doubted})
@@ -114,7 +115,8 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
     history = await history_of(context, task_id)
     decisions = await _decisions_for(context, task_id, trust)
     fixes = await _fixes_for(context, _errors(context.node.replica, task_id, history), trust)
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     store = replica.store
     parents = (ancestor for ancestor in ancestors_of(store, task_id) if ancestor != store.root)
     subtasks = (
@@ -123,7 +125,8 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
         if kind_of(store, child) in CLAIMABLE and not checked_task(store, child)
     )
     needs = [*filter(store.exists, sorted(backlog.needs(task_id))), *subtasks]
-    views, accepts = context.views(), Trust.filter(context, trust)
+    views = context.views()
+    accepts = Trust.filter(context, trust)
     return {
         **history,
         "decisions": decisions,
@@ -229,8 +232,10 @@ async def _decisions_for(
 
     Those made nearest to the task come first, and among them the newest.
     """
-    memory, replica = await knowledge_index(context.node), context.node.replica
-    store, accepts = replica.store, Trust.filter(context, trust)
+    memory = await knowledge_index(context.node)
+    replica = context.node.replica
+    store = replica.store
+    accepts = Trust.filter(context, trust)
     path = [*lineage(store, task), folder_named(store, FOLDER)]
 
     def applies(decision: WorknodeId) -> bool:
@@ -257,5 +262,6 @@ async def _fixes_for(
     fixes: dict[str, RememberedView] = {}
     for error in dict.fromkeys(_LABEL.sub("", text).strip() or text for text in failures):
         fixes |= {fix["id"]: fix for fix in await known_fixes(context, error)}
-    replica, accepts = context.node.replica, Trust.filter(context, trust)
+    replica = context.node.replica
+    accepts = Trust.filter(context, trust)
     return [fix for fix in fixes.values() if accepts(resolve(replica, fix["id"]))][:FIXES_MAX]

@@ -52,7 +52,8 @@ async def goal_context(
     if goal is None:
         return None
     entries = await work_log(context, goal, Trust.signers(context, trust))
-    node, accepts = context.node, Trust.filter(context, trust)
+    node = context.node
+    accepts = Trust.filter(context, trust)
     store, now_ms = node.replica.store, node.now().wall_ms
     entries = entries if accepts(goal) else []
     siblings = (

@@ -95,7 +95,9 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
         return {"text": violation, "halts": True}
     if args["subagent"] and moment != USED:
         return _subagent_response(state, args["subagent"], moment)
-    text, halts, now_ms = "", moment == STOP, context.node.now().mono_ms
+    text = ""
+    halts = moment == STOP
+    now_ms = context.node.now().mono_ms
     accepts_messages = moment == PROMPT or (
         moment == USE and args["tool"] in ACCEPT_PRE_TOOL_MESSAGES
     )
@@ -103,10 +105,13 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
         is_recent = state.primed_ms is not None and now_ms - state.primed_ms < REPRIME_MS_MIN
         state.is_compacted |= not (args["unsure"] and is_recent)
     elif moment in {USE, PROMPT} and state.notices:
-        text, halts = _lost_claims_text(state.notices), moment == USE
-        state.notices, state.subagents = [], {}
+        text = _lost_claims_text(state.notices)
+        halts = moment == USE
+        state.notices = []
+        state.subagents = {}
     elif moment == START or (accepts_messages and state.is_compacted):
-        text, state.is_compacted = text_of(await prime(context, {"under": None})), False
+        text = text_of(await prime(context, {"under": None}))
+        state.is_compacted = False
         state.primed_ms = now_ms
     elif moment == USED and args["text"]:
         text = _known_fix_text(await known_fixes(context, args["text"]))
@@ -206,7 +211,8 @@ def _session(context: Context, names: tuple[str, ...]) -> str:
 
 def _lost_claims(context: Context, state: _SessionState) -> list[str]:
     """Return a notice for each task claim that the agent has lost since its last hook call."""
-    replica, caller = context.node.replica, Caller.of(context)
+    replica = context.node.replica
+    caller = Caller.of(context)
     claims = _claims_of(context, caller)
     notices = []
     for task, earlier in state.claims.items():

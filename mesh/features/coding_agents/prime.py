@@ -98,7 +98,8 @@ class Briefing(TypedDict):
 
 async def trusted_unread(context: Context) -> list[WorknodeId]:
     """Return the caller's unread messages; for a worker's agent, those that `--trust` allows."""
-    messages, names = await unread(context), context.services.get(LocalTrust).names
+    messages = await unread(context)
+    names = context.services.get(LocalTrust).names
     if not (names and is_job_session(context.session)):
         return messages
     return list(filter(Trust.filter(context, names), messages))
@@ -109,7 +110,8 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     node = context.node
     memory = await memory_index(node)
     await node.settled()
-    caller, store = Caller.of(context), node.replica.store
+    caller = Caller.of(context)
+    store = node.replica.store
     claimed = tasks_claimed_by(context, caller)
     is_confined = isinstance(context.token, AttemptToken)
     ready = [] if is_confined else list(islice(offered(context, TaskFilter.of(args)), TASKS_MAX))
@@ -117,7 +119,8 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     nearby = frozenset(
         [*work, *(ancestor for task in work for ancestor in ancestors_of(store, task))]
     ) - {store.root}
-    session, messages = context.session, await trusted_unread(context)
+    session = context.session
+    messages = await trusted_unread(context)
 
     def latest(kind: str) -> list[RememberedView]:
         return [
@@ -169,11 +172,9 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
 
     Each comes with the reason why it cannot start.
     """
-    backlog, replica, now_ms = (
-        context.node.tasks,
-        context.node.replica,
-        context.node.now().wall_ms,
-    )
+    backlog = context.node.tasks
+    replica = context.node.replica
+    now_ms = context.node.now().wall_ms
     blocked: list[BlockedTask] = []
     for parent in {replica.store.parent(task) for task in work} - {None}:
         assert parent is not None
@@ -191,7 +192,8 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
 
 def _ended(context: Context, task: WorknodeId) -> FinishedTask:
     """Describe a finished task: who completed it, when, and with which result."""
-    replica, view = context.node.replica, context.view(task)
+    replica = context.node.replica
+    view = context.view(task)
     result = replica.store.task_state(task).result
     if result is None:
         return {**reference(replica, task), **view["updated"], "result": None}

@@ -30,7 +30,8 @@ async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary
 
     Registering is optional: the record is also created when the agent first claims a task.
     """
-    node, session = context.node, context.session
+    node = context.node
+    session = context.session
     replica = node.replica
     agent = agent_of(replica, replica.author, session_id(session))
     region = node.beats.region

@@ -145,7 +145,8 @@ def filter_outbound(
     Returns the event, possibly renamed or with fields removed, or None if a membrane blocks it.
     """
     replica = context.node.replica
-    subject, outbound = event.node, view.copy()
+    subject = event.node
+    outbound = view.copy()
     if event.type == "node.created" and (emitted := _emitted(replica, event.node)) is not None:
         subject, name, data = emitted
         outbound |= {"type": name, "data": data, "node": id_text(subject)}
@@ -229,7 +230,8 @@ def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) ->
 
 async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
     """Replace the membrane of a subtree and increment its version."""
-    replica, subtree = context.node.replica, resolve(context.node.replica, args["node"])
+    replica = context.node.replica
+    subtree = resolve(context.node.replica, args["node"])
     if subtree == replica.store.root:
         raise UsageError(
             "the root cannot have a membrane: no events leave it",

@@ -158,7 +158,8 @@ def _positions(store: Store, event: Event) -> Iterator[WorknodeId]:
     """Yield the event's item, if still in the tree, and its parents before and after the event."""
     if event.node == store.root or store.parent(event.node) is not None:
         yield event.node
-    origin, record = store.origins.get(event.node), store.worknodes.get(event.node)
+    origin = store.origins.get(event.node)
+    record = store.worknodes.get(event.node)
     moves = record.moves.values() if record is not None else ()
     # Avoid sorting: an item may be moved thousands of times, and each move is an event.
     before = max((move for move in moves if move.key[0] < event.hlc), key=_key, default=None)
@@ -204,7 +205,8 @@ def derived_type(replica: Readable, event: Event) -> str | None:
     change once. A status is read when the event is delivered, so a subscriber that resumes late
     misses a state that has since ended.
     """
-    kind, fields = kind_of(replica.store, event.node), read_fields(replica, event.node)
+    kind = kind_of(replica.store, event.node)
+    fields = read_fields(replica, event.node)
     if event.type == "node.created":
         about = fields.register(NS_SELF, "about") if kind == "alert" else None
         if isinstance(about, str) and about.startswith("plan "):

@@ -106,7 +106,8 @@ class NewFile:
 
 async def attach(context: Context, args: AttachArgs) -> list[FileView]:
     """Attach local files to a task or other item, checking all paths before storing any."""
-    owner, paths = resolve(context.node.replica, args["node"]), [Path(p) for p in args["files"]]
+    owner = resolve(context.node.replica, args["node"])
+    paths = [Path(p) for p in args["files"]]
     if not paths or (args["name"] and len(paths) > 1):
         raise UsageError(
             f"wrong number of files to attach: {len(paths)}",
@@ -139,7 +140,9 @@ async def create_with_files(
             f"{len(unique)} files are more than the limit of {CREATED_FILES_MAX}",
             hint="pack them first, e.g. with tar",
         )
-    storage, batch, writers = FileStorage.of(context.node), list(writes), []
+    storage = FileStorage.of(context.node)
+    batch = list(writes)
+    writers = []
     async with AsyncExitStack() as opened:
         for path in unique:
             status = await trio.to_thread.run_sync(_status_of, path)
@@ -165,7 +168,8 @@ async def upload(context: Context, args: FileUploadArgs | FileSendArgs) -> FileV
             "content is not valid base64",
             hint="encode the content as base64, or upload it with POST /v1/files",
         ) from None
-    storage, new = FileStorage.of(context.node), _uploaded(context, args)
+    storage = FileStorage.of(context.node)
+    new = _uploaded(context, args)
     digest = hashlib.sha256(content).digest()
     async with storage.reserve(len(content)):
         commit = partial(storage.blobs.add_all, {digest: content})
@@ -181,7 +185,8 @@ async def upload_stream(
     chunks: AsyncIterable[bytes], size: int, context: Context, args: FileUploadArgs
 ) -> FileView:
     """Attach a stream of *size* bytes as a file. A stream that ends early attaches nothing."""
-    storage, new = FileStorage.of(context.node), _uploaded(context, args)
+    storage = FileStorage.of(context.node)
+    new = _uploaded(context, args)
     async with open_writer(storage, new.name, size) as writer:
         async for chunk in chunks:
             await storage.run(writer.write, chunk)
@@ -224,7 +229,8 @@ async def _publish(
 
     If the same file is already attached to that item, the existing record is returned.
     """
-    node, storage = context.node, FileStorage.of(context.node)
+    node = context.node
+    storage = FileStorage.of(context.node)
     async with storage.lock:
         existing = await _find_same(node, new, digest)
         was_stored = storage.blobs.has(digest)
@@ -232,7 +238,8 @@ async def _publish(
         if existing is None:
             file_id, writes = record_writes(node, new, digest, size, _backdate_ms(context, new))
         else:
-            file_id, writes = existing.id, []
+            file_id = existing.id
+            writes = []
             if new.is_pinned and not existing.is_pinned:
                 writes.append(SetRegister(file_id, NS_PLAIN, files.PINNED, True))
             if node.node_key not in existing.holders:

@@ -40,7 +40,8 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
         Unavailable: No peer with a copy is reachable; the message names those peers.
         Precondition: The disk or the file quota has no room for the file.
     """
-    node, storage = context.node, FileStorage.of(context.node)
+    node = context.node
+    storage = FileStorage.of(context.node)
     record = _still_live(context, record)
     if storage.blobs.has(record.digest):
         if await storage.run(storage.blobs.verify, record.digest):
@@ -72,7 +73,8 @@ async def _fetch(context: Context, record: FileRecord, wait_s: float) -> None:
 
 
 async def _download(context: Context, record: FileRecord) -> MeshError | None:
-    node, storage = context.node, FileStorage.of(context.node)
+    node = context.node
+    storage = FileStorage.of(context.node)
     others = tuple(sorted(record.holders - {node.node_key}))
 
     async def report() -> None:

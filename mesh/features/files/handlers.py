@@ -68,7 +68,8 @@ async def show(context: Context, args: FileShowArgs) -> FileView:
 
 
 async def read(context: Context, args: FileReadArgs) -> FilePart:
-    record, storage = (await find_files(context, args["file"]))[0], FileStorage.of(context.node)
+    record = (await find_files(context, args["file"]))[0]
+    storage = FileStorage.of(context.node)
     # This hashes the whole file, so later parts go without.
     if not (args["offset"] and is_live(context.node, record) and storage.blobs.has(record.digest)):
         await ensure_local(context, record)
@@ -103,7 +104,8 @@ async def unpin(context: Context, args: FileUnpinArgs) -> list[FileView]:
 
 
 async def delete(context: Context, args: FileDeleteArgs) -> list[FileView]:
-    node, storage = context.node, FileStorage.of(context.node)
+    node = context.node
+    storage = FileStorage.of(context.node)
     async with storage.lock:
         fields: dict[str, Value] = {DELETED: True, "body": "This file was deleted."}
         deleted = await _update(context, args["file"], fields)

@@ -73,7 +73,8 @@ class LogPublisher:
             await self._collect()
             if self._waiting and not (may_wait and self._expects_more()):
                 await in_packs(list(self._waiting.values()), self._attach, self._retry_later)
-                self._waiting, self._pack_due_s = {}, math.inf
+                self._waiting = {}
+                self._pack_due_s = math.inf
 
     async def run(self) -> None:
         """Make a step after each change, and regularly while any log is unfinished."""
@@ -92,13 +93,17 @@ class LogPublisher:
         )
 
     async def _collect(self) -> None:
-        node, ledger = self.node, self.node.replica.entry_store.ledger
+        node = self.node
+        ledger = self.node.replica.entry_store.ledger
         if not node.replica.store.feeds(self._changed):
-            self._changed, self._has_listed = node.replica.store.follow(), False
+            self._changed = node.replica.store.follow()
+            self._has_listed = False
         changed = self._changed | self._running
         self._changed.clear()
         if trio.current_time() >= self._retry_due_s:
-            changed, self._failed, self._retry_due_s = changed | self._failed, set(), math.inf
+            changed = changed | self._failed
+            self._failed = set()
+            self._retry_due_s = math.inf
         if self._has_listed and not changed:
             return
         # After a failure or a cancellation below, the next call lists all logs.
@@ -113,7 +118,8 @@ class LogPublisher:
         return any(key != self.node.node_key and is_present(self.node, key) for key in members)
 
     async def _collect_among(self, changed: Collection[WorknodeId] | None) -> None:
-        node, slices = self.node, TimeSlices(self.node, is_background=changed is None)
+        node = self.node
+        slices = TimeSlices(self.node, is_background=changed is None)
         tasks = set()
         for item in changed or ():
             store = node.replica.store
@@ -123,7 +129,8 @@ class LogPublisher:
             elif item in self._running or self._has_claimed(item):
                 tasks.add(item)
             await slices.next()
-        among, logs = None if changed is None else tasks, []
+        among = None if changed is None else tasks
+        logs = []
         if among is None or among:
             logs = await trio.to_thread.run_sync(_local_logs, node.home.path, among)
         await node.settled()
@@ -154,7 +161,8 @@ class LogPublisher:
         return size > 0 if record is None else size > record.size and not record.is_deleted
 
     async def _attach(self, logs: list[_LocalLog]) -> None:
-        node, storage = self.node, FileStorage.of(self.node)
+        node = self.node
+        storage = FileStorage.of(self.node)
         async with storage.reserve(sum(log.size for log in logs)), storage.lock:
             stored = await storage.run(_store, storage.blobs, logs)
             writes: list[Write] = []

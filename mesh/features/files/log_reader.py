@@ -99,7 +99,8 @@ class LogSource:
         data = await self._read_from(start)
         if start + len(data) < self.size:
             data = data[: data.rfind(b"\n") + 1] or data
-        text, offset = data.decode(errors="replace"), start + len(data)
+        text = data.decode(errors="replace")
+        offset = start + len(data)
         if after is None:
             text = "".join(text.splitlines(keepends=True)[-lines:])
         is_over = self.is_over and offset >= self.size
@@ -120,14 +121,17 @@ class LogSource:
         else:
             if is_event or (newline and start + len(data) < self.size):
                 data = head + newline
-            entries, offset = entries_of(data.decode(errors="replace")), start + len(data)
+            entries = entries_of(data.decode(errors="replace"))
+            offset = start + len(data)
         if after is None:
             entries = entries[-lines:]
-        text, is_over = text_of(entries), self.is_over and offset >= self.size
+        text = text_of(entries)
+        is_over = self.is_over and offset >= self.size
         return {"text": text, "place": offset, "over": is_over, "attempt": None, "entries": entries}
 
     async def _read_from(self, start: int) -> bytes:
-        data, length = b"", min(self.size - start, OUTPUT_BYTES_MAX)
+        data = b""
+        length = min(self.size - start, OUTPUT_BYTES_MAX)
         while len(data) < length and (
             more := await self.read(start + len(data), length - len(data))
         ):
@@ -153,7 +157,8 @@ async def read_log(context: Context, task: WorknodeId, args: TaskLogArgs | LogsA
         NotFound: There is no such log, or it was deleted or has expired.
         Unavailable: No node that has the log is reachable.
     """
-    node, attempt = context.node, args["attempt"]
+    node = context.node
+    attempt = args["attempt"]
     attached = logs_of(node.replica.store, task)
     local = attempt_logs.attempts_of(node.home.path, id_text(task))
     runs = {
@@ -238,7 +243,8 @@ async def _read_bytes(data: bytes, offset: int, length: int) -> bytes:
 async def _read_remote(
     context: Context, run: tuple[NodeKey, int], subject: bytes, offset: int, length: int
 ) -> bytes:
-    node, (author, attempt) = context.node, run
+    node = context.node
+    (author, attempt) = run
     peer = context.views().author_name(author)
     hello = node.hellos().get(author)
     if hello is not None and not hello.features & FEATURE_FILES:

@@ -49,7 +49,8 @@ def packs_of(
     for file in files:
         if pack and (len(pack) == files_max or size + file.size > bytes_max):
             yield pack
-            pack, size = [], 0
+            pack = []
+            size = 0
         pack.append(file)
         size += file.size
     if pack:

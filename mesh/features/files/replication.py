@@ -162,7 +162,8 @@ class Replicator:
         periods = max(1, len(index.store.worknodes) // SWEEP_ITEMS)
         pause_s = min(periods * SWEEP_S, DAY_S)
         if index is not self._index:
-            self._index, self._sweep_due_s = index, 0.0
+            self._index = index
+            self._sweep_due_s = 0.0
             if len(index.store.worknodes.finished) > SWEEP_ITEMS:
                 self._resume(index, pause_s)
         if trio.current_time() >= self._sweep_due_s:
@@ -180,16 +181,21 @@ class Replicator:
 
     def _resume(self, index: FileIndex, pause_s: float) -> None:
         """Review the latest files, which may lack copies, and keep the schedule of the last run."""
-        self._unswept, self._kept, self._is_recorded = index.candidates(SWEEP_ITEMS), set(), False
+        self._unswept = index.candidates(SWEEP_ITEMS)
+        self._kept = set()
+        self._is_recorded = False
         age_s = abs(self.node.now().wall_ms - self.storage.blobs.swept_ms()) / 1000
         self._sweep_due_s = trio.current_time() + max(SWEEP_S, pause_s - age_s)
 
     def _start_sweep(self, index: FileIndex) -> None:
-        self._unswept, self._kept = index.candidates(), set()
+        self._unswept = index.candidates()
+        self._kept = set()
 
     async def _review(self, record: FileRecord, *, is_sweep: bool) -> None:
         """Act on one record. Only a removal reads the others that share its blob."""
-        node, blobs, digest = self.node, self.storage.blobs, record.digest
+        node = self.node
+        blobs = self.storage.blobs
+        digest = record.digest
         self._orphaned_s.pop(digest, None)
         is_kept = is_sweep and digest in self._kept
         if not is_live(node, record):
@@ -208,7 +214,8 @@ class Replicator:
             await self._remove_if_surplus(digest)
 
     async def _remove_if_unused(self, digest: bytes) -> None:
-        node, storage = self.node, self.storage
+        node = self.node
+        storage = self.storage
         async with storage.lock:
             if any(is_live(node, one) for one in (await storage.index()).with_digest(digest)):
                 self._kept.add(digest)
@@ -216,7 +223,8 @@ class Replicator:
                 await storage.run(storage.blobs.remove, digest)
 
     async def _remove_if_surplus(self, digest: bytes) -> None:
-        node, storage = self.node, self.storage
+        node = self.node
+        storage = self.storage
         async with storage.lock:
             records = (await storage.index()).with_digest(digest)
             live = list(islice((one for one in records if is_live(node, one)), ENTRY_FILES_MAX + 1))
@@ -232,7 +240,8 @@ class Replicator:
 
     def _is_surplus(self, records: list[FileRecord]) -> bool:
         """Whether this node has confirmed all *records* of one blob, and none needs its copy."""
-        own, digest = self.node.node_key, records[0].digest
+        own = self.node.node_key
+        digest = records[0].digest
         holders = frozenset.intersection(*(record.holders for record in records))
         if own not in holders or not is_surplus(own, digest, holders):
             return False
@@ -253,7 +262,8 @@ class Replicator:
         due_s = trio.current_time() + (0 if is_stored else delay_s)
         new = _PendingCopy(due_s, record.author if record.role in INTERNAL_ROLES else None)
         pending = self._pending.setdefault(record.id, new)
-        pending.due_s, pending.sources = min(pending.due_s, due_s), sources
+        pending.due_s = min(pending.due_s, due_s)
+        pending.sources = sources
         self._has_work.set()
 
     def _are_absent(self, holders: frozenset[NodeKey]) -> bool:
@@ -271,7 +281,8 @@ class Replicator:
         if trio.current_time() >= self._takers[0]:
             takers = frozenset(key for key in self._online() if is_permanent(self.node, key))
             self._takers = trio.current_time() + POLL_S, takers
-        candidates, key = self._takers[1] - record.holders, record.digest
+        candidates = self._takers[1] - record.holders
+        key = record.digest
         if record.role in INTERNAL_ROLES:
             # The same members take all files of a pack.
             key = record.author + b"%d" % (record.created_ms // _PLACEMENT_MS)
@@ -317,7 +328,8 @@ class Replicator:
 
     async def copy_due(self) -> None:
         """Fetch and confirm the files whose turn has come."""
-        now_s, online = trio.current_time(), {self.node.node_key, *self._online()}
+        now_s = trio.current_time()
+        online = {self.node.node_key, *self._online()}
         due = {
             key: pending
             for key, pending in self._pending.items()
@@ -327,7 +339,8 @@ class Replicator:
             authors = {pending.author for pending in due.values() if pending.author}
             working = {author for author in authors if self.node.tasks.claimed([author])}
             due = {key: pending for key, pending in due.items() if pending.author not in working}
-        records, slices = [], TimeSlices(self.node)
+        records = []
+        slices = TimeSlices(self.node)
         for file_id in due:
             record = self._still_needed(file_id)
             if record and (record.holders & online or self.storage.has(record)):
@@ -339,7 +352,9 @@ class Replicator:
             self._gather_until_s = trio.current_time() + GATHER_S
 
     async def _copy(self, records: list[FileRecord]) -> None:
-        node, blobs, store = self.node, self.storage.blobs, self.node.replica.store
+        node = self.node
+        blobs = self.storage.blobs
+        store = self.node.replica.store
         intact = {record.digest for record in records if log_from_result(store, record)}
         missing = [one for one in records if one.digest not in intact and not blobs.has(one.digest)]
         intact |= await fetch_packs(node, missing)
@@ -390,7 +405,8 @@ class Replicator:
 
     async def _sweep_disk(self, budget: int, slices: TimeSlices) -> None:
         """Delete blobs that have long had no file record, and re-hash about *budget* bytes."""
-        storage, now_ms = self.storage, self.node.now().wall_ms
+        storage = self.storage
+        now_ms = self.node.now().wall_ms
         stored = await storage.scan()
         await storage.run(storage.blobs.discard_partial, now_ms - ORPHAN_S * 1000)
         for digest, info in sorted(stored.items(), key=lambda item: item[1].verified_ms):

@@ -55,7 +55,8 @@ def expires_ms(node: Node, record: FileRecord) -> int | None:
     A pinned file has none. Others get one only once they are archived, or their task has ended or
     failed and no other task still needs it.
     """
-    store, backlog = node.replica.store, node.tasks
+    store = node.replica.store
+    backlog = node.tasks
     if record.is_pinned:
         return None
     backlog.refresh()

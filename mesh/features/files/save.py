@@ -56,13 +56,15 @@ async def save_all(
     """
     targets: dict[Path, FileRecord] = {}
     for record in reversed(records):
-        replica, name = context.node.replica, safe_file_name(record.name)
+        replica = context.node.replica
+        name = safe_file_name(record.name)
         directory = folder if record.owner == task else folder / short_id(replica, record.owner)
         is_taken = directory / name in targets
         targets[directory / (f"{short_id(replica, record.id)}-{name}" if is_taken else name)] = (
             record
         )
-    saved, errors = {}, []
+    saved = {}
+    errors = []
     for target, record in reversed(targets.items()):
         try:
             await trio.to_thread.run_sync(_make_folder, target.parent)

@@ -126,7 +126,8 @@ class FileStorage:
             self._reserved -= size
 
     async def _make_room(self, size: int) -> None:
-        quota, free = self.quota(), self._free_bytes()
+        quota = self.quota()
+        free = self._free_bytes()
         is_within_quota = quota is None or (
             self._offset is not None and self._offset + self._added + size <= quota
         )

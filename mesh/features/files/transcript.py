@@ -234,7 +234,8 @@ def _plain(content: object) -> str:
 
 
 def _abridged(text: str) -> str:
-    lines, kept = text.split("\n"), LINES_MAX // 2
+    lines = text.split("\n")
+    kept = LINES_MAX // 2
     if len(lines) > LINES_MAX + 1:
         lines = [*lines[:kept], f"… {len(lines) - 2 * kept} more lines …", *lines[-kept:]]
     return "\n".join(_cut(lines))

@@ -41,8 +41,10 @@ class FileView(TypedDict):
 
 
 def file_view(context: Context, record: FileRecord) -> FileView:
-    node, views = context.node, context.views()
-    live, expires = is_live(node, record), expires_ms(node, record)
+    node = context.node
+    views = context.views()
+    live = is_live(node, record)
+    expires = expires_ms(node, record)
     return {
         "id": id_text(record.id),
         "short": short_id(node.replica, record.id),

@@ -44,7 +44,9 @@ class Batcher:
     def flush(self) -> Iterator[Batch]:
         """Yield the writes collected so far as a batch, if there are any, and start a new one."""
         if self._writes:
-            batch, self._writes, self._bytes = tuple(self._writes), [], 0
+            batch = tuple(self._writes)
+            self._writes = []
+            self._bytes = 0
             yield batch
 
 

@@ -96,15 +96,21 @@ def _in_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 def _lines(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes | None]]:
     """Split *chunks* into (line number, line); the line is None if it exceeds the size limit."""
-    number, pending, too_long = 1, b"", False
+    number = 1
+    pending = b""
+    too_long = False
     for chunk in chunks:
         start = 0
         while (end := chunk.find(b"\n", start)) >= 0:
             fits = not too_long and len(pending) + end - start <= LINE_BYTES_MAX
             yield number, pending + chunk[start:end] if fits else None
-            number, pending, too_long, start = number + 1, b"", False, end + 1
+            number = number + 1
+            pending = b""
+            too_long = False
+            start = end + 1
         if too_long or len(pending) + len(chunk) - start > LINE_BYTES_MAX:
-            pending, too_long = b"", True
+            pending = b""
+            too_long = True
         else:
             pending += chunk[start:]
     if pending or too_long:
@@ -124,7 +130,10 @@ def _read_line(number: int, data: bytes) -> Iterator[Document]:
 def _read_multiline(data: bytes) -> Iterator[Document]:
     """Parse JSON objects that may span lines, either in an array or one after another."""
     text, warnings = _text(data)
-    offset, line, counted, count = 0, 1, 0, 0
+    offset = 0
+    line = 1
+    counted = 0
+    count = 0
     while True:
         separators = _SEPARATORS.match(text, offset)
         assert separators is not None, "the pattern matches the empty string"
@@ -134,7 +143,8 @@ def _read_multiline(data: bytes) -> Iterator[Document]:
                 yield Document(1, reason="not JSON: the array is not closed")
             return
         count += 1
-        line, counted = line + text.count("\n", counted, offset), offset
+        line = line + text.count("\n", counted, offset)
+        counted = offset
         try:
             value, end = _DECODER.raw_decode(text, offset)
             value = _without_surrogates(value, text[offset:end])

@@ -55,7 +55,8 @@ async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
 
 async def import_items(context: Context, args: ImportItemsArgs) -> ImportResult:
     """Import the items that a client parsed from a file; with `dry_run`, only report changes."""
-    under, source = context.subtree(args["under"]), _source(args["name"])
+    under = context.subtree(args["under"])
+    source = _source(args["name"])
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues = await trio.to_thread.run_sync(unpack, data)
     issues = await _match(context, issues, worknode_id(under, CLASS_SHARED, source.key))
@@ -76,7 +77,8 @@ async def import_known(context: Context, args: ImportKnownArgs) -> list[str]:
     twice.
     """
     issues = unpack(await trio.to_thread.run_sync(_decode, args["content"]))
-    replica, under = context.node.replica, context.subtree(args["under"])
+    replica = context.node.replica
+    under = context.subtree(args["under"])
     if replica.store.exists(worknode_id(under, CLASS_SHARED, _source(args["name"]).key)):
         return []
     matches: list[tuple[int, str]] = []
@@ -96,7 +98,8 @@ async def import_place(context: Context, args: ImportPlaceArgs) -> list[str]:
     The name alone proves nothing, since every repository has a `tasks.md` or beads of its own.
     """
     issues = unpack(await trio.to_thread.run_sync(_decode, args["content"]))
-    replica, source = context.node.replica, _source(args["name"]) if args["name"] else BEADS
+    replica = context.node.replica
+    source = _source(args["name"]) if args["name"] else BEADS
     parents = replica.store.origins.parents()
     folders = {under: worknode_id(under, CLASS_SHARED, source.key) for under in sorted(parents)}
     return [
@@ -157,7 +160,8 @@ async def _plan(
 
 
 async def _apply(context: Context, plan: ImportPlan, issues: int) -> None:
-    writes, replica = 0, context.node.replica
+    writes = 0
+    replica = context.node.replica
     for batch in plan.steps():
         if batch:
             await _submit(context, plan, batch)

@@ -115,7 +115,8 @@ class Hierarchy:
             self.parents[issue.id] = parent
 
     def _demote_parent(self, source_id: str, why: str) -> None:
-        issue, parent = self.issues[source_id], self.parents.pop(source_id)
+        issue = self.issues[source_id]
+        parent = self.parents.pop(source_id)
         self._remark(issue, f"parent {parent} {why}, becomes a link")
         self._link(issue, OTHER_PARENTS, parent)
 
@@ -128,7 +129,8 @@ class Hierarchy:
         position = {source_id: index for index, source_id in enumerate(self.issues)}
         seen: dict[str, str] = {}
         for start in self.issues:
-            walk, current = [], start
+            walk = []
+            current = start
             while current in self.parents and current not in seen:
                 seen[current] = start
                 walk.append(current)

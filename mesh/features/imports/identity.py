@@ -92,7 +92,8 @@ def imported_into(replica: Readable, folder: WorknodeId) -> list[WorknodeId]:
 def stored_fingerprints(replica: Readable, folder: WorknodeId) -> Iterator[Fingerprint]:
     """Yield the title, key and field hashes of each item imported earlier into *folder*."""
     for item in imported_into(replica, folder):
-        reader, digests = read_fields(replica, item), stored_digests(replica, item)
+        reader = read_fields(replica, item)
+        digests = stored_digests(replica, item)
         key = _text(reader.register(NS_PLAIN, "source_id"))
         if digests and key and item == worknode_id(folder, CLASS_SHARED, shared_key(key)):
             yield Fingerprint(
@@ -118,7 +119,8 @@ def spent_imports(
 
     A reworded row has kept its first key. Once its item is gone, only its title identifies it.
     """
-    store, found = replica.store, set()
+    store = replica.store
+    found = set()
     for item in store.in_page_order(gone):
         if store.origins[item].key_class == CLASS_SHARED and stored_digests(replica, item):
             found.add(item)
@@ -182,7 +184,8 @@ def _levels(rows: Mapping[str, Fingerprint]) -> list[list[str]]:
     children = defaultdict(list)
     for key, row in rows.items():
         children[row.digests.parent if row.digests.parent in rows else ""].append(key)
-    levels, level = [], children.pop("", [])
+    levels = []
+    level = children.pop("", [])
     while level:
         levels.append(level)
         level = [child for key in level for child in children.pop(key, ())]
@@ -234,7 +237,8 @@ class _Matcher:
 
 
 def _rekeyed(issue: Issue, keys: Mapping[str, str], warning: str | None) -> Issue:
-    key, registers = keys.get(issue.id, issue.id), issue.registers
+    key = keys.get(issue.id, issue.id)
+    registers = issue.registers
     if registers.get("source_id") == issue.id:
         registers = {**registers, "source_id": key}
     return evolve(

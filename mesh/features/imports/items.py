@@ -119,7 +119,9 @@ class TitleKeys:
 
 def pack(items: Iterable[Item]) -> bytes:
     """Serialize items as compressed JSON lines for the node; unpaired surrogates become `?`."""
-    compressor, chunks, lines = zlib.compressobj(1), [], []
+    compressor = zlib.compressobj(1)
+    chunks = []
+    lines = []
     for item in items:
         record = {name: getattr(item, name) for name in _ATTRIBUTES}
         lines.append(json.dumps(record, ensure_ascii=False, separators=(",", ":")))

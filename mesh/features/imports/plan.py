@@ -173,7 +173,9 @@ class ImportPlan:
 
     def _finish_report(self) -> Iterator[Batch]:
         """Complete the import report: add counts, and list imported issues the file now lacks."""
-        report, issues, project_of = self.report, self.hierarchy.issues, self.source.project_of
+        report = self.report
+        issues = self.hierarchy.issues
+        project_of = self.source.project_of
         present = {self.node(key): issue for key, issue in issues.items()}
         for item_id, reason in self.refused.items():
             issue = present[item_id]
@@ -279,7 +281,8 @@ class ImportPlan:
         names = issue.registers.keys() | before.keys() | state
         # The status first: an issue too large for one batch must not appear as open in between.
         for name in sorted(names, key=lambda name: (name != "status", name)):
-            value, ns = self._typed_value(issue, name), self._namespace(issue, name)
+            value = self._typed_value(issue, name)
+            ns = self._namespace(issue, name)
             is_stored = encode(reader.register(ns, name)) == encode(value)
             has_changed = before.get(name) != current.registers.get(name)
             if name == "status" and value == "blocked" and reader.register(ns, name) != "pending":
@@ -294,7 +297,8 @@ class ImportPlan:
 
     def _typed_value(self, issue: Issue, name: str) -> Value:
         """Return an issue's field value, parsing text if the field is an id, decimal or time."""
-        value, schema = issue.registers.get(name), self._schema(issue, name)
+        value = issue.registers.get(name)
+        schema = self._schema(issue, name)
         if schema is None or not isinstance(value, str):
             return value
         with suppress(UsageError, ValueError):
@@ -309,7 +313,8 @@ class ImportPlan:
     def _members(
         self, issue: Issue, name: str, values: Sequence[Value], last: SourceDigests | None
     ) -> list[Write]:
-        item_id, ns = self.node(issue.id), self._namespace(issue, name)
+        item_id = self.node(issue.id)
+        ns = self._namespace(issue, name)
         before = last.sets.get(name, frozenset()) if last is not None else frozenset()
         stored = {digest(value): value for value in members(self.replica, item_id, ns, name, SET)}
         wanted = {digest(value): value for value in values}
@@ -338,7 +343,8 @@ class ImportPlan:
             return []
         ns = self._namespace(issue, "comments")
         records = {value for _, _, value in log(self.replica, item_id, ns, "comments")}
-        stored, seen = Counter(map(comment_key, records)), Counter[bytes]()
+        stored = Counter(map(comment_key, records))
+        seen = Counter[bytes]()
         writes: list[Write] = []
         for comment in dict.fromkeys(issue.comments):
             key = comment_key(comment)
@@ -362,8 +368,10 @@ class ImportPlan:
 
     def _move(self, source_id: str) -> list[Write]:
         """Return the writes that move an issue whose parent in the source changed since import."""
-        store, issue = self.replica.store, self.hierarchy.issues[source_id]
-        item_id, parent = self.node(source_id), self.hierarchy.parents.get(source_id, "")
+        store = self.replica.store
+        issue = self.hierarchy.issues[source_id]
+        item_id = self.node(source_id)
+        parent = self.hierarchy.parents.get(source_id, "")
         last = register(self.replica, item_id, NS_PLAIN, PARENT_FIELD) or ""
         older = {self._parent_node(other) for other in self._older_parents.get(source_id, ())}
         is_placed = last == parent and store.parent(item_id) not in older
@@ -381,7 +389,8 @@ class ImportPlan:
         if source_id not in self._created:
             self._changed.add(source_id)
         record = self._set(issue, NS_PLAIN, PARENT_FIELD, parent or None)
-        target, actual = self._target(source_id), store.parent(item_id)
+        target = self._target(source_id)
+        actual = store.parent(item_id)
         # The first release ignored parents implied by ids; keep what users have arranged since.
         is_arranged = (
             source_id in self.hierarchy.implied and not last and actual != self.report.root

@@ -167,7 +167,8 @@ def read_issue(document: Document) -> Issue:
             registers[name] = instant_value(nanoseconds // 1_000_000)
     registers["status"] = _status(registers.get("source_status"))
     assignee = (source.text("assignee") or "").strip()
-    links, comments = tuple(_links(source, source_id)), tuple(_comments(source))
+    links = tuple(_links(source, source_id))
+    comments = tuple(_comments(source))
     labels = _labels(source)
     # Last, because it collects what the others could not read.
     registers["source_extra"] = _extra(source)
@@ -338,11 +339,9 @@ def _comments(source: _Source) -> Iterator[Value]:
             continue
         record = {"text": row} if isinstance(row, str) else row
         comment = _Source(record, source.warnings, "left out of a comment")
-        at, author, rest = (
-            comment.instant("created_at"),
-            comment.text("author"),
-            comment.text("text"),
-        )
+        at = comment.instant("created_at")
+        author = comment.text("author")
+        rest = comment.text("text")
         pairs: list[Value] = []
         if at is not None:
             pairs.append(("at", instant_value(at // 1_000_000)))

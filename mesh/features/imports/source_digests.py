@@ -94,7 +94,8 @@ class SourceDigests:
         pairs = _pairs(value)
         if not pairs:
             return None
-        at, parent = pairs.get("at"), pairs.get("parent")
+        at = pairs.get("at")
+        parent = pairs.get("parent")
         updated = at[1] if isinstance(at, tuple) and at[0] == TAG_INSTANT else None
         registers = {
             name: member

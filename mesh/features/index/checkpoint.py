@@ -45,7 +45,8 @@ class Checkpoint(NamedTuple):
     @classmethod
     def of(cls, replica: Replica, overlaid: Iterable[WorknodeId]) -> Checkpoint:
         """Return an index checkpoint for *replica*'s current state. Cost: 1 ns per log entry."""
-        entry_store, last = replica.entry_store, replica.table.last
+        entry_store = replica.entry_store
+        last = replica.table.last
         waiting = {n for operations in entry_store.fold.waiting.values() for n, _ in operations}
         return cls(
             global_digest(replica),

@@ -190,15 +190,20 @@ class ItemReader:
 
     def read(self, node: WorknodeId) -> Item:
         """Extract the search index row of the item *node*, which may be archived."""
-        store, reader = self._replica.store, read_fields(self._replica, node)
-        record, creation = store.worknodes.get(node), store.creation(node)
-        name, parent = kind_of(store, node), store.parent(node)
+        store = self._replica.store
+        reader = read_fields(self._replica, node)
+        record = store.worknodes.get(node)
+        creation = store.creation(node)
+        name = kind_of(store, node)
+        parent = store.parent(node)
         kind = self._views.kinds.get(name)
-        status, title = status_of(reader, kind), title_of(self._replica, node, reader)
+        status = status_of(reader, kind)
+        title = title_of(self._replica, node, reader)
         others = [self._hide(text) for text in searchable_texts(reader)]
         if result := short_result(self._replica, node):
             others.append(self._hide(result))
-        text, accented = storable(unaccented("\n".join((title, *others)))), searchable(title)
+        text = storable(unaccented("\n".join((title, *others))))
+        accented = searchable(title)
         item = Item(
             parent=parent,
             scope=parent_before_trash(store, node) if parent == TRASH else parent,
@@ -241,14 +246,17 @@ class ItemReader:
             item.estimate = estimate
 
     def _add_task(self, item: Item, task: WorknodeId, reader: FieldReader, row: Row) -> None:
-        replica, store = self._replica, self._replica.store
+        replica = self._replica
+        store = self._replica.store
         if row.status == COMPLETED and self._enforcement.is_unapproved(task):
             item.state = State.UNAPPROVED
         elif row.is_open:
             item.state = State.OPEN
         else:
             item.state = State.DONE if row.status == COMPLETED else State.CANCELLED
-        item.priority, item.since_ms, item.ended_ms = row.priority, row.since_ms, row.ended_ms
+        item.priority = row.priority
+        item.since_ms = row.since_ms
+        item.ended_ms = row.ended_ms
         item.tags = "".join(
             tag(name, self._hide(str(member)))
             for name in ("labels", "assignees")
@@ -261,7 +269,8 @@ class ItemReader:
         if row.is_duplicated and (why := duplication(store.worknodes[task], state)):
             item.duplication = why, max(milliseconds(one.hlc) for one in state.claims.values())
         if (result := state.result) is not None:
-            author, at_ms = replica.author_of(result.at), milliseconds(result.hlc)
+            author = replica.author_of(result.at)
+            at_ms = milliseconds(result.hlc)
             claim = state.claims[author, result.attempt]
             item.result = item.actor(author, claim.session), milliseconds(claim.hlc), at_ms
             claim = claim_for_result(replica, task, result)
@@ -276,13 +285,16 @@ class ItemReader:
         elif item.state is State.DONE:
             cell = store.cell(task, (*STATUS, REGISTER))
             assert isinstance(cell, RegisterCell), "its status was set by hand"
-            actor, at_ms = item.actor(replica.author_of(cell.dot), b""), milliseconds(cell.hlc)
+            actor = item.actor(replica.author_of(cell.dot), b"")
+            at_ms = milliseconds(cell.hlc)
             item.completion = Completion(
                 actor, at_ms, is_claimed=False, is_agent=False, took_s=None
             )
 
     def _run(self, item: Item, task: WorknodeId, row: Row, run: Run) -> RunFacts:
-        last, program, model = run.result or run.end, run.reported.agent, run.reported.model
+        last = run.result or run.end
+        program = run.reported.agent
+        model = run.reported.model
         return RunFacts(
             actor=item.actor(self._replica.author_of(run.claim.at), run.claim.session),
             at_ms=run.at_ms,
@@ -298,7 +310,8 @@ class ItemReader:
         )
 
     def _fate(self, item: Item, task: WorknodeId, row: Row, run: Run) -> Fate:
-        replica, state = self._replica, self._replica.store.task_state(task)
+        replica = self._replica
+        state = self._replica.store.task_state(task)
         if item.is_check or row.is_goal:
             return Fate.OTHER
         if run.result is not None and state.result is not None and run.result.at == state.result.at:

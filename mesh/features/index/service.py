@@ -174,7 +174,8 @@ class Index:
         """
 
         def indexed() -> Iterator[WorknodeId]:
-            query, last = "SELECT key, id FROM item WHERE key > ? AND instr(tags, ?) LIMIT 64", 0
+            query = "SELECT key, id FROM item WHERE key > ? AND instr(tags, ?) LIMIT 64"
+            last = 0
             while rows := self.rows(query, last, tag("labels", label)):
                 yield from (node for _, node in rows)
                 last = rows[-1][0]
@@ -312,7 +313,8 @@ class Index:
         tasks awaiting a review, as any new log entry may change whether one is required or valid;
         items with writes not yet in the log; and items of a custom type whose definition changed.
         """
-        replica, tables = self.node.replica, self._open_tables()
+        replica = self.node.replica
+        tables = self._open_tables()
         replica.store.tree  # noqa: B018 - reading it applies queued moves
         self._changed.update(self._overlaid, replica.pending.nodes())
         self._overlaid.clear()
@@ -358,7 +360,8 @@ class Index:
             raise IndexReset("the search index is being rebuilt", hint="try again")
 
     def _index(self, due: Sequence[tuple[int, WorknodeId]]) -> None:
-        replica, tables = self.node.replica, self._open_tables()
+        replica = self.node.replica
+        tables = self._open_tables()
         reader = ItemReader(replica)
         tables.begin()
         for seq, node in due:
@@ -414,7 +417,8 @@ class Index:
             self._requeue(done, milliseconds(min(stamps)))
 
     def _commit(self) -> None:
-        tables, replica = self._open_tables(), self.node.replica
+        tables = self._open_tables()
+        replica = self.node.replica
         is_durable = self._store is replica.store and not replica.entry_store.uncommitted
         if tables.database.in_transaction and self._opening is None and is_durable:
             replica.store.tree  # noqa: B018 - reading it applies queued moves
@@ -445,7 +449,8 @@ class Index:
         if self._store is not replica.store:
             self._store, self._changed = replica.store, replica.store.follow()
             replica.store.finder = self
-        self._basis, self._checked_n = global_digest(replica), 0
+        self._basis = global_digest(replica)
+        self._checked_n = 0
         self._overlaid.clear()
         self.generation += 1
         self._covered_ms = inf
@@ -461,7 +466,8 @@ class Index:
         self._kinds, self._opening = kinds_of(replica), self._enqueue_all()
 
     def _catch_up(self, checkpoint: Checkpoint) -> Iterator[int]:
-        replica, tables = self.node.replica, self._open_tables()
+        replica = self.node.replica
+        tables = self._open_tables()
         last = replica.table.last
         try:
             for nodes in checkpoint.changed(replica, last):
@@ -478,7 +484,8 @@ class Index:
                 yield 1
 
     def _enqueue_all(self) -> Iterator[int]:
-        store, tables = self.node.replica.store, self._open_tables()
+        store = self.node.replica.store
+        tables = self._open_tables()
         unfinished = iter([store.root, *store.unfinished()])
         everything = chain(iter(store.worknodes.finished), store.worknodes.resident())
         while nodes := list(islice(unfinished, _QUEUED_AT_ONCE)):
@@ -526,7 +533,9 @@ class Index:
 
     def _disconnect(self) -> None:
         """Close the index file; uncommitted updates are rolled back, and redone on reopening."""
-        tables, self._tables, self._opening = self._tables, None, None
+        tables = self._tables
+        self._tables = None
+        self._opening = None
         if tables is not None:
             tables.database.close()
 
@@ -673,8 +682,10 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     ephemeral one, indexes history only once a query has needed it.
     """
     index = index_of(node)
-    index.is_maintained, index.is_followed = not only_if_used, True
-    written, calm_s = index.written, -inf
+    index.is_maintained = not only_if_used
+    index.is_followed = True
+    written = index.written
+    calm_s = -inf
 
     async def step() -> float | None:
         nonlocal written, calm_s

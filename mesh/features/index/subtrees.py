@@ -77,7 +77,8 @@ async def scan(
 
     The order is unspecified.
     """
-    is_inside, slices = inside(index.node.replica.store, root), query_slices(index.node)
+    is_inside = inside(index.node.replica.store, root)
+    slices = query_slices(index.node)
     query = (
         f"SELECT parent, {columns} FROM item NOT INDEXED "
         f"WHERE key BETWEEN ? AND ? AND ({where.sql})"
@@ -98,9 +99,12 @@ async def latest_ended(
 
     Return the count, and up to *limit* (end time in ms, id) pairs, the latest first.
     """
-    is_inside, slices = inside(index.node.replica.store, root), query_slices(index.node)
+    is_inside = inside(index.node.replica.store, root)
+    slices = query_slices(index.node)
     source = f"FROM item NOT INDEXED WHERE key BETWEEN ? AND ? AND ({where.sql})"
-    count, pages, latest = 0, [], list[tuple[int, WorknodeId]]()
+    count = 0
+    pages = []
+    latest = list[tuple[int, WorknodeId]]()
     for keys in key_ranges(index):
         query = f"SELECT parent, count(*), max(ended_ms) {source} GROUP BY parent"
         if groups := [row for row in index.rows(query, *keys, *where.values) if is_inside(row[0])]:
@@ -172,7 +176,9 @@ async def visit(
                 return
             place = page[-1][0]
 
-    slices, read, taken = query_slices(index.node), 0, 0
+    slices = query_slices(index.node)
+    read = 0
+    taken = 0
     levels = [children(root)] if depth_max is None or depth_max > 0 else []
     async with index.read_lock:
         while levels and taken != limit:
@@ -221,7 +227,8 @@ async def descendants(
     filter the result, and cannot combine a hint with a *limit*. While the search index is far
     behind, the replica is read directly if that is quick.
     """
-    listing, index = Listing(), await ready_index(node)
+    listing = Listing()
+    index = await ready_index(node)
     if index is None and _is_large(node.replica.store, root):
         index = await current_index(node)
     if index is not None:
@@ -248,7 +255,8 @@ def _is_large(store: Store, root: WorknodeId) -> bool:
     """Whether the subtree at *root* may have too many finished tasks to read without the index."""
     if len(store.worknodes.finished) <= _WALKED_MAX:
         return False
-    count, pending = 0, [root]
+    count = 0
+    pending = [root]
     while pending:
         children = store.tree.family(pending.pop())
         if (count := count + len(children)) > _WALKED_MAX:

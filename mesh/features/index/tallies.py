@@ -184,7 +184,8 @@ async def scan_tallied(
     tally's rows. Each task is passed once, in one way or the other. *where* applies only to rows.
     """
     node = index.node
-    is_inside, slices = inside(node.replica.store, root), query_slices(node)
+    is_inside = inside(node.replica.store, root)
+    slices = query_slices(node)
     tallies = node.services.get(_Tallies, lambda: _Tallies(index))
     for keys in key_ranges(index):
         rest = where
@@ -201,7 +202,8 @@ async def scan_tallied(
 
 def latest_tallies(tallies: Iterable[Tally], tasks: int) -> Iterator[Tally]:
     """Yield those of the *tallies* that may have any of their latest done *tasks*."""
-    found, since_ms = 0, INT_MAX
+    found = 0
+    since_ms = INT_MAX
     for tally in sorted(tallies, key=lambda it: it.last_ms, reverse=True):
         if found < tasks:
             found += tally.done

@@ -51,7 +51,8 @@ async def search(
         + " AND instr(text, ?)"
         * len(terms)
     )
-    slices, pages = TimeSlices(index.node), []
+    slices = TimeSlices(index.node)
+    pages = []
     for keys in _candidates(index, terms):
         rows = index.rows(f"{query} AND {keys.sql}", phrase, *where.values, *terms, *keys.values)
         matches = (_sort_key(phrase, row) for row in rows if is_wanted(row[0], row[1]))
@@ -79,7 +80,8 @@ def _candidates(index: Index, terms: Sequence[str]) -> Iterator[Where]:
     for start in range(0, len(deferred), PAGE_ROWS):
         yield _among(deferred[start : start + PAGE_ROWS])
     query = "SELECT rowid FROM trigrams WHERE trigrams MATCH ? AND rowid > ? ORDER BY rowid LIMIT ?"
-    last, scanned = 0, set(deferred)
+    last = 0
+    scanned = set(deferred)
     while rows := index.rows(query, match, last, PAGE_ROWS):
         yield _among(key for (key,) in rows if key not in scanned)
         (last,) = rows[-1]

@@ -45,8 +45,10 @@ class Approvals(TypedDict):
 
 async def show(context: Context, args: LandingApprovalsArgs) -> Approvals:
     """Cost: O(tasks). It is needed only when the file has changed."""
-    replica, slices = context.node.replica, TimeSlices(context.node)
-    found, named = Approvals(commits=[], proposed=[]), set(map(id_bytes, args["tasks"]))
+    replica = context.node.replica
+    slices = TimeSlices(context.node)
+    found = Approvals(commits=[], proposed=[])
+    named = set(map(id_bytes, args["tasks"]))
     for _, task_id in await descendants(context.node, replica.store.root, TASKS):
         await slices.next()
         target = target_of(replica, task_id) if context.can_see(task_id) else None
@@ -68,7 +70,8 @@ def _approved(replica: Replica, task_id: WorknodeId) -> list[str]:
 
 
 def _proposed(replica: Replica, task_id: WorknodeId, path: str) -> Proposed | None:
-    pull, landing = pull_request_of(replica, task_id), landing_of(replica, task_id)
+    pull = pull_request_of(replica, task_id)
+    landing = landing_of(replica, task_id)
     delivery = history_of(replica.store, task_id).latest
     files = texts_in(delivery and delivery.document.get("files"))
     if pull is None or (files and path not in files) or (pull["state"] == "closed" and not landing):

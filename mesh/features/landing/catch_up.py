@@ -21,7 +21,8 @@ class CaughtUp(TypedDict):
 
 async def sync(context: Context, args: LandingSyncArgs) -> CaughtUp:
     """Wait until each connected peer has been found equal once. Being offline is no error."""
-    node, equal = context.node, set[str]()
+    node = context.node
+    equal = set[str]()
     if not context.is_running or not node.known_peers():
         return {"peers": 0}
     deadline_ms = node.now().mono_ms + int(1_000 * args["timeout"])

@@ -68,7 +68,8 @@ def unanswered(replica: Replica) -> list[WorknodeId]:
 def unanswered_before(replica: Replica, task: WorknodeId) -> Iterator[WorknodeId]:
     """Yield those that reached the target of the landed *task* before it did."""
     for other in unanswered(replica):
-        own, theirs = target_of(replica, task), target_of(replica, other)
+        own = target_of(replica, task)
+        theirs = target_of(replica, other)
         if own is None or theirs is None or own["branch"] != theirs["branch"]:
             continue
         is_earlier = _landed_at(replica, other) < _landed_at(replica, task)
@@ -84,7 +85,8 @@ def _candidates(replica: Replica) -> list[WorknodeId]:
 
 
 def _is_unanswered(replica: Replica, task: WorknodeId) -> bool:
-    landing, completion = landing_of(replica, task), history_of(replica.store, task).completion
+    landing = landing_of(replica, task)
+    completion = history_of(replica.store, task).completion
     if not (landing and landing["merged"] and completion) or is_archived(replica.store, task):
         return False
     receipt = receipt_of(replica, task) or next(reversed(receipts_of(replica, task)), None)
@@ -97,7 +99,8 @@ def _is_unanswered(replica: Replica, task: WorknodeId) -> bool:
 
 def _landed_at(replica: Replica, task: WorknodeId) -> tuple[str, int]:
     """A push follows its receipt at once, but a crash can delay the record of the landing."""
-    history, receipt = history_of(replica.store, task), receipt_of(replica, task)
+    history = history_of(replica.store, task)
+    receipt = receipt_of(replica, task)
     hlc = history.completion.hlc if history.completion else 0
     if receipt is None or FORGE_TREE in history.landing:
         return iso(milliseconds(hlc)), hlc

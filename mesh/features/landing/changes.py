@@ -102,7 +102,8 @@ class StartingPoint(TypedDict):
 
 
 async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
-    replica, repository = context.node.replica, args["repository"]
+    replica = context.node.replica
+    repository = args["repository"]
     task_id = resolve(replica, args["node"])
     task_state = replica.store.task_state(task_id)
     if task_state.holder is None or not Caller.of(context).has_made(replica, task_state.holder):
@@ -134,7 +135,8 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
     stack = list(_stack(context, task_id, args["target"]))
     layers = [Layer(task_state.holder.attempt, other["id"], other["commit"]) for other in stack]
     await context.submit([*writes, *(layer_write(task_id, layer) for layer in layers)])
-    change, earlier_layers = change_of(replica, task_id), layers_of(context, task_id)
+    change = change_of(replica, task_id)
+    earlier_layers = layers_of(context, task_id)
     landed = commit_in(mapping_at(replica, task_id, LANDED).get("merged"))
     stacked = {layer.task for layer in layers}
     awaited = (it for it in context.node.tasks.prerequisites(task_id) if id_text(it) not in stacked)
@@ -192,7 +194,8 @@ def _prerequisites(
     commit, such as an epic or a decision, its own subtasks and dependencies are searched instead.
     With a *target*, so are those of one that never landed, since its bases will be left out.
     """
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     store = replica.store
     backlog.refresh()
     path = lineage(store, task_id)
@@ -204,7 +207,8 @@ def _prerequisites(
         if other in seen or not store.exists(other) or not context.can_see(other):
             continue
         seen.add(other)
-        change, landing = change_of(replica, other), landing_of(replica, other)
+        change = change_of(replica, other)
+        landing = landing_of(replica, other)
         is_done = store.task_state(other).result is not None
         if (
             change is None

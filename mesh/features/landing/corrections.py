@@ -67,11 +67,13 @@ def is_steerable(replica: Replica, task: WorknodeId) -> bool:
 
 def _finished_claim(replica: Replica, task: WorknodeId) -> Step | None:
     """Return the claim whose work has landed, is the result, or is delivered."""
-    state, delivery = replica.store.task_state(task), current_delivery(replica, task)
+    state = replica.store.task_state(task)
+    delivery = current_delivery(replica, task)
     done = history_of(replica.store, task).completion
     if done and done.is_legacy and (landing := landing_of(replica, task)) is not None:
         # An older lander does not name its delivery, which may have been replaced during the push.
-        receipts, pull = receipts_of(replica, task), record_of(replica, task)
+        receipts = receipts_of(replica, task)
+        pull = record_of(replica, task)
         pushed = (r for r in receipts if r["commit"] == landing["commit"] and not r["found"])
         commits = [*(r["delivered"] for r in pushed), landing["merged"], pull and pull["delivered"]]
         versions = (
@@ -90,7 +92,8 @@ def _finished_claim(replica: Replica, task: WorknodeId) -> Step | None:
 
 def _is_from_elsewhere(replica: Replica, task: WorknodeId) -> bool:
     """Return whether a lander has found the landing of a delivery that this node does not have."""
-    receipt, history = receipt_of(replica, task), history_of(replica.store, task)
+    receipt = receipt_of(replica, task)
+    history = history_of(replica.store, task)
     if receipt is None or not receipt["found"]:
         return False
     return all(it.commit != history.landing.get("merged") for it in history.deliveries.values())
@@ -158,7 +161,8 @@ def missed_rejections(replica: Replica, task: WorknodeId) -> list[Correction]:
 
 def may_be_pushed(replica: Replica, task: WorknodeId) -> bool:
     """Return whether a lander has begun to push a task's delivery to the target."""
-    delivery, target = current_delivery(replica, task), target_of(replica, task)
+    delivery = current_delivery(replica, task)
+    target = target_of(replica, task)
     if delivery is None or target is None or target["pull_request"]:
         return False
     commit = delivery.document.get("commit")

@@ -38,7 +38,8 @@ class Credits(TypedDict):
 
 async def show(context: Context, args: LandingCreditsArgs) -> Credits:
     replica = context.node.replica
-    task, store = resolve(replica, args["node"]), replica.store
+    task = resolve(replica, args["node"])
+    store = replica.store
     above = filter(context.can_see, ancestors_of(store, task))
     goal = next((g for g in above if (one := store.worknodes.get(g)) and is_goal(one)), None)
     return {

@@ -65,8 +65,10 @@ class PlanFindings(TypedDict):
 
 
 def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) -> DeliveredChange:
-    node, document = context.node, delivery.document
-    now_ms, awaited = node.now().wall_ms, node.tasks.prerequisites(task_id)
+    node = context.node
+    document = delivery.document
+    now_ms = node.now().wall_ms
+    awaited = node.tasks.prerequisites(task_id)
     stages = {id_text(other): node.tasks.stage(other, now_ms) for other in awaited}
     after = {other for other, stage in stages.items() if stage in {Stage.REVIEW, Stage.LANDING}}
     # Without this, it might land on a target from which its prerequisite has been taken.
@@ -95,7 +97,8 @@ def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) 
 
 def _lost_work(replica: Replica, task_id: WorknodeId, delivery: Delivery) -> str | None:
     """Return why the first empty delivery after a revert goes back: git's trap, most likely."""
-    change, undone = change_of(replica, task_id), reverted(replica, task_id)
+    change = change_of(replica, task_id)
+    undone = reverted(replica, task_id)
     if undone is None or change is None or change["commit"] not in change["bases"]:
         return None
     reason = (
@@ -113,7 +116,8 @@ def _has_landed(context: Context, task: str) -> bool:
 
 
 async def gate_check(context: Context, args: GateCheckArgs) -> LandingGateCheck:
-    found, replica = await review.gate_check(context, args), context.node.replica
+    found = await review.gate_check(context, args)
+    replica = context.node.replica
     task_id = resolve(replica, found["id"])
     target = target_of(replica, task_id)
     return {
@@ -133,7 +137,8 @@ async def check(context: Context, args: ChangeCheckArgs) -> PlanFindings:
     names = frozenset(
         map(searchable, texts_in([*texts_in(document.get("names")), document.get("by")]))
     )
-    plans, deleted = list(plans_over(replica, task_id)), set(args["deleted"])
+    plans = list(plans_over(replica, task_id))
+    deleted = set(args["deleted"])
     found = (
         first_violation(plans, path, names, is_committed=True, is_deleted=path in deleted)
         for path in args["files"]

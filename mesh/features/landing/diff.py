@@ -64,10 +64,12 @@ class DiffView(WorknodeRef):
 async def diff(context: Context, args: DiffArgs) -> DiffView:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    change, target = change_of(replica, task_id), target_of(replica, task_id)
+    change = change_of(replica, task_id)
+    target = target_of(replica, task_id)
     commit = _commit(context, task_id)
     patch, check = _evidence(context, task_id, commit)
-    text, unavailable = None, "no patch is attached; workers attach one only with --land"
+    text = None
+    unavailable = "no patch is attached; workers attach one only with --land"
     if patch is not None:
         text, unavailable = await _read(context, patch)
     elif change and change["commit"] == commit and "patch" in mapping_at(replica, task_id, CHANGE):
@@ -99,7 +101,8 @@ async def diff(context: Context, args: DiffArgs) -> DiffView:
 def _commit(context: Context, task_id: WorknodeId) -> str:
     """Return the task's git commit that was merged or awaits review or merging, else its latest."""
     node = context.node
-    landing, change = landing_of(node.replica, task_id), change_of(node.replica, task_id)
+    landing = landing_of(node.replica, task_id)
+    change = change_of(node.replica, task_id)
     delivery = history_of(node.replica.store, task_id).latest
     delivered = commit_in(delivery and delivery.commit)
     is_decided = node.tasks.stage(task_id, node.now().wall_ms) in {
@@ -172,7 +175,8 @@ def _is_confirmed(replica: Replica, early: FileRecord) -> bool:
 
     A lander attaches nothing if it reuses that pass, or if its own output is the same.
     """
-    task_id, command = early.owner, early.meta.get("command")
+    task_id = early.owner
+    command = early.meta.get("command")
     if early.meta.get("code") != "0":
         return False
     if receipts := receipts_of(replica, task_id):

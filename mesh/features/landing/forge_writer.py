@@ -51,9 +51,12 @@ class WriterView(TypedDict):
 
 
 async def assume(context: Context, args: ForgeWriterArgs) -> WriterView:
-    node, store, now_ms = context.node, context.node.replica.store, context.node.now().wall_ms
+    node = context.node
+    store = context.node.replica.store
+    now_ms = context.node.now().wall_ms
     digest = hashlib.sha256(f"{args['repository']} {args['duty']}".encode()).hexdigest()
-    folder, name = folder_named(store, FOLDER), f"{_PREFIX}{digest[:16]}"
+    folder = folder_named(store, FOLDER)
+    name = f"{_PREFIX}{digest[:16]}"
     stored = mapping_at(node.replica, folder, name) if store.exists(folder) else {}
     own = {"node": node.node_key.hex(), "session": context.session, "process": context.process}
     is_mine = own.items() <= stored.items()
@@ -79,7 +82,8 @@ def _age_ms(stored: Mapping[str, Json], now_ms: int) -> int:
 
 
 def _duties(node: Node) -> Iterator[tuple[str, Mapping[str, Json]]]:
-    replica, folder = node.replica, folder_named(node.replica.store, FOLDER)
+    replica = node.replica
+    folder = folder_named(node.replica.store, FOLDER)
     for key in read_fields(replica, folder).cell_keys() if replica.store.exists(folder) else ():
         if key[1].startswith(_PREFIX) and (stored := mapping_at(replica, folder, key[1])):
             yield key[1], stored
@@ -94,7 +98,8 @@ def writing_nodes(context: Context) -> Iterator[NodeKey]:
 
 async def end_dead_duties(node: Node) -> None:
     """Resign for this machine's dead writers, so that others need not wait for the expiry."""
-    context, folder = Context(node, is_running=True), folder_named(node.replica.store, FOLDER)
+    context = Context(node, is_running=True)
+    folder = folder_named(node.replica.store, FOLDER)
     writes = [
         SetRegister(folder, NS_PLAIN, name, None)
         for name, stored in _duties(node)

@@ -20,7 +20,8 @@ from mesh.worknode.text import from_json
 
 async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:
     """Nothing changes unless the labelling is a new one. Two writers create the same task."""
-    replica, key = context.node.replica, f"issue {args['key']}".encode()
+    replica = context.node.replica
+    key = f"issue {args['key']}".encode()
     parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
     task = (
         resolve(replica, args["node"]) if args["node"] else worknode_id(parent, CLASS_SHARED, key)

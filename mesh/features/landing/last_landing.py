@@ -19,7 +19,8 @@ class LastLanding(TypedDict):
 
 async def show(context: Context, args: LandingLastArgs) -> LastLanding:
     """Cost: O(tasks). It is needed only while the branch is missing."""
-    replica, slices = context.node.replica, TimeSlices(context.node)
+    replica = context.node.replica
+    slices = TimeSlices(context.node)
     landings: list[tuple[int, str]] = []
     for _, task_id in await descendants(context.node, replica.store.root, TASKS):
         await slices.next()

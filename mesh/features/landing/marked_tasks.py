@@ -49,7 +49,8 @@ class MarkedTasks:
     def open(self) -> list[WorknodeId]:
         """Return the unarchived ones, the most urgent first. Cost: O(changes + the result)."""
         self.refresh()
-        backlog, store = self.node.tasks, self.node.replica.store
+        backlog = self.node.tasks
+        store = self.node.replica.store
         self._marked = set(filter(self._is_open, self._marked))
         in_tree = (task for task in self._marked if not is_archived(store, task))
         return sorted(in_tree, key=lambda task: (backlog.urgency(task), task))

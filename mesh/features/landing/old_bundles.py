@@ -41,11 +41,14 @@ class _OrphanSearch:
 
 async def delete_orphans(context: Context, folder: WorknodeId) -> None:
     """Once a day, delete the pinned bundles in *folder* that are a day old and in no chain."""
-    node, search = context.node, context.services.get(_OrphanSearch)
+    node = context.node
+    search = context.services.get(_OrphanSearch)
     if trio.current_time() < search.due_s or not may_discard(node):
         return
     search.due_s = trio.current_time() + DAY_S
-    before_ms, slices, old = node.now().wall_ms - 1000 * DAY_S, TimeSlices(node), []
+    before_ms = node.now().wall_ms - 1000 * DAY_S
+    slices = TimeSlices(node)
+    old = []
     for item in list(node.replica.store.tree.family(folder)):
         file = _bundle(context, id_text(item))
         if file and file.is_pinned and file.created_ms <= before_ms:

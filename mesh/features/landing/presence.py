@@ -130,7 +130,8 @@ async def publish(node: Node) -> None:
     for queue, state in before.items():
         if process := read_process(state.process):
             landers.own.setdefault(queue, set()).add(process)
-    resigned, states = node.services.get(forge_writer.Candidates).resigned, dict(before)
+    resigned = node.services.get(forge_writer.Candidates).resigned
+    states = dict(before)
     gone = {p for p in set(resigned).union(*landers.own.values()) if not is_running(p)}
     for queue, processes in landers.own.items():
         if running := processes - gone:
@@ -153,7 +154,8 @@ async def publish(node: Node) -> None:
 
 
 def _published(context: Context) -> dict[NodeKey, dict[_Queue, _State]]:
-    node, landers = context.node, context.services.get(_Landers)
+    node = context.node
+    landers = context.services.get(_Landers)
     replica = node.replica
     if landers.read_at != replica.log_version:
         landers.read_at = replica.log_version
@@ -172,7 +174,8 @@ def publishes(context: Context, author: NodeKey) -> bool:
 
 def presences(context: Context, task_id: WorknodeId, target: Target) -> Iterator[Presence]:
     """Yield what is known of the landers that can take a delivery, or could before they ended."""
-    store, repository = context.node.replica.store, target["repository"]
+    store = context.node.replica.store
+    repository = target["repository"]
     route = _route(target["via"], pull_request=target["pull_request"])
     for author, states in _published(context).items():
         for queue, state in states.items():

@@ -100,7 +100,8 @@ class Stacks:
 
         So the outlines of a whole stack are linear in its depth.
         """
-        pile, record = self._pile(task_id), record_of(self.context.node.replica, task_id)
+        pile = self._pile(task_id)
+        record = record_of(self.context.node.replica, task_id)
         lower = [pile.bottom, pile.top]
         if record and pile.top and pile.top["branch"] != record["base"]:
             works = (task.work for task in self._below(task_id))
@@ -127,7 +128,8 @@ class Stacks:
         while task not in self._piles:
             after = self._task(task).after
             if task in chain:  # In a cycle, no pile contains that of another task.
-                chain, task = {}, top
+                chain = {}
+                task = top
             elif len(after) == 1:
                 chain[task] = after[0]
                 task = after[0]
@@ -140,7 +142,8 @@ class Stacks:
     def to_build_on(self, task_id: WorknodeId, after: list[str]) -> Place | None:
         """Return the place of a task that starts; None if no stacked pull request is involved."""
         self._task(task_id).after = self._known(after)
-        place, replica = self.place(task_id), self.context.node.replica
+        place = self.place(task_id)
+        replica = self.context.node.replica
         records = (record_of(replica, task) for task in self._tasks)
         return place if any(record and record["is_stacked"] for record in records) else None
 
@@ -156,7 +159,9 @@ class Stacks:
 
     def _below(self, top: WorknodeId) -> list[_Task]:
         """Return all that is below *top*, each task after its own prerequisites."""
-        ordered, seen, todo = [], {top}, [(task, False) for task in self._task(top).after]
+        ordered = []
+        seen = {top}
+        todo = [(task, False) for task in self._task(top).after]
         while todo:
             task, is_due = todo.pop()
             if is_due:
@@ -172,8 +177,10 @@ class Stacks:
         return self._tasks[task_id]
 
     def _read(self, task_id: WorknodeId) -> _Task:
-        node, replica = self.context.node, self.context.node.replica
-        delivery, record = current_delivery(replica, task_id), record_of(replica, task_id)
+        node = self.context.node
+        replica = self.context.node.replica
+        delivery = current_delivery(replica, task_id)
+        record = record_of(replica, task_id)
         if delivery is None:
             named = {layer.task for layer in layers_of(self.context, task_id)}
         else:
@@ -206,9 +213,11 @@ class Stacks:
         if record is None or not record["is_stacked"]:
             return []
         # A person may have merged a later head of the pull request below into this one.
-        floors, tasks = record["floors"], [it["id"] for it in [record["stacked_on"]] if it]
+        floors = record["floors"]
+        tasks = [it["id"] for it in [record["stacked_on"]] if it]
         if not floors:  # Its writer died before it recorded them.
             layers = layers_of(self.context, task_id)
-            floors, tasks = [it.commit for it in layers], [it.task for it in layers]
+            floors = [it.commit for it in layers]
+            tasks = [it.task for it in layers]
         records = filter(None, (record_of(replica, task) for task in self._known(tasks)))
         return [*floors, *filter(None, (other["head"] for other in records))]

@@ -115,18 +115,21 @@ def _is_on_forge(replica: Replica, task: WorknodeId) -> bool:
 
 
 async def tasks(context: Context, args: PullRequestTasksArgs) -> list[ForgeTask]:
-    slices, linked_tasks = TimeSlices(context.node), MarkedTasks.of(context.node, _is_on_forge)
+    slices = TimeSlices(context.node)
+    linked_tasks = MarkedTasks.of(context.node, _is_on_forge)
     while not linked_tasks.refresh(READ_BATCH):
         await slices.next()
         await context.node.settled()
     replica = context.node.replica
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     named = dict.fromkeys(t for name in args["named"] for t in by_prefix(replica.store, name)[:2])
-    found, stacks = [], Stacks(context)
+    found = []
+    stacks = Stacks(context)
     for task in filter(context.can_see, dict.fromkeys([*named, *linked_tasks.open()])):
         await slices.next()
         if task in named or _is_on_forge(replica, task):
-            target, path = target_of(replica, task), lineage(replica.store, task)
+            target = target_of(replica, task)
+            path = lineage(replica.store, task)
             linked = text_in(read_fields(replica, task).register(NS_PLAIN, REPOSITORY))
             is_archived = replica.store.root not in path
             if (under in path or is_archived) and is_same_repository(
@@ -138,8 +141,10 @@ async def tasks(context: Context, args: PullRequestTasksArgs) -> list[ForgeTask]
 
 def _task(stacks: Stacks, task_id: WorknodeId, *, is_archived: bool) -> ForgeTask:
     context = stacks.context
-    node, replica = context.node, context.node.replica
-    target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
+    node = context.node
+    replica = context.node.replica
+    target = target_of(replica, task_id)
+    delivery = current_delivery(replica, task_id)
     claim = lander_claim(context, task_id)
     return {
         **reference(replica, task_id),
@@ -179,14 +184,18 @@ async def brief(context: Context, args: PullRequestBriefArgs) -> PullRequestBrie
 
 async def record(context: Context, args: PullRequestRecordArgs) -> WorkView:
     replica = context.node.replica
-    task_id, changes = resolve(replica, args["node"]), dict(args["fields"])
-    delivery, target = current_delivery(replica, task_id), target_of(replica, task_id)
-    holder, writes = replica.store.task_state(task_id).holder, list[Write]()
+    task_id = resolve(replica, args["node"])
+    changes = dict(args["fields"])
+    delivery = current_delivery(replica, task_id)
+    target = target_of(replica, task_id)
+    holder = replica.store.task_state(task_id).holder
+    writes = list[Write]()
     if target is not None:
         is_stacked = target["is_stacked"] or is_stack_branch(str(changes.get("branch")))
         if not target["pull_request"] or target["is_stacked"] != is_stacked:
             marked = target.copy()
-            marked["pull_request"], marked["is_stacked"] = True, is_stacked
+            marked["pull_request"] = True
+            marked["is_stacked"] = is_stacked
             writes.append(target_write(task_id, marked))
     is_delivered = delivery is not None and delivery.document.get("commit") == args["delivered"]
     if delivery is not None and args["delivered"] and is_delivered:
@@ -205,7 +214,8 @@ async def merged(context: Context, args: PullRequestMergedArgs) -> WorkView:
     """Record a merge on the forge, also of a task that has since been returned or stopped."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    state, claim = replica.store.task_state(task_id), lander_claim(context, task_id)
+    state = replica.store.task_state(task_id)
+    claim = lander_claim(context, task_id)
     is_claimed = claim is not None and not Caller.of(context).has_made(replica, claim)
     stored = record_of(replica, task_id)
     if stored is None or state.result is not None or is_claimed:
@@ -233,7 +243,8 @@ async def merged(context: Context, args: PullRequestMergedArgs) -> WorkView:
         )
         writes.append(Append(task_id, NS_COMMENT, "comments", from_json({"text": text})))
     tree = require_commit(args["tree"]) if args["tree"] else ""
-    document, landed = named.document if named else proposed, {**landing, FORGE_TREE: tree}
+    document = named.document if named else proposed
+    landed = {**landing, FORGE_TREE: tree}
     carrier = mapping_at(replica, task_id, RECORD).get("carrier")
     await record_landing(
         context, task_id, document, landed, *writes, number=stored["number"], carrier=carrier

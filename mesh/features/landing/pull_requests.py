@@ -137,7 +137,8 @@ def pull_request_of(replica: Replica, task_id: WorknodeId) -> PullRequestView | 
 
 
 def _stacked_on(stored: Mapping[str, Json]) -> StackedOn | None:
-    task, number = text_in(stored.get("below")), _count(stored.get("below_number"))
+    task = text_in(stored.get("below"))
+    number = _count(stored.get("below_number"))
     return {"id": task, "short": task[:ID_CHARACTERS], "number": number} if task else None
 
 
@@ -169,7 +170,8 @@ def record_of(replica: Replica, task_id: WorknodeId) -> PullRequestRecord | None
 
 
 def record_write(context: Context, task_id: WorknodeId, changes: Mapping[str, Json]) -> Write:
-    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    replica = context.node.replica
+    now_ms = context.node.now().wall_ms
     stored = _stored(replica, task_id)
     value = {**stored, **changes, "round": reopened_hlc(replica.store.task_state(task_id))}
     value["at_ms"] = now_ms
@@ -202,7 +204,8 @@ def issue_of(replica: Replica, task_id: WorknodeId) -> IssueLink | None:
     stored = mapping_at(replica, task_id, ISSUE)
     if not (number := _count(stored.get("number"))):
         return None
-    label, event = str(stored.get("label")), str(stored.get("event"))
+    label = str(stored.get("label"))
+    event = str(stored.get("event"))
     return {"number": number, "url": _url(stored.get("url")), "label": label, "event": event}
 
 

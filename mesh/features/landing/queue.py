@@ -126,7 +126,8 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
 def _in_order(
     stacks: Stacks, args: LandingQueueArgs, under: WorknodeId, stopped: list[WorknodeId] | None
 ) -> Iterator[WorknodeId]:
-    context, node = stacks.context, stacks.context.node
+    context = stacks.context
+    node = stacks.context.node
 
     def is_callers(lane: Lane | None) -> bool:
         """Return whether the caller's kind of lander takes these: one that pushes, or a writer."""
@@ -182,7 +183,8 @@ def _is_for_writer(stacks: Stacks, task_id: WorknodeId, mode: str | None) -> boo
 
 def _queued(context: Context, task_id: WorknodeId) -> QueuedDelivery:
     replica = context.node.replica
-    target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
+    target = target_of(replica, task_id)
+    delivery = current_delivery(replica, task_id)
     assert target is not None and delivery is not None
     claim = lander_claim(context, task_id)
     return {
@@ -258,14 +260,16 @@ async def release(context: Context, args: LandingReleaseArgs) -> WorkView:
         await release_delivery(context, task_id)
     elif is_mine and holder is not None:
         # Another machine may have returned the delivery that this claim was to land.
-        record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
+        record = replica.store.worknodes[task_id]
+        state = replica.store.task_state(task_id)
         if holder.at in review_claims(record, state):
             await context.submit([ReleaseTask(task_id)])
     return work_view(context, task_id)
 
 
 async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
-    task_id, branch = resolve(context.node.replica, args["node"]), args["branch"]
+    task_id = resolve(context.node.replica, args["node"])
+    branch = args["branch"]
     landing: Landing = {
         "branch": branch,
         "commit": require_commit(args["commit"]),
@@ -291,7 +295,8 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
 
 async def reject(context: Context, args: LandingRejectArgs) -> WorkView:
     task_id = resolve(context.node.replica, args["node"])
-    cause, reason = args["cause"], f"Not landed: {args['reason']}"
+    cause = args["cause"]
+    reason = f"Not landed: {args['reason']}"
     delivery = current_delivery(context.node.replica, task_id)
     # A commit that cannot be published returns at once, also from review.
     if not (cause == "refused" and delivery and delivery.document.get("commit") == args["commit"]):
@@ -338,7 +343,8 @@ async def _require_not_taken_back(context: Context, task_id: WorknodeId) -> None
 def _require_landing(context: Context, task_id: WorknodeId, commit: str | None = None) -> Target:
     """Raise Conflict unless the task waits to be merged and *commit*, if any, is its commit."""
     node = context.node
-    short, target = short_id(node.replica, task_id), target_of(node.replica, task_id)
+    short = short_id(node.replica, task_id)
+    target = target_of(node.replica, task_id)
     delivery = current_delivery(node.replica, task_id)
     stage = node.tasks.stage(task_id, node.now().wall_ms)
     if stage is not Stage.LANDING or delivery is None or target is None:

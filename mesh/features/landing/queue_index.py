@@ -46,7 +46,8 @@ class Lane(NamedTuple):
 
 def lane_of(replica: Replica, task: WorknodeId) -> Lane | None:
     """Return None unless the task has a delivery with a target."""
-    target, delivery = target_of(replica, task), current_delivery(replica, task)
+    target = target_of(replica, task)
+    delivery = current_delivery(replica, task)
     if target is None or delivery is None:
         return None
     record = record_of(replica, task)
@@ -119,7 +120,8 @@ class QueueIndex:
 
         Each group has the oldest first. No record is read.
         """
-        own, groups = [], defaultdict[object, list[tuple[int, WorknodeId]]](list)
+        own = []
+        groups = defaultdict[object, list[tuple[int, WorknodeId]]](list)
         for task in self._waiting(self._entries):
             lane, _, related, plain_hlc = self._entries[task]
             if plain_hlc is not None:
@@ -172,8 +174,10 @@ class QueueIndex:
         return backlog.parent(item), row and (row.stops, row.needs)
 
     def _add(self, task: WorknodeId) -> None:
-        node, backlog = self._node, self._node.tasks
-        replica, delivery = node.replica, current_delivery(node.replica, task)
+        node = self._node
+        backlog = self._node.tasks
+        replica = node.replica
+        delivery = current_delivery(node.replica, task)
         rank = backlog.priority(task), delivery.hlc if delivery else 0, task
         above = tuple(ancestors_of(replica.store, task))
         related = (*above, *backlog.prerequisites(task))

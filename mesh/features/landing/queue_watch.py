@@ -27,7 +27,9 @@ class QueueChanges(TypedDict):
 
 async def watch(context: Context, args: LandingWatchArgs) -> QueueChanges:
     """Emit an item at once, and one after each change. Cost of a commit: O(claimed deliveries)."""
-    node, told, changes = context.node, None, 0
+    node = context.node
+    told = None
+    changes = 0
     if not (context.has_listener and context.is_running):
         return {"changes": changes}
     with trio.move_on_after(args["seconds"]):
@@ -44,7 +46,8 @@ async def watch(context: Context, args: LandingWatchArgs) -> QueueChanges:
                 and Role(context, args["repository"] or "", args["branch"]).view(),
             )
             if state != told:
-                changes, told = changes + (told is not None), state
+                changes = changes + (told is not None)
+                told = state
                 await context.emit({"changes": changes})
             with trio.move_on_after(_LEASES_S if claimed else args["seconds"]):
                 await change.wait()

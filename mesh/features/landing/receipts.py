@@ -128,7 +128,8 @@ def _old_tests(stored: Json) -> OldTests | None:
 def _old_check(stored: Json) -> OldCheck | None:
     if not isinstance(stored, dict) or (outcome := text_in(stored.get("outcome"))) is None:
         return None
-    probe, reason = text_in(stored.get("probe")), text_in(stored.get("reason"))
+    probe = text_in(stored.get("probe"))
+    reason = text_in(stored.get("reason"))
     files = texts_in(stored.get("files"))[:FILES_MAX]
     return OldCheck(outcome=outcome, files=files, probe=probe, reason=reason)
 
@@ -179,7 +180,8 @@ def receipt_of(replica: Replica, task_id: WorknodeId) -> Receipt | None:
     landing = landing_of(replica, task_id)
     if landing is None:
         return None
-    receipts, tree = receipts_of(replica, task_id), _forge_tree(replica, task_id)
+    receipts = receipts_of(replica, task_id)
+    tree = _forge_tree(replica, task_id)
     if tree is not None:
         # A forge makes a commit of its own, so only its tree can have been checked.
         return next((r for r in reversed(receipts) if r["tree"] == tree), None)

@@ -114,8 +114,10 @@ def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
         stored = delivery.target
     if (branch := text_in(stored.get("branch"))) is None:
         return None
-    number, protect = stored.get("round"), stored.get("protect")
-    pull_request, stack = stored.get("pull_request"), stored.get("stack")
+    number = stored.get("round")
+    protect = stored.get("protect")
+    pull_request = stored.get("pull_request")
+    stack = stored.get("stack")
     return {
         "branch": branch,
         "via": text_in(stored.get("via")),
@@ -148,10 +150,12 @@ def landing_key(task_id: WorknodeId, target: Target | None) -> str:
 
 def change_of(replica: Readable, task_id: WorknodeId) -> Change | None:
     stored = mapping_at(replica, task_id, CHANGE)
-    base, commit = commit_in(stored.get("base")), commit_in(stored.get("commit"))
+    base = commit_in(stored.get("base"))
+    commit = commit_in(stored.get("commit"))
     if base is None or commit is None:
         return None
-    repository, by = commit_in(stored.get("repository")), text_in(stored.get("by")) or "its worker"
+    repository = commit_in(stored.get("repository"))
+    by = text_in(stored.get("by")) or "its worker"
     bases = list(filter(commit_in, texts_in(stored.get("bases")))) or [base]
     return {"repository": repository, "base": base, "bases": bases, "commit": commit, "by": by}
 
@@ -172,8 +176,10 @@ def landing_of(replica: Readable, task_id: WorknodeId) -> Landing | None:
     if replica.store.cell(task_id, (NS_PLAIN, LANDED, REGISTER)) is None:
         return None
     stored = history_of(replica.store, task_id).landing
-    branch, commit = text_in(stored.get("branch")), commit_in(stored.get("commit"))
+    branch = text_in(stored.get("branch"))
+    commit = commit_in(stored.get("commit"))
     if branch is None or commit is None:
         return None
-    merged, term = commit_in(stored.get("merged")), text_in(stored.get("term"))
+    merged = commit_in(stored.get("merged"))
+    term = text_in(stored.get("term"))
     return {"branch": branch, "commit": commit, "merged": merged, "term": term}

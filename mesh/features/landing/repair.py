@@ -81,7 +81,9 @@ def create_writes(context: Context, args: LandingTargetRecordArgs, *, is_new: bo
 
     Unless the failure *is_new*, a missing task was cancelled by a person or did not help.
     """
-    replica, repository, branch = context.node.replica, args["repository"], args["branch"]
+    replica = context.node.replica
+    repository = args["repository"]
+    branch = args["branch"]
     if not is_new or _open_repairs(context, repository, branch):
         return []
     parent = _project(replica, args["under"], args["node"])

@@ -61,10 +61,13 @@ class Reverted(TypedDict):
 def original_of(replica: Replica, revert: WorknodeId) -> Original | None:
     """Return what a task reverts; None if it is no revert."""
     stored = mapping_at(replica, revert, REVERT)
-    commit, merged = commit_in(stored.get("commit")), commit_in(stored.get("merged"))
+    commit = commit_in(stored.get("commit"))
+    merged = commit_in(stored.get("merged"))
     if commit is None or merged is None:
         return None
-    task, number, since = str(stored.get("task")), stored.get("pull_request"), stored.get("round")
+    task = str(stored.get("task"))
+    number = stored.get("pull_request")
+    since = stored.get("round")
     task = task if task.isascii() and task.isalnum() and task.islower() else "0"
     return {
         "task": task,
@@ -80,7 +83,8 @@ def original_of(replica: Replica, revert: WorknodeId) -> Original | None:
 
 def merges_of(replica: Replica, task: WorknodeId) -> list[dict[str, Json]]:
     """Return what a revert would record of each landing that changed something, latest first."""
-    history, found = history_of(replica.store, task), list[dict[str, Json]]()
+    history = history_of(replica.store, task)
+    found = list[dict[str, Json]]()
     for fact in reversed(history.landings):
         landing, named = fact.landing, history.deliveries.get(fact.about)
         if not (commit_in(landing.get("commit")) and commit_in(landing.get("merged"))):

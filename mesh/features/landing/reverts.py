@@ -129,7 +129,8 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
             await _order(context, task, each, dependants)
     else:
         context.warn(f"{short_id(replica, task)} is already being reverted")
-    node, now_ms = context.node, context.node.now().wall_ms
+    node = context.node
+    now_ms = context.node.now().wall_ms
     if obstacle := node.tasks.held_back(revert, now_ms):
         context.warn(f"the revert {describe_obstacle(node.replica, obstacle)}")
     return {
@@ -144,7 +145,9 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
 
 
 async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary | Reopened | CancelledBatch:
-    name, key, reason = args["node"], args["batch"], args["reason"]
+    name = args["node"]
+    key = args["batch"]
+    reason = args["reason"]
     if key is not None and name is None and not args["revert"]:
         return await batches.cancel(context, context.subtree(args["under"]), key, reason)
     if key is not None or name is None:
@@ -183,7 +186,8 @@ def _require_own_landing(context: Context, task: WorknodeId) -> None:
 
 def _require_idle(context: Context, task: WorknodeId) -> None:
     replica = context.node.replica
-    state, short = replica.store.task_state(task), short_id(replica, task)
+    state = replica.store.task_state(task)
+    short = short_id(replica, task)
     if state.holder or (not state.is_ended and current_delivery(replica, task)):
         raise Precondition(
             f"task {short} was reopened, and newer work builds on its landing",
@@ -195,8 +199,10 @@ def _reverts(
     context: Context, task: WorknodeId, reason: str | None, dependants: list[WorknodeId]
 ) -> tuple[list[WorknodeId], list[Write]]:
     """Return the reverts that have yet to land, and the writes that create or restart them."""
-    replica, short = context.node.replica, short_id(context.node.replica, task)
-    merges, known = merges_of(replica, task), reverts_of(replica, task)
+    replica = context.node.replica
+    short = short_id(context.node.replica, task)
+    merges = merges_of(replica, task)
+    known = reverts_of(replica, task)
     if not merges or (target := target_of(replica, task)) is None:
         has_landed = history_of(replica.store, task).landings
         why = "changed nothing when it landed" if has_landed else "has not landed"
@@ -204,7 +210,8 @@ def _reverts(
             f"{short} {why}, so there is nothing to revert",
             hint=f"only a landed change can be reverted; see: mesh why {short}",
         )
-    reverts, writes = list[WorknodeId](), list[Write]()
+    reverts = list[WorknodeId]()
+    writes = list[Write]()
     for merge in merges:
         if merge["commit"] in known:
             revert = known[merge["commit"]][0]
@@ -219,7 +226,8 @@ def _reverts(
             )
         if own:
             own += [AddToSet(revert, NS_PLAIN, "depends_on", node_value(it)) for it in reverts]
-        reverts, writes = [*reverts, revert], writes + own
+        reverts = [*reverts, revert]
+        writes = writes + own
     if not reverts:
         last = short_id(replica, revert)
         raise Precondition(
@@ -243,8 +251,10 @@ def _creation(
     dependants: list[WorknodeId],
 ) -> tuple[WorknodeId, list[Write]]:
     """Return the id of a new revert of one landing of *task*, and its writes."""
-    replica, short = context.node.replica, short_id(context.node.replica, task)
-    record, commit = {**merge, "task": id_text(task)}, merge["commit"]
+    replica = context.node.replica
+    short = short_id(context.node.replica, task)
+    record = {**merge, "task": id_text(task)}
+    commit = merge["commit"]
     if carrier := record.pop("carrier", None):
         raise Precondition(
             f"{short} landed inside the pull request of {carrier}, not by itself",
@@ -253,7 +263,8 @@ def _creation(
     # Those who ask on both sides of a partition create the same task.
     parent = lineage(replica.store, task)[1]
     key = f"revert {id_text(task)} {commit[:20]}".encode()
-    revert, branch = worknode_id(parent, CLASS_SHARED, key), str(record.pop("branch"))
+    revert = worknode_id(parent, CLASS_SHARED, key)
+    branch = str(record.pop("branch"))
     text = [_DESCRIPTION.format(short=short, branch=branch, commit=commit)]
     if reason:
         record["reason"] = reason[:_REASON_CHARACTERS_MAX]
@@ -292,8 +303,10 @@ def _gate_writes(context: Context, task: WorknodeId, revert: WorknodeId) -> Iter
 
 def _dependants(context: Context, task: WorknodeId) -> Iterator[WorknodeId]:
     """Yield the tasks with commits that waited for *task*, directly or not; the nearest first."""
-    replica, backlog = context.node.replica, context.node.tasks
-    seen, todo = {task, replica.store.root}, [task]
+    replica = context.node.replica
+    backlog = context.node.tasks
+    seen = {task, replica.store.root}
+    todo = [task]
     for item in todo:
         needing = (
             it for other in backlog.needed_by(item) for it in (other, *backlog.subtree(other))
@@ -315,7 +328,8 @@ async def _order(
     context: Context, task: WorknodeId, revert: WorknodeId, dependants: list[WorknodeId]
 ) -> None:
     """Have the reverts of dependants land before those of what they built on."""
-    replica, pairs = context.node.replica, []
+    replica = context.node.replica
+    pairs = []
     for other in MarkedTasks.of(context.node, original_of).open():
         original = original_of(replica, other)
         theirs = original and id_bytes(original["task"])
@@ -333,11 +347,13 @@ async def _order(
 
 async def due(context: Context, args: LandingRevertsArgs) -> list[DueRevert]:
     """Cost: O(open reverts)."""
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     found: list[DueRevert] = []
     for revert in filter(context.can_see, MarkedTasks.of(node, original_of).open()):
-        original, target = original_of(replica, revert), target_of(replica, revert)
+        original = original_of(replica, revert)
+        target = target_of(replica, revert)
         if (
             original
             and target

@@ -163,7 +163,8 @@ class Role:
         return SetRegister(self.folder, NS_PLAIN, f"{self.name}:{term}", from_json(value))
 
     def view(self) -> RoleView:
-        prefix, own = f"{self.name}:", self.chain(self.term)
+        prefix = f"{self.name}:"
+        own = self.chain(self.term)
         names = (key[1] for key in read_fields(self.context.node.replica, self.folder).cell_keys())
         terms = {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
         others = [self.chain(term) for term in sorted(terms - {self.term})]
@@ -181,7 +182,8 @@ class Role:
 
     def superseded_files(self) -> set[str]:
         """Return the bundles that only earlier landers of this branch name."""
-        view, reader = self.view(), read_fields(self.context.node.replica, self.folder)
+        view = self.view()
+        reader = read_fields(self.context.node.replica, self.folder)
         files = {segment["file"] for chain in view["superseded"] for segment in chain}
         files -= {segment["file"] for segment in view["segments"]}
         # Two branches at one commit share a bundle.
@@ -235,7 +237,8 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
 
     If `commit` is None, only check that this node is allowed to take that role.
     """
-    node, role = context.node, Role(context, args["repository"], args["branch"])
+    node = context.node
+    role = Role(context, args["repository"], args["branch"])
     if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
         view = role.require()
         if marks := role.succession.guard_writes():
@@ -244,7 +247,9 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
     role.succession.require_right(role.epoch + 1, role.branch)
     writes = [*folder_writes(node.replica.store, FOLDER), *role.succession.guard_writes()]
     if args["commit"] is not None:
-        commit, epoch, key = require_commit(args["commit"]), role.epoch + 1, node.node_key.hex()
+        commit = require_commit(args["commit"])
+        epoch = role.epoch + 1
+        key = node.node_key.hex()
         holder = {"epoch": epoch, "node": key, "name": context.views().author_name(node.node_key)}
         value = {**holder, "branch": role.branch, "handover": commit}
         writes.append(SetRegister(role.folder, NS_PLAIN, role.name, from_json(value)))
@@ -258,7 +263,8 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
 
 async def appoint(context: Context, args: LanderAppointArgs) -> Appointment:
     """Let a member without APPROVE take the role once, unless another takes it first."""
-    role, member = Role(context, args["repository"], args["branch"]), node_of(context, args["who"])
+    role = Role(context, args["repository"], args["branch"])
+    member = node_of(context, args["who"])
     assert member.node is not None, "it is a node"
     appointment = role.succession.appointment(role.epoch + 1, member.node)
     await context.submit([*folder_writes(context.node.replica.store, FOLDER), appointment])
@@ -289,13 +295,17 @@ async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]
     Only one node at a time may merge into the branch, and its successor may lack those merges.
     Cost: O(tasks) if another node has ever taken over.
     """
-    replica, role = context.node.replica, Role(context, args["repository"], args["branch"])
+    replica = context.node.replica
+    role = Role(context, args["repository"], args["branch"])
     if not role.view()["superseded"]:
         return []
-    term, slices, landings = role.term, TimeSlices(context.node), []
+    term = role.term
+    slices = TimeSlices(context.node)
+    landings = []
     for _, task_id in await descendants(context.node, replica.store.root, TASKS):
         await slices.next()
-        landing, target = landing_of(replica, task_id), target_of(replica, task_id)
+        landing = landing_of(replica, task_id)
+        target = target_of(replica, task_id)
         if landing is None or target is None or landing["term"] in {None, term}:
             continue
         if (target["repository"], landing["branch"]) == (role.repository, role.branch):
@@ -312,7 +322,8 @@ async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
     """
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    landing, target = landing_of(replica, task_id), target_of(replica, task_id)
+    landing = landing_of(replica, task_id)
+    target = target_of(replica, task_id)
     delivery = history_of(replica.store, task_id).latest
     if landing is None or target is None or not delivery or landing["commit"] != args["commit"]:
         short = short_id(replica, task_id)

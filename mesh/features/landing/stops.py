@@ -55,7 +55,8 @@ class Held(TypedDict):
 async def require_not_stopped(context: Context, task_id: WorknodeId) -> None:
     """Raise Conflict if a delivery in the stage `landing` may not be pushed; hold it if need be."""
     node = context.node
-    short, delivery = short_id(node.replica, task_id), current_delivery(node.replica, task_id)
+    short = short_id(node.replica, task_id)
+    delivery = current_delivery(node.replica, task_id)
     if stopped := node.tasks.barrier(task_id, LANDING):
         why = landing_obstacle(task_id, stopped).why
         raise Conflict(f"task {short} {why}", hint=f"see the cause: mesh why {short}")
@@ -115,8 +116,10 @@ async def hold(context: Context, args: LandingHoldArgs) -> Held:
 
 async def with_receipts(context: Context) -> list[WorknodeId]:
     """Return the stopped tasks that a lander may have pushed without recording it."""
-    node, is_cancelled = context.node, Where(f"state = {State.CANCELLED}")
-    index, root = await current_index(node), node.replica.store.root
+    node = context.node
+    is_cancelled = Where(f"state = {State.CANCELLED}")
+    index = await current_index(node)
+    root = node.replica.store.root
     ended = await latest_with_displaced(index, root, is_cancelled, CANCELLED_MAX)
     cancelled = ended.latest + ended.displaced
     suspended = QueueIndex.of(node).suspended()
@@ -131,7 +134,8 @@ def pushed_delivery(context: Context, task_id: WorknodeId, landing: Landing) -> 
     If it has been stopped, the caller must have claimed it for landing before that, or the landing
     must have a receipt. Raises Conflict otherwise.
     """
-    node, history = context.node, history_of(context.node.replica.store, task_id)
+    node = context.node
+    history = history_of(context.node.replica.store, task_id)
     receipts = [
         it for it in receipts_of(node.replica, task_id) if it["commit"] == landing["commit"]
     ]
@@ -159,7 +163,8 @@ async def record_landing(
 ) -> None:
     """Complete a task by the landing of the delivery *document*, even if that has been stopped."""
     writer = writer_for(context, task_id)
-    state, current = writer.history.state, writer.history.current
+    state = writer.history.state
+    current = writer.history.current
     is_stopped = state.is_ended or state.status == "blocked" or current is None
     if is_stopped and state.holder is None:
         # An ended task cannot be claimed.

@@ -70,7 +70,8 @@ class _Takes:
 
 
 def _writes_in(replica: Replica, n: int, folder: WorknodeId) -> Iterator[tuple[str, _Write]]:
-    table, data = replica.table, replica.entry_store.data_at(n)
+    table = replica.table
+    data = replica.entry_store.data_at(n)
     for index in range(len(data.ops)) if data else ():
         op = data and parse_op(data, index)
         if op and op.node == folder and isinstance(register := op.payload, Register):
@@ -96,7 +97,8 @@ class Succession:
 
     def holder(self) -> Mapping[str, Json]:
         """Return the latest valid value of the role's register. Cost: O(landings) if restricted."""
-        replica, since = self.context.node.replica, self._guarded_hlc()
+        replica = self.context.node.replica
+        since = self._guarded_hlc()
         entry, stored = self._stored(self.name)
         table = replica.table
         if (
@@ -108,7 +110,8 @@ class Succession:
         holder: Mapping[str, Json] = {}
         for write in self.context.services.get(_Takes).of(replica, self.folder, self.name):
             author = write.author.hex()
-            epoch, current = write.value["epoch"], holder.get("epoch")
+            epoch = write.value["epoch"]
+            current = holder.get("epoch")
             is_next = type(epoch) is int and (type(current) is not int or epoch > current)
             may_name_itself = author == holder.get("node") or (
                 is_next and self._is_appointed(epoch, write.author)
@@ -123,9 +126,11 @@ class Succession:
 
     def chain(self, term: str) -> Mapping[str, Json]:
         """Return the latest value that the lander of *term* itself wrote to its chain."""
-        replica, name = self.context.node.replica, f"{self.name}:{term}"
+        replica = self.context.node.replica
+        name = f"{self.name}:{term}"
         entry, value = self._stored(name)
-        table, key = replica.table, term.partition(".")[2]
+        table = replica.table
+        key = term.partition(".")[2]
         is_own = entry is None or table.authors[entry].hex().startswith(key)
         if is_own or self._guarded_hlc() is None:
             return value
@@ -142,7 +147,8 @@ class Succession:
 
     def require_right(self, epoch: int, branch: str) -> None:
         """Raise Denied unless the caller's node may take the role for *epoch*."""
-        context, node = self.context, self.context.node
+        context = self.context
+        node = self.context.node
         may_approve = permission_filter(context, APPROVE)(node.replica.store.root)
         if not may_approve and not self._is_appointed(epoch, node.node_key) and self._ruled():
             raise Denied(
@@ -179,7 +185,8 @@ class Succession:
     def _ruled(self) -> list[WorknodeId]:
         """Return the plans and the items with gates, except those of other repositories."""
         replica = self.context.node.replica
-        store, ruled = replica.store, []
+        store = replica.store
+        ruled = []
         for item in self.context.node.tasks.with_rules():
             path = lineage(store, item)
             plan = plan_at(replica, path[1]) if len(path) > 1 else None

@@ -96,7 +96,8 @@ def _findings(context: Context) -> Iterator[Finding]:
     folder = folder_named(replica.store, FOLDER)
     for key in read_fields(replica, folder).cell_keys() if replica.store.exists(folder) else ():
         stored = mapping_at(replica, folder, key[1]) if key[1].startswith(_PREFIX) else {}
-        commit, at_ms = commit_in(stored.get("commit")), stored.get("at_ms")
+        commit = commit_in(stored.get("commit"))
+        at_ms = stored.get("at_ms")
         services = stored.get("has_services")
         if commit is not None and type(at_ms) is int and 0 <= at_ms < 2**47:
             yield {
@@ -123,7 +124,8 @@ def _findings_on(context: Context, repository: str, branch: str) -> list[Finding
     if served := _served_on(findings):
         for finding in findings:
             if finding["blame"] == "target" and finding["has_services"] is None:
-                finding["blame"], finding["passes_on"] = "machine", served
+                finding["blame"] = "machine"
+                finding["passes_on"] = served
     return findings
 
 
@@ -134,7 +136,8 @@ def _served_on(findings: list[Finding]) -> str | None:
 
 
 def target_state(context: Context, repository: str, branch: str) -> TargetState:
-    node, findings = context.node, _findings_on(context, repository, branch)
+    node = context.node
+    findings = _findings_on(context, repository, branch)
     last = next((f for f in reversed(findings) if f["blame"] != "machine"), None)
     failing = last if last and last["blame"] else None
     now_ms = node.now().wall_ms
@@ -165,7 +168,9 @@ async def show(context: Context, args: LandingTargetArgs) -> TargetState:
 
 async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
     """Record the outcome of the check on a target, and open or cancel its repair task."""
-    node, repository, branch = context.node, args["repository"], args["branch"]
+    node = context.node
+    repository = args["repository"]
+    branch = args["branch"]
     facts = args["circumstances"]
     has_changed = not args["passed"] and Circumstance.PASSED_HERE in facts
     is_environment = has_changed and not (
@@ -222,8 +227,10 @@ def _others(context: Context, args: LandingTargetRecordArgs) -> dict[str, Findin
 
 def _passes_on(context: Context, args: LandingTargetRecordArgs) -> str | None:
     """Return another machine on which this tree passed the command, and has not failed it since."""
-    replica, own = context.node.replica, context.node.node_key.hex()[:16]
-    run, findings = (args["tree"], args["command"]), _others(context, args)
+    replica = context.node.replica
+    own = context.node.node_key.hex()[:16]
+    run = (args["tree"], args["command"])
+    findings = _others(context, args)
     served = _served_on(_findings_on(context, args["repository"], args["branch"]))
     if served and not args["circumstances"]:
         return served

@@ -55,7 +55,8 @@ class _Outlook(NamedTuple):
 
 async def tell(context: Context, args: TellArgs) -> Told:
     address, name = await messages.address_of(context, args["to"])
-    task, is_now = id_bytes(address), args["now"]
+    task = id_bytes(address)
+    is_now = args["now"]
     store = context.node.replica.store
     if task is None or kind_of(store, task) not in CLAIMABLE:
         if is_now:
@@ -82,7 +83,8 @@ async def tell(context: Context, args: TellArgs) -> Told:
 
 def _below(context: Context, parent: WorknodeId, *, is_now: bool) -> list[str]:
     """Say what comes of a person's message in the open tasks below *parent*, by outcome."""
-    replica, by_text = context.node.replica, defaultdict[str, list[WorknodeId]](list)
+    replica = context.node.replica
+    by_text = defaultdict[str, list[WorknodeId]](list)
     for task in filter(context.can_see, sorted(context.node.tasks.subtree(parent))):
         if _has_ended(context, task) or checked_task(replica.store, task):
             continue
@@ -116,8 +118,10 @@ def _has_ended(context: Context, task: WorknodeId) -> bool:
 async def _follow_through(
     context: Context, task: WorknodeId, *, is_person: bool, is_now: bool
 ) -> _Outlook:
-    replica, stage = context.node.replica, _stage(context, task)
-    short, holder = short_id(replica, task), replica.store.task_state(task).holder
+    replica = context.node.replica
+    stage = _stage(context, task)
+    short = short_id(replica, task)
+    holder = replica.store.task_state(task).holder
     if _has_ended(context, task):
         return _Outlook("ended", f"the task has ended, so no agent reads it: mesh reopen {short}")
     is_delivered = current_delivery(replica, task) is not None
@@ -138,7 +142,8 @@ def _during_run(
     context: Context, task: WorknodeId, claim: Step, *, is_now: bool, may_return: bool
 ) -> _Outlook:
     replica = context.node.replica
-    version, author = version_of(replica, task, claim), replica.author_of(claim.at)
+    version = version_of(replica, task, claim)
+    author = replica.author_of(claim.at)
     can_return = may_return and target_of(replica, task) and not _is_exclusive(context, task)
     otherwise = "its delivery is returned" if can_return else _FLAGGED
     if author != replica.author and is_unresponsive(context, author):

@@ -28,8 +28,10 @@ class Unpublished(NamedTuple):
 
 async def record(context: Context, args: LanderUnpublishedArgs) -> role.RoleView:
     """Record whether the lander's local branch needs a merge. Only a change is written."""
-    replica, target = context.node.replica, role.Role(context, args["repository"], args["branch"])
-    view, name = target.require(), f"{_PREFIX}{target.name}"
+    replica = context.node.replica
+    target = role.Role(context, args["repository"], args["branch"])
+    view = target.require()
+    name = f"{_PREFIX}{target.name}"
     stored = {"repository": target.repository, "branch": target.branch, "term": target.term}
     value = stored if args["needs_merge"] else {}
     if mapping_at(replica, target.folder, name) != value:

@@ -54,11 +54,13 @@ def lander_claim(context: Context, task_id: WorknodeId) -> Step | None:
 
 def wait_of(context: Context, task_id: WorknodeId) -> Wait | None:
     """Return why a task in the stage `landing` waits, or what holds up the commit of a review."""
-    node, now_ms = context.node, context.node.now().wall_ms
+    node = context.node
+    now_ms = context.node.now().wall_ms
     stage = node.tasks.stage(task_id, now_ms)
     if stage not in {Stage.LANDING, Stage.REVIEW}:
         return None
-    delivery, target = current_delivery(node.replica, task_id), target_of(node.replica, task_id)
+    delivery = current_delivery(node.replica, task_id)
+    target = target_of(node.replica, task_id)
     if delivery is None or target is None:
         return None
     stored = mapping_at(node.replica, task_id, WAITING)
@@ -100,7 +102,8 @@ def troubled(context: Context) -> list[WorknodeId]:
 
 def _unless_left(context: Context, task_id: WorknodeId, target: Target, wait: Wait) -> Wait:
     """Return a recorded *wait*, corrected if the lander that would end it has itself ended."""
-    replica, landers = context.node.replica, list(presences(context, task_id, target))
+    replica = context.node.replica
+    landers = list(presences(context, task_id, target))
     cell = replica.store.cell(task_id, (NS_PLAIN, WAITING, REGISTER))
     last = _last_lander(context, target, landers)
     # A released lander may have recorded it, and be waiting to try again.
@@ -130,7 +133,8 @@ def _no_lander(context: Context, target: Target, wait: Wait, last: Presence | No
     command = f"mesh land {branch}{' --via mesh' if target['via'] == 'mesh' else ''}"
     command += " --pull-request --watch" if target["pull_request"] else ""
     command += " --check COMMAND" if target["checked"] else ""
-    message, place = f"no lander is running for {branch}", "in a clone"
+    message = f"no lander is running for {branch}"
+    place = "in a clone"
     if last is not None:
         machine = context.labels()(last.author) or last.author.hex()[:8]
         kind = "writer" if target["pull_request"] else "lander"
@@ -157,7 +161,8 @@ def _on_failing_target(context: Context, target: Target, wait: Wait) -> Wait | N
 
 
 def _derived(context: Context, task_id: WorknodeId, target: Target, queued_ms: int) -> Wait:
-    node, branch = context.node, target["branch"]
+    node = context.node
+    branch = target["branch"]
 
     def wait(code: str, message: str, by: str | None = None) -> Wait:
         since = iso(queued_ms)
@@ -179,10 +184,8 @@ def _derived(context: Context, task_id: WorknodeId, target: Target, queued_ms: i
         return wait("queued", f"it lands after {', '.join(other[:8] for other in after[:5])}")
     is_mesh = target["via"] == "mesh"
     has_role = not is_mesh or has_lander(context, target["repository"] or "", branch)
-    queued, age_ms = (
-        wait("queued", f"it is in the queue of {branch}"),
-        node.now().wall_ms - queued_ms,
-    )
+    queued = wait("queued", f"it is in the queue of {branch}")
+    age_ms = node.now().wall_ms - queued_ms
     if not has_role or (last is not None and age_ms >= SUCCESSOR_MS):
         return _no_lander(context, target, queued, last)
     if _claimants(context, target) or age_ms < NO_LANDER_MS:
@@ -201,9 +204,11 @@ def _derived(context: Context, task_id: WorknodeId, target: Target, queued_ms: i
 def _on_forge(context: Context, task_id: WorknodeId, wait: Wait) -> Wait | None:
     """Fill in *wait* for a delivery that is in its pull request, or cannot have one yet."""
     replica = context.node.replica
-    delivery, record = current_delivery(replica, task_id), record_of(replica, task_id)
+    delivery = current_delivery(replica, task_id)
+    record = record_of(replica, task_id)
     if record is not None and is_proposed(replica, task_id, delivery):
-        message, since = f"{describe(record)} {record['waits']}", iso(record["at_ms"])
+        message = f"{describe(record)} {record['waits']}"
+        since = iso(record["at_ms"])
         wait = {**wait, "hint": record["url"], "needs_person": record["needs_person"]}
         return {**wait, "code": PULL_REQUEST, "message": message, "since": since}
     if delivery is not None and (after := delivered_change(context, task_id, delivery)["after"]):
@@ -225,7 +230,8 @@ class _Sightings:
 
 def _claimants(context: Context, target: Target) -> list[NodeKey]:
     """Return the nodes that lately had a claim for *target*. A lander has none between turns."""
-    node, sightings = context.node, context.services.get(_Sightings)
+    node = context.node
+    sightings = context.services.get(_Sightings)
     now_ms = node.now().wall_ms
     if abs(now_ms - sightings.looked_ms) >= min(1_000, NO_LANDER_MS):
         sightings.looked_ms = now_ms

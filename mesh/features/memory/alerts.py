@@ -35,7 +35,8 @@ class _Unresolved:
             await node.settled()
             store = node.replica.store
             if not store.feeds(self._changed):
-                self._changed, self._alerts = store.follow_rarely(), set()
+                self._changed = store.follow_rarely()
+                self._alerts = set()
                 self._changed.update(store.unfinished())
             if not self._changed:
                 self._changed.clear()  # An emptied set keeps its memory until it is cleared.
@@ -51,7 +52,8 @@ class _Unresolved:
 async def open_escalations(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     """Return the unresolved alerts that ask a person to look at this task. Cost: O(such alerts)."""
     candidates = await context.services.get(_Unresolved).alerts(context.node)
-    replica, about = context.node.replica, node_value(task_id)
+    replica = context.node.replica
+    about = node_value(task_id)
     return sorted(
         alert
         for alert in candidates

@@ -168,9 +168,11 @@ def tasks_claimed_by(context: Context, caller: Caller) -> list[WorknodeId]:
 
 def caller_name(context: Context) -> str:
     """Return the caller's display name."""
-    caller, replica = Caller.of(context), context.node.replica
+    caller = Caller.of(context)
+    replica = context.node.replica
     known = agent_name(replica, agent_of(replica, caller.author, caller.session))
-    label, name = sessions.label(context.session), context.node.name
+    label = sessions.label(context.session)
+    name = context.node.name
     return known or (f"{label} at {name}" if label else name)
 
 
@@ -222,10 +224,12 @@ async def _warn_of_earlier_decisions(context: Context, new: WorknodeId, question
     def words(text: object) -> list[str]:
         return re.findall(r"\w[\w+#]*", searchable(str(text or "")))
 
-    node, asked = context.node, words(question)
+    node = context.node
+    asked = words(question)
     accepted = Where("kind = 'decision' AND choice = 'accepted'")
     for _, old in await descendants(node, node.replica.store.root, accepted):
-        store, fields = node.replica.store, read_fields(node.replica, old)
+        store = node.replica.store
+        fields = read_fields(node.replica, old)
         if (
             old != new
             and words(fields.register(NS_PLAIN, "question")) == asked
@@ -233,7 +237,8 @@ async def _warn_of_earlier_decisions(context: Context, new: WorknodeId, question
             and _share_scope(store, old, new)
             and context.can_see(old)
         ):
-            short, choice = short_id(node.replica, old), fields.register(NS_PLAIN, "choice")
+            short = short_id(node.replica, old)
+            choice = fields.register(NS_PLAIN, "choice")
             context.warn(
                 f"decision {short} has already answered this with {choice!r:.80}, and both now "
                 f"stand; to retire it: mesh update {short} --status superseded (next time: mesh "
@@ -243,7 +248,8 @@ async def _warn_of_earlier_decisions(context: Context, new: WorknodeId, question
 
 def _share_scope(store: Store, first: WorknodeId, second: WorknodeId) -> bool:
     """Return whether two records apply to a common task; those of two projects do not."""
-    one, other = lineage(store, first)[1:], lineage(store, second)[1:]
+    one = lineage(store, first)[1:]
+    other = lineage(store, second)[1:]
     in_folder = "folder" in {kind_of(store, one[0]), kind_of(store, other[0])}
     return in_folder or one[0] in other or other[0] in one
 
@@ -338,7 +344,8 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
             ),
         ) from None
     options = re2.Options()
-    options.case_sensitive, options.log_errors = False, False
+    options.case_sensitive = False
+    options.log_errors = False
     try:
         regex = re2.compile(pattern, options)
     except re2.error as error:

@@ -153,9 +153,12 @@ async def knowledge_index(node: Node) -> MemoryIndex:
     Every attempt's brief asks for those. They rarely change, whereas a task always has.
     """
     await node.settled()
-    changes, index, store = node.services.get(_Changes), index_of(node), node.replica.store
+    changes = node.services.get(_Changes)
+    index = index_of(node)
+    store = node.replica.store
     if not store.feeds(changes.unread):
-        changes.unread, changes.indexed = store.follow_rarely(), None
+        changes.unread = store.follow_rarely()
+        changes.indexed = None
     # An item without a kind may have lost it in a revocation.
     changes.count += any(kind_of(store, item) in {*KINDS, "message", ""} for item in changes.unread)
     changes.unread.clear()

@@ -84,7 +84,8 @@ async def send(
     context: Context, address: str, display_name: str, text: str, *, correction: Json = None
 ) -> MessageView:
     """Send a message to a recipient that `address_of` has resolved."""
-    replica, caller = context.node.replica, Caller.of(context)
+    replica = context.node.replica
+    caller = Caller.of(context)
     sender = id_text(agent_of(replica, caller.author, caller.session))
     folder_id = folder_named(replica.store, FOLDER)
     nonce = os.urandom(NONCE_BYTES)
@@ -115,7 +116,8 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
         NotFound: No recipient has that name, or it is no longer a member.
         Conflict: It is on machines of the same name, and no single one is known to be alive.
     """
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     if searchable(text) == EVERYBODY or (text.startswith(PERSON) and text != PERSON):
         return searchable(text), text
     names = {**node.peer_names(), node.node_key: node.name}
@@ -180,7 +182,8 @@ def _agents(context: Context) -> Iterator[_Recipient]:
 
 async def _senders(context: Context) -> list[_Recipient]:
     """Return the senders of recent messages, oldest first."""
-    memory, replica = await memory_index(context.node), context.node.replica
+    memory = await memory_index(context.node)
+    replica = context.node.replica
     senders = []
     for message in reversed(memory.latest(["message"], RECENT_MAX, context.can_see)):
         reader = read_fields(replica, message)
@@ -220,7 +223,8 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
 async def unread(context: Context, *, with_questions: bool = False) -> list[WorknodeId]:
     """Return the caller's unread messages, newest first."""
     memory = await memory_index(context.node)
-    replica, caller = context.node.replica, Caller.of(context)
+    replica = context.node.replica
+    caller = Caller.of(context)
     addresses = {EVERYBODY, caller.author.hex()}
     addresses.add(id_text(agent_of(replica, caller.author, caller.session)))
     tasks = tasks_claimed_by(context, caller)
@@ -228,7 +232,8 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     inherited = {message for task in tasks for message in inherited_messages(replica, task)}
     addresses.update(PERSON + name for name in names_of(context, caller))
     with_questions = with_questions or is_person(context, surely=True)
-    own_name, messages = caller_name(context), []
+    own_name = caller_name(context)
+    messages = []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(replica, message)
         recipients = set(map(str, reader.members(NS_PLAIN, RECIPIENTS, SET)))
@@ -245,7 +250,8 @@ async def messages_to(context: Context, task: WorknodeId) -> list[WorknodeId]:
     """Return the messages to a task's holders, read or not; of triggers, only the recent ones."""
     if not context.node.replica.store.exists(folder_named(context.node.replica.store, FOLDER)):
         return []
-    memory, replica = await knowledge_index(context.node), context.node.replica
+    memory = await knowledge_index(context.node)
+    replica = context.node.replica
     recent = (
         message
         for message in memory.latest(["message"], RECENT_MAX, context.can_see)

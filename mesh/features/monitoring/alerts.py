@@ -63,20 +63,23 @@ class Alerts:
         for key, problem in present.items():
             cause = self._causes.setdefault(key, _Cause(problem, now_s))
             if not cause.is_present:
-                cause.since_s, cause.is_present = now_s, True
+                cause.since_s = now_s
+                cause.is_present = True
             cause.problem = problem
             has_cooled_down = (
                 cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s
             )
             if not cause.is_alerted and has_cooled_down and now_s - cause.since_s >= check.after_s:
-                cause.is_alerted, cause.alerted_s = True, now_s
+                cause.is_alerted = True
+                cause.alerted_s = now_s
                 alerts.append(Alert(check.name, check.severity, problem))
         for key, cause in list(self._causes.items()):
             if key[0] != check.name or key in present:
                 continue
             if cause.is_alerted:
                 alerts.append(Alert(check.name, check.severity, cause.problem, is_over=True))
-            cause.is_alerted = cause.is_present = False
+            cause.is_alerted = False
+            cause.is_present = False
             if cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s:
                 del self._causes[key]
         return alerts

@@ -83,9 +83,11 @@ def undelivered(channel: str, error: Exception) -> Log:
 
 def note_outcome(node: Node, channel: str, error: Exception | None) -> None:
     """Record whether a channel works. Every member reads that, so it has nothing of the address."""
-    notice, kind = None, channel.partition(":")[0]
+    notice = None
+    kind = channel.partition(":")[0]
     if error is not None:
-        cause, status = getattr(error, "reason", error), getattr(error, "code", None)
+        cause = getattr(error, "reason", error)
+        status = getattr(error, "code", None)
         number = getattr(cause, "errno", None) if isinstance(cause, ConnectionError) else None
         why = (
             f"status {status}"

@@ -64,10 +64,12 @@ async def disk(node: Node) -> DiskUsage:
 
     `a_day`, the growth in bytes per day, is None until there is enough history to estimate it.
     """
-    cache, now_s = node.services.get(_TableSizes), trio.current_time()
+    cache = node.services.get(_TableSizes)
+    now_s = trio.current_time()
     if now_s - cache.measured_s > CACHE_S:
         cache.by_category = await trio.to_thread.run_sync(_database, node.home.database_path)
-        cache.folders, cache.measured_s = {}, now_s
+        cache.folders = {}
+        cache.measured_s = now_s
     files = await trio.to_thread.run_sync(_files, node.home.path, cache.folders)
     tables = cache.by_category
     # Free pages, the write-ahead log, and growth since the tables were measured.
@@ -141,7 +143,8 @@ def _daily_growth(node: Node, entry_bytes: float) -> int | None:
 
     Returns None if there is less than an hour of history.
     """
-    table, now_ms = node.replica.table, node.now().wall_ms
+    table = node.replica.table
+    now_ms = node.now().wall_ms
     since_ms = now_ms - 1_000 * GROWTH_S
     count = table.count_since(pack(max(int(since_ms), 0), 0))
     began_ms = max(since_ms, milliseconds(table.hlcs[1])) if table.last else now_ms

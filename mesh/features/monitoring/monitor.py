@@ -94,7 +94,8 @@ class Monitor:
         await poll(self.node, "alerts", step, check.every_s, starts_now=True)
 
     async def _report(self, alert: Alert) -> None:
-        problem, node = alert.problem, self.node
+        problem = alert.problem
+        node = self.node
         event = "alert.over" if alert.is_over else "alert.raised"
         fields = (("check", alert.check), ("found", problem.found), ("remedy", problem.remedy))
         node.log(Log("info" if alert.is_over else "error", event, fields))
@@ -104,10 +105,12 @@ class Monitor:
 
     def dispatch(self, alert: Alert) -> None:
         """Start sending *alert* to each configured destination, such as a webhook or a mailbox."""
-        problem, node = alert.problem, self.node
+        problem = alert.problem
+        node = self.node
         payload = payload_of(node, alert.check, alert.severity, problem.found, problem.remedy)
         payload |= {"state": "over"} if alert.is_over else {}
-        settings, nursery = self.settings(), self._nursery
+        settings = self.settings()
+        nursery = self._nursery
         assert nursery is not None, "it runs"
         for channel in settings.get("alerts", ()):
             if alert.check in _SHARED and not is_sender(node, channel):

@@ -96,9 +96,12 @@ def key_of(*parts: object) -> str:
 
 async def needs(context: Context, survey: Survey) -> list[Need]:
     """Return what needs a person and raises no alert of its own, the latest first."""
-    node, slices, dated = context.node, TimeSlices(context.node), list[tuple[int, Need]]()
+    node = context.node
+    slices = TimeSlices(context.node)
+    dated = list[tuple[int, Need]]()
     for task in filter(survey.needs_person, survey.tasks):
-        wait, row = survey.found[task].wait, node.tasks.row(task)
+        wait = survey.found[task].wait
+        row = node.tasks.row(task)
         code = wait["code"]
         if row is not None and (code in SEPARATE or not raises_alert(code, needs_person=True)):
             delivery = current_delivery(node.replica, task) if row.parked else None
@@ -108,7 +111,8 @@ async def needs(context: Context, survey: Survey) -> list[Need]:
             dated.append((row.ended_ms, Need(key, task, wait)))
         await slices.next()
     for task, (wait, _) in await incident_waits(context):
-        key, row = key_of(wait["code"], task.hex(), wait["since"]), node.tasks.row(task)
+        key = key_of(wait["code"], task.hex(), wait["since"])
+        row = node.tasks.row(task)
         hint = wait["hint"].replace("TASK", short_id(node.replica, task))
         dated.append((row.ended_ms if row else 0, Need(key, task, {**wait, "hint": hint})))
     alerts = await open_alerts(context, node.replica.store.root)
@@ -122,9 +126,11 @@ async def needs(context: Context, survey: Survey) -> list[Need]:
 
 def _is_silent(context: Context, alert: str) -> bool:
     """Whether a stored alert reaches no channel by itself, as escalations and outages do."""
-    replica, item = context.node.replica, id_bytes(alert)
+    replica = context.node.replica
+    item = id_bytes(alert)
     assert item is not None
-    reader, members = read_fields(replica, item), replica.entry_store.ledger.members()
+    reader = read_fields(replica, item)
+    members = replica.entry_store.ledger.members()
     is_outage = reader.register(NS_SELF, "about") in [member.hex() for member in members]
     return not is_outage and not reader.register(NS_PLAIN, ESCALATES)
 
@@ -141,7 +147,8 @@ def needs_notice(context: Context, survey: Survey, new: Sequence[Need], total: i
         what = f"{KINDS[wait['code']][0]}: {what}" if wait["code"] in KINDS else what
         lines = [what]
         if need.task is not None:
-            task, note = reference(replica, need.task), holds_up(held[need.key])
+            task = reference(replica, need.task)
+            note = holds_up(held[need.key])
             lines = [f"{_named(task)}{note and f' ({note})'}", f"  {what}"]
         entries.append([*lines, *([f"  → {wait['hint']}"] if wait["hint"] else [])])
     text = f"{len(new):,} things need a person"
@@ -152,7 +159,8 @@ def needs_notice(context: Context, survey: Survey, new: Sequence[Need], total: i
 
 
 async def activity(context: Context, survey: Survey) -> Activity:
-    found, slices = Activity.RUN_OUT, TimeSlices(context.node)
+    found = Activity.RUN_OUT
+    slices = TimeSlices(context.node)
     for task in survey.tasks:
         own = _activity_of(context, survey, task)
         if own is Activity.BUSY:
@@ -163,8 +171,10 @@ async def activity(context: Context, survey: Survey) -> Activity:
 
 
 def _activity_of(context: Context, survey: Survey, task: WorknodeId) -> Activity:
-    node, now_ms = context.node, context.node.now().wall_ms
-    stage, row = node.tasks.stage(task, now_ms), node.tasks.row(task)
+    node = context.node
+    now_ms = context.node.now().wall_ms
+    stage = node.tasks.stage(task, now_ms)
+    row = node.tasks.row(task)
     code = survey.found[task].wait["code"] if task in survey.found else None
     if row is None:
         return Activity.RUN_OUT
@@ -258,7 +268,8 @@ def _line(text: str, size: int = _LINE_CHARACTERS_MAX) -> str:
 
 def _details(entries: Sequence[Sequence[str]], total: int) -> str:
     """Join as many *entries* as fit, and count the rest of *total*."""
-    texts, room = list[str](), DETAILS_CHARACTERS_MAX
+    texts = list[str]()
+    room = DETAILS_CHARACTERS_MAX
     for entry in entries:
         text = "\n".join(map(_line, entry))
         if (room := room - len(text) - 1) < 0:

@@ -121,7 +121,8 @@ class Notifier:
 
     async def step(self) -> float | None:
         """Send the notices that are due. Return the pause, or None to wait for a change."""
-        node, began_s = self.node, self._now_s()
+        node = self.node
+        began_s = self._now_s()
         self._follow_settings()
         if not self._routes or node.replica.entry_store.is_behind:
             self._seen_s = {}
@@ -129,10 +130,8 @@ class Notifier:
         is_waiting = index_of(node).is_lagging
         context = Context(node, is_running=True)
         survey = await Survey.of(context, node.replica.store.root)
-        needs, activity = (
-            await notices.needs(context, survey),
-            await notices.activity(context, survey),
-        )
+        needs = await notices.needs(context, survey)
+        activity = await notices.activity(context, survey)
         await node.settled()
         present: list[str | Activity] = [activity, *(need.key for need in needs)]
         now_s = self._now_s()
@@ -152,7 +151,8 @@ class Notifier:
         return self.node.now().mono_ms / 1_000
 
     def _follow_settings(self) -> None:
-        settings, run_ms = self.settings(), self.node.now().wall_ms - _FIRST_RUN_MS
+        settings = self.settings()
+        run_ms = self.node.now().wall_ms - _FIRST_RUN_MS
         names = [(t, c) for t in settings.get("notify", ()) for c in settings.get("alerts", ())]
         if set(names) != self._routes.keys():
             self._routes = {name: self._routes.get(name) or _Route(*name, run_ms) for name in names}
@@ -167,7 +167,8 @@ class Notifier:
             return False
         seen_s = [self._seen_s[need.key] for need in new]
         if self._is_due(route, records[0], min(max(seen_s) + GROUP_S, min(seen_s) + GROUP_S_MAX)):
-            context, current = Context(self.node, is_running=True), [need.key for need in needs]
+            context = Context(self.node, is_running=True)
+            current = [need.key for need in needs]
             ended = [key for key in known if key not in self._seen_s][:_ENDED_MAX]
             told = records[0]._replace(keys="".join([*current, *ended]))
             notice = notices.needs_notice(context, survey, new, len(needs))
@@ -176,11 +177,13 @@ class Notifier:
 
     async def _tell_report(self, nursery: trio.Nursery, route: _Route, activity: Activity) -> bool:
         """Start sending the report if it is due; return whether agents ran since the last one."""
-        context, last = Context(self.node, is_running=True), self._records(route)[0]
+        context = Context(self.node, is_running=True)
+        last = self._records(route)[0]
         covered_ms = max(last.run_ms, route.run_ms)
         if (run_ms := await notices.latest_run_ms(context, covered_ms)) == covered_ms:
             return False
-        is_idle, now_ms = activity is Activity.IDLE, self.node.now().wall_ms
+        is_idle = activity is Activity.IDLE
+        now_ms = self.node.now().wall_ms
         # A short run may have begun and ended between two looks.
         quiet_since_s = max(self._seen_s[activity], self._now_s() - max(0, now_ms - run_ms) / 1_000)
         if self._is_due(route, last, quiet_since_s + (IDLE_S if is_idle else QUIET_S)):
@@ -196,7 +199,8 @@ class Notifier:
         return True
 
     def _is_due(self, route: _Route, last: Told, ready_s: float) -> bool:
-        node, now_s = self.node, self._now_s()
+        node = self.node
+        now_s = self._now_s()
         rested_s = (abs(node.now().wall_ms - last.at_ms) - last.pause_ms) / 1_000
         delay_s = sender_rank(node, route.channel, route.topic) * TAKEOVER_S
         return now_s >= route.retry_s and min(now_s - ready_s, rested_s) >= delay_s
@@ -206,7 +210,8 @@ class Notifier:
 
     def _records(self, route: _Route) -> list[Told]:
         """Return what the nodes have told on a route, the latest first; never an empty list."""
-        node, name = self.node, self._field(route)
+        node = self.node
+        name = self._field(route)
         # Each node has a console and files of its own.
         members = publishers(node, name) if is_remote(route.channel) else ()
         records = [route.told or Told()]
@@ -219,7 +224,8 @@ class Notifier:
 
     async def _send(self, route: _Route, notice: Notice, told: Told) -> None:
         """Try once. A later look tries again, with what is then still untold."""
-        node, severity = self.node, _SEVERITIES[route.topic]
+        node = self.node
+        severity = _SEVERITIES[route.topic]
         payload = payload_of(node, route.topic, severity, notice.headline, "mesh report")
         payload |= {"id": notice.key, "details": notice.details}
         server = self.settings().get("mail_server", "localhost")

@@ -46,7 +46,9 @@ def down_peers(node: Node) -> Iterator[Problem]:
     Only peers seen since startup are considered. Live nodes take turns in a fixed order, so that
     normally only one of them reports each failure.
     """
-    now, beats, replica = node.now(), node.beats, node.replica
+    now = node.now()
+    beats = node.beats
+    replica = node.replica
     # Ephemeral machines neither raise these alerts nor are their subject.
     members = set(permanent_members(replica.entry_store))
     if node.node_key not in members:
@@ -110,7 +112,8 @@ def reporter_of(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | No
     Cost: O(all alerts).
     """
     for alert in _alerts(replica, about.hex()):
-        creation, origin = replica.store.creation(alert), replica.store.origins.get(alert)
+        creation = replica.store.creation(alert)
+        origin = replica.store.origins.get(alert)
         if creation and origin and milliseconds(creation[1].hlc) >= since_ms:
             return NodeKey(origin.key[:32])
     return None
@@ -139,7 +142,8 @@ def stale_alert_writes(node: Node) -> list[Write]:
 
     This catches alerts raised before a restart, which the in-memory alert state has forgotten.
     """
-    replica, now = node.replica, node.now()
+    replica = node.replica
+    now = node.now()
     views = node.known_peers()
     permanent = permanent_members(replica.entry_store)
     gone = set(permanent).difference(view.node for view in views)
@@ -148,7 +152,8 @@ def stale_alert_writes(node: Node) -> list[Write]:
     members = {key.hex(): key for key in permanent}
     resolutions: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
-        origin, reader = replica.store.origins.get(alert), read_fields(replica, alert)
+        origin = replica.store.origins.get(alert)
+        reader = read_fields(replica, alert)
         is_own = origin is not None and origin.key[:32] == node.node_key
         about = reader.register(NS_SELF, "about")
         member = members.get(about) if is_own and isinstance(about, str) else None
@@ -179,12 +184,15 @@ def departed(node: Node) -> set[NodeKey]:
     These are unresponsive short-lived machines (such as CI runners), and peers that were removed
     everywhere with `mesh forget --everywhere`.
     """
-    replica, beats, now = node.replica, node.beats, node.now()
+    replica = node.replica
+    beats = node.beats
+    now = node.now()
     absent = [view for view in node.known_peers() if view.node and view.state != "connected"]
     forgotten_ms = forgotten(replica) if absent else {}
     peers = set()
     for view in absent:
-        beat, heard_s = beats.last_beat(view.node), beats.last_heard_s(view.node, now)
+        beat = beats.last_beat(view.node)
+        heard_s = beats.last_heard_s(view.node, now)
         # A peer whose heartbeats still arrive through other nodes merely has no direct link.
         timeout_s = MISSED_MIN * (beat.beat_ms if beat else beats.beat_ms) / 1000
         is_unresponsive = view.state == "waiting" and (heard_s is None or heard_s > timeout_s)

@@ -112,7 +112,8 @@ async def collect_metrics(context: Context, *, is_scrape: bool = True) -> Stats:
     node = context.node
     index = (await lagging_index(node) if is_scrape else None) or await current_index(node)
     await refresh_backlog(node, TimeSlices(node))
-    status, used = node_status(node), resource.getrusage(resource.RUSAGE_SELF)
+    status = node_status(node)
+    used = resource.getrusage(resource.RUSAGE_SELF)
     running = [
         process
         for process in await ps(context, {"all": False})
@@ -177,7 +178,8 @@ class _Work:
 
 async def _agents(context: Context, index: Index) -> list[AgentStats]:
     """Return metrics for the agents on any node that held a task in the last hour."""
-    node, slices = context.node, TimeSlices(context.node)
+    node = context.node
+    slices = TimeSlices(context.node)
     now_ms = node.now().wall_ms
     since_ms = now_ms - round(1000 * AGENT_WINDOW_S)
     by_actor: defaultdict[Actor, _Work] = defaultdict(_Work)
@@ -212,7 +214,8 @@ async def _completed(index: Index, since_ms: int) -> dict[int, _Work]:
     The sums are computed in SQLite in batches, yielding to other trio tasks in between.
     """
     totals: defaultdict[int, _Work] = defaultdict(_Work)
-    slices, first_ms = TimeSlices(index.node), since_ms
+    slices = TimeSlices(index.node)
+    first_ms = since_ms
     tasks = f"FROM item WHERE {TASKS.sql} AND ended_ms >= ?"
     page_end = f"SELECT ended_ms {tasks} ORDER BY ended_ms LIMIT 1 OFFSET {PAGE_ROWS}"
     sums = (

@@ -72,7 +72,8 @@ def texts_of(replica: Replica, item: WorknodeId, *, is_context: bool) -> Iterato
     record = replica.store.worknodes.get(item)
     if record is None:
         return
-    author, is_trigger = _source_author(replica, item), kind_of(replica.store, item) == TRIGGER
+    author = _source_author(replica, item)
+    is_trigger = kind_of(replica.store, item) == TRIGGER
     for key, cell in record.cells.items():
         is_setting = is_trigger and key[1] in SETTINGS
         if not (is_setting or _is_text(key, is_context=is_context)):

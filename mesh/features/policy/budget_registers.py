@@ -93,7 +93,8 @@ def mirror_writes(store: Store, item: WorknodeId) -> list[Write]:
 
 def _shown(store: Store, item: WorknodeId) -> Settings | None:
     """Return the budget as older nodes read it."""
-    whole, mark = _value(store, item, BUDGET), _value(store, item, HARD_BUDGET)
+    whole = _value(store, item, BUDGET)
+    mark = _value(store, item, HARD_BUDGET)
     if not isinstance(whole, dict):
         return None
     settings = {name: _number(whole.get(name)) for name in (PERIOD, *UNITS)}

@@ -81,7 +81,8 @@ class BudgetShares:
     def _members(self) -> dict[NodeKey, set[WorknodeId]]:
         replica = self.node.replica
         if self._read_at != replica.log_version:
-            members, self._read_at = lasting_members(replica.entry_store), replica.log_version
+            members = lasting_members(replica.entry_store)
+            self._read_at = replica.log_version
             self._workers = {key: {*workers_of(self.node, key).values()} for key in members}
         return self._workers
 
@@ -106,7 +107,8 @@ class BudgetShares:
         Its period began at *since_ms*. *freed_since* returns what has left the period since a time,
         which both sides would otherwise spend.
         """
-        store, marks = self.node.replica.store, forgotten(self.node.replica)
+        store = self.node.replica.store
+        marks = forgotten(self.node.replica)
         above = lineage(store, subtree)
         holders = [
             member
@@ -123,7 +125,8 @@ class BudgetShares:
         # A machine that left later shares what the earlier ones had left behind.
         for earlier, (at_ms, member, note) in enumerate(apart):
             if at_ms > max(since_ms, marks.get(member, 0)):
-                machines, freed = max(note.machines, len(holders)) - earlier, freed_since(at_ms)
+                machines = max(note.machines, len(holders)) - earlier
+                freed = freed_since(at_ms)
                 amounts = {}
                 for unit in limits:
                     room = note.left[unit] + freed[unit] - sum(it.amounts[unit] for it in shares)
@@ -135,15 +138,18 @@ class BudgetShares:
         self, subtree: WorknodeId, member: NodeKey, present: _Contact, limits: Mapping[str, int]
     ) -> _Contact | None:
         """Return the last contact with *member* if that is apart."""
-        node, key = self.node, f"{subtree.hex()} {member.hex()}"
+        node = self.node
+        key = f"{subtree.hex()} {member.hex()}"
         if member == node.node_key:
             return None
-        is_heard, before = is_near(node, member), self._contacts.get(key)
+        is_heard = is_near(node, member)
+        before = self._contacts.get(key)
         note = before or present
         if is_heard and self._noted.get(key) != (
             sign := (node.beats.heard[member].heard_ms, limits)
         ):
-            note, self._noted[key] = present, sign
+            note = present
+            self._noted[key] = sign
         note = self._contacts[key] = note._replace(left={**present.left, **note.left})
         if note != before:
             self._unsaved.add(key)

@@ -192,7 +192,8 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
     if args["node"]:
         item = resolve(context.node.replica, args["node"])
         return [_whole_view(context, it) for it in _visible_spending(context, item)]
-    store, slices = context.node.replica.store, TimeSlices(context.node)
+    store = context.node.replica.store
+    slices = TimeSlices(context.node)
     budgets: list[BudgetView] = []
     # A finished task's budget still holds back its open subtasks.
     candidates = set(store.unfinished())
@@ -207,7 +208,8 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
 
 def _whole_view(context: Context, spending: Spending) -> BudgetView:
     """Add what is too costly for the view of each task: O(runs of the period without usage)."""
-    view, budget = _view(context, spending), spending.budget
+    view = _view(context, spending)
+    budget = spending.budget
     limits_usage = budget.cost_micros is not None or budget.tokens is not None
     if limits_usage and (unreported := failed_without_usage(context.node, spending)):
         view["failed_without_usage"] = unreported
@@ -257,7 +259,9 @@ def reported_fraction(context: Context, spending: Spending) -> float:
 
 
 def _view(context: Context, spending: Spending) -> BudgetView:
-    budget, used, taken = spending.budget, spending.used, reported_fraction(context, spending)
+    budget = spending.budget
+    used = spending.used
+    taken = reported_fraction(context, spending)
     view: BudgetView = {
         "of": reference(context.node.replica, spending.subtree),
         "period_s": budget.period_s,
@@ -280,7 +284,8 @@ def _view(context: Context, spending: Spending) -> BudgetView:
 
 
 def share_view(context: Context, budget: Budget, share: Share) -> ShareView:
-    name, prefix = context.labels()(share.member), share.member.hex()[:8]
+    name = context.labels()(share.member)
+    prefix = share.member.hex()[:8]
     hint = f"reconnect it, or if it runs nothing: mesh forget {prefix} --everywhere"
     if context.is_running and (broken := route_problems(context.node)):
         hint = f"{broken[0].cause}; {broken[0].remedy}"
@@ -340,7 +345,8 @@ async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsa
     """Replace the cost or token counts of any node's run, also with lower ones."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    runs, short = runs_of(replica, task_id), short_id(replica, task_id)
+    runs = runs_of(replica, task_id)
+    short = short_id(replica, task_id)
     given = {
         "input_tokens": args["input_tokens"],
         "cached_tokens": args["cached_tokens"],
@@ -387,7 +393,9 @@ async def usage_report(
         "is_overage": args["overage"] or None,
         "is_partial": args["partial"] or None,
     }
-    node, given, totals = context.node, Reported(), context.services.get(RunningTotals)
+    node = context.node
+    given = Reported()
+    totals = context.services.get(RunningTotals)
     reading = totals.readings.get((task_id, attempt))
     # A worker that cannot see its agent's requests reports only that their model is free.
     free = reading.usage if reading and reading.usage.is_only_free else None
@@ -441,8 +449,10 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
 
 
 def _own_attempt(context: Context, task_id: WorknodeId, attempt: int | None) -> int:
-    replica, caller = context.node.replica, Caller.of(context)
-    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
+    replica = context.node.replica
+    caller = Caller.of(context)
+    task_state = replica.store.task_state(task_id)
+    short = short_id(replica, task_id)
     if attempt is None:
         claim = caller.last_claim(replica, task_state)
         if claim is None:

@@ -75,9 +75,11 @@ def _is_inside(node: Node, root: WorknodeId, scope: WorknodeId | None) -> bool:
 
 async def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) -> list[TaskCost]:
     """Cost: O(runs of the period), in pages."""
-    index, slices = index_of(node), query_slices(node)
+    index = index_of(node)
+    slices = query_slices(node)
     is_inside = cache(partial(_is_inside, node, root))
-    micros, runs = Counter[WorknodeId](), Counter[WorknodeId]()
+    micros = Counter[WorknodeId]()
+    runs = Counter[WorknodeId]()
     after_ms = since_ms - 1
     while after_ms < until_ms:
         beyond = index.rows(_PAGE_END, after_ms, PAGE_ROWS)
@@ -101,9 +103,11 @@ async def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) 
 
 def failed_without_usage(node: Node, spending: Spending) -> Unreported | None:
     """Return the runs of a budget's period that have failed without a report of tokens or cost."""
-    period_s, root = spending.budget.period_s, spending.subtree
+    period_s = spending.budget.period_s
+    root = spending.subtree
     since_ms = -1 if period_s is None else node.now().wall_ms - 1_000 * period_s
-    is_inside, runs = cache(partial(_is_inside, node, root)), Counter[WorknodeId]()
+    is_inside = cache(partial(_is_inside, node, root))
+    runs = Counter[WorknodeId]()
     with suppress(IndexReset, sqlite3.DatabaseError):
         for scope, task, facts in index_of(node).rows(_UNREPORTED, since_ms):
             for run in Facts.decode(facts).runs if task == root or is_inside(scope) else ():
@@ -121,10 +125,12 @@ def room_at_ms(node: Node, spending: Spending) -> int | None:
 
     It is None if waiting does not help, or if the time depends on machines that are apart.
     """
-    budget, now_ms = spending.budget, node.now().wall_ms
+    budget = spending.budget
+    now_ms = node.now().wall_ms
     if not budget.period_s or spending.share < 1 or spending.shares or 0 in budget.limits.values():
         return None
-    period_ms, used = 1_000 * budget.period_s, spending.used.by_unit(is_hard=True)
+    period_ms = 1_000 * budget.period_s
+    used = spending.used.by_unit(is_hard=True)
     # A run dates from its last report, which these have yet to make.
     running = {it.task for it in unlogged(node)}
     indexed = (

@@ -101,7 +101,8 @@ def rejection_marks(context: Context, task: WorknodeId) -> list[Write]:
 
 def _file_marks(context: Context, writes: Sequence[Write]) -> list[Write]:
     """Mark a new file as an agent's, or as a person's correction of its task."""
-    replica, fields = context.node.replica, {w.name: w for w in writes if type(w) is SetRegister}
+    replica = context.node.replica
+    fields = {w.name: w for w in writes if type(w) is SetRegister}
     task = next((write.parent for write in writes if isinstance(write, Create)), None)
     if task is None or (files.ROLE in fields and fields[files.ROLE].value in files.INTERNAL_ROLES):
         return []

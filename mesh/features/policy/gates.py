@@ -124,7 +124,8 @@ def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) 
 
 def is_own_delivery(context: Context, task_id: WorknodeId) -> bool:
     """Return whether the task's delivery is the caller's own."""
-    replica, caller = context.node.replica, Caller.of(context)
+    replica = context.node.replica
+    caller = Caller.of(context)
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.author_of(delivery.dot) != caller.author:
         return False
@@ -151,7 +152,8 @@ def guard_writes(context: Context, item: WorknodeId) -> list[Write]:
 
 async def add(context: Context, args: GateAddArgs) -> GateView:
     """Define a gate that a subtree's tasks must pass, replacing any of the same name."""
-    subtree, name = context.subtree(args["on"]), args["name"].strip()
+    subtree = context.subtree(args["on"])
+    name = args["name"].strip()
     if not name or len(name.encode()) > _NAME_BYTES_MAX:
         raise UsageError(
             f"{name!r:.80} is not a valid name for a gate",
@@ -196,7 +198,8 @@ def _rules(args: GateAddArgs) -> GateRules:
 
 
 async def remove(context: Context, args: GateRemoveArgs) -> GateView:
-    subtree, name = context.subtree(args["on"]), args["name"]
+    subtree = context.subtree(args["on"])
+    name = args["name"]
     gate = next(
         (other for other in gates_at(context.node.replica.store, subtree) if other.name == name),
         None,
@@ -229,8 +232,10 @@ async def list_(context: Context, args: GateListArgs) -> GateList:
 
     Also list the tasks below the item that were completed without passing their gates.
     """
-    replica, subtree = context.node.replica, context.subtree(args["on"])
-    gates, unattested = gates_over(replica.store, subtree), []
+    replica = context.node.replica
+    subtree = context.subtree(args["on"])
+    gates = gates_over(replica.store, subtree)
+    unattested = []
     for number, (_, task_id) in enumerate(await descendants(context.node, subtree, _GATED), 1):
         if number % _CHECKPOINT_ITEMS == 0:
             await trio.lowlevel.checkpoint()
@@ -245,7 +250,8 @@ def _is_unattested(context: Context, task_id: WorknodeId) -> bool:
     fields = read_fields(replica, task_id)
     if fields.register(*STATUS) != COMPLETED or fields.register(NS_APPROVAL, OVERRIDE):
         return False
-    row, delivery = context.node.tasks.row(task_id), current_delivery(replica, task_id)
+    row = context.node.tasks.row(task_id)
+    delivery = current_delivery(replica, task_id)
     if row is not None and row.parked is not None:
         return True
     if history_of(replica.store, task_id).is_done_by_subtasks:

@@ -44,7 +44,8 @@ def is_approved_by_person(delivery: Delivery, *, after: str | None = None) -> bo
 
 def objections_to(context: Context, task_id: WorknodeId) -> Iterator[Objection]:
     """Yield what must be reviewed before a task in the stage `landing` is pushed."""
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     delivery = current_delivery(replica, task_id)
     if delivery is None or node.tasks.stage(task_id, node.now().wall_ms) is not Stage.LANDING:
         return

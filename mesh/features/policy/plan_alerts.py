@@ -34,7 +34,8 @@ class _Settled:
 
 async def end_plan_alerts(node: Node) -> None:
     """End each alert whose task has gone on, or whose plan has ended or now allows the file."""
-    store, settled = node.replica.store, node.services.get(_Settled).alerts
+    store = node.replica.store
+    settled = node.services.get(_Settled).alerts
     may_write = None
     for alert in sorted(set(store.tree.family(folder_named(store, ALERTS))) - settled):
         fields = read_fields(node.replica, alert)
@@ -50,7 +51,8 @@ async def end_plan_alerts(node: Node) -> None:
 
 
 def _has_ended(node: Node, alert: WorknodeId, plan_id: WorknodeId) -> bool:
-    replica, subtree = node.replica, node.replica.store.parent(plan_id)
+    replica = node.replica
+    subtree = node.replica.store.parent(plan_id)
     if subtree is None:
         return False
     plan = None if is_archived(replica.store, plan_id) else plan_at(replica, subtree)
@@ -63,5 +65,6 @@ def _has_ended(node: Node, alert: WorknodeId, plan_id: WorknodeId) -> bool:
                 path, frozenset(map(str, names)), is_committed=False
             )
         case _:
-            task, is_allowed = subtree, False
+            task = subtree
+            is_allowed = False
     return is_allowed or node.tasks.stage(task, node.now().wall_ms) in _PAST

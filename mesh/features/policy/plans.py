@@ -170,11 +170,14 @@ def plan_at(replica: Readable, subtree: WorknodeId, *, is_any: bool = False) -> 
     if not replica.store.exists(plan_id):
         return None
     reader = read_fields(replica, plan_id)
-    phase, rules = reader.register(NS_PLAN, "phase"), to_json(reader.register(NS_PLAN, "rules"))
+    phase = reader.register(NS_PLAN, "phase")
+    rules = to_json(reader.register(NS_PLAN, "rules"))
     if not isinstance(rules, dict) or not (is_any or phase):
         return None
-    files_max, keep = rules.get("files_max"), rules.get("keep")
-    phases, is_auto = _scopes(rules.get("phases")), rules.get("auto") is True
+    files_max = rules.get("files_max")
+    keep = rules.get("keep")
+    phases = _scopes(rules.get("phases"))
+    is_auto = rules.get("auto") is True
     current = phase if isinstance(phase, str) else ""
     return Plan(
         plan_id,
@@ -196,7 +199,8 @@ def _current_phase(
     A task belongs to a phase, such as `build`, if it has that name as a label. A phase with no
     tasks yet is unfinished. Cost: O(open tasks).
     """
-    store, names = replica.store, list(dropwhile(start.__ne__, (scope.name for scope in phases)))
+    store = replica.store
+    names = list(dropwhile(start.__ne__, (scope.name for scope in phases)))
 
     def labels(item: WorknodeId) -> Sequence[object]:
         is_task = kind_of(store, item) in CLAIMABLE
@@ -264,7 +268,8 @@ async def check_paths(
     plans_by_task = [list(plans_over(replica, task_id)) for task_id in tasks]
     if not all(plans_by_task):
         return
-    names, is_committed = names_of(context, caller), task is not None
+    names = names_of(context, caller)
+    is_committed = task is not None
     violations: dict[str, tuple[Plan, str]] = {}
     for path in paths:
         # A path is allowed if any of the tasks allows it.
@@ -324,7 +329,8 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str, detail
 
     There is at most one alert per agent, file and phase.
     """
-    replica, agent = context.node.replica, caller_name(context)
+    replica = context.node.replica
+    agent = caller_name(context)
     folder = folder_named(replica.store, ALERTS)
     cause = b"\0".join([plan.id, plan.phase.encode(), agent.encode(), path.encode()])
     nonce = digest(_NONCE, cause, NONCE_BYTES)
@@ -348,7 +354,8 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str, detail
 
 def may_plan(context: Context) -> bool:
     """Whether this node has the PLAN permission on at least one subtree."""
-    entries, own_key_ = context.node.replica.entry_store, context.node.node_key
+    entries = context.node.replica.entry_store
+    own_key_ = context.node.node_key
     if entries.ledger.is_current_root(own_key_):
         return True
     grants = (entries.ledger.grant(leaf) for leaf in membership_of(entries, own_key_))
@@ -358,7 +365,8 @@ def may_plan(context: Context) -> bool:
 def open_violations(context: Context, count: int) -> list[str]:
     """Return the titles of the latest open alerts about edits outside a task's allowed files."""
     replica = context.node.replica
-    folder, titles = folder_named(replica.store, ALERTS), []
+    folder = folder_named(replica.store, ALERTS)
+    titles = []
     for alert in reversed(replica.store.siblings(folder)):
         reader = read_fields(replica, alert)
         about = reader.register(NS_SELF, "about")
@@ -372,7 +380,8 @@ def open_violations(context: Context, count: int) -> list[str]:
 
 async def add(context: Context, args: PlanAddArgs) -> PlanView:
     """Set a subtree's plan, replacing any earlier one."""
-    replica, subtree = context.node.replica, context.subtree(args["on"])
+    replica = context.node.replica
+    subtree = context.subtree(args["on"])
     phases = [_read_scope(text) for text in args["phase"]]
     agents = [_read_scope(text) for text in args["agent"]]
     keep = ["**"] if args["no_delete"] else []
@@ -432,7 +441,8 @@ def _read_scope(text: str) -> ScopeView:
 
 async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
     """List the plans of an item and its ancestors, nearest first."""
-    replica, target_id = context.node.replica, context.subtree(args["on"])
+    replica = context.node.replica
+    target_id = context.subtree(args["on"])
     ancestors = (target_id, *ancestors_of(replica.store, target_id))
     return [
         _plan_view(context, subtree)
@@ -461,14 +471,16 @@ def _plan_view(context: Context, subtree: WorknodeId) -> PlanView:
 
 async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
     """Move a plan to another of its phases. The name `end` ends the plan."""
-    replica, subtree = context.node.replica, context.subtree(args["on"])
+    replica = context.node.replica
+    subtree = context.subtree(args["on"])
     plan = plan_at(replica, subtree, is_any=True)
     if plan is None:
         raise NotFound(
             "there is no plan on this item",
             hint="create one with `mesh plan add`, or name the item that has it: --on ITEM",
         )
-    names, wanted = [scope.name for scope in plan.phases], args["phase"]
+    names = [scope.name for scope in plan.phases]
+    wanted = args["phase"]
     if wanted not in [*names, END]:
         known = ", ".join([*names, END])
         raise UsageError(

@@ -83,7 +83,8 @@ def charges_of(replica: Replica, item: WorknodeId) -> list[Charge]:
 
 def _amounts(run: Reported) -> Amounts:
     is_unpriced = run.cost_micros is None and bool(run.tokens or run.agent)
-    cost, is_estimated = run.cost_micros or 0, is_unpriced and run.estimate_micros is not None
+    cost = run.cost_micros or 0
+    is_estimated = is_unpriced and run.estimate_micros is not None
     tokens = min(run.tokens or 0, INT_MAX)
     return Amounts(1, tokens, cost, int(is_unpriced), run.charged_micros - cost, int(is_estimated))
 
@@ -162,7 +163,8 @@ def _longest_period_ms(store: Store, item: WorknodeId) -> int:
 
 def _up_to(replica: Replica, item: WorknodeId, last: int) -> Replica:
     """Return a view in which *item* has no runs or reports from entries after *last*."""
-    store, record = replica.store, replica.store.worknodes.get(item)
+    store = replica.store
+    record = replica.store.worknodes.get(item)
     if record is None or replica.table.last == last:
         return replica
     steps = [step for step in record.steps if dot_entry(step.at) <= last]
@@ -196,7 +198,8 @@ class _Sums:
             heappush(self._latest, (charge, scope))
             return
         charge, scope = heappushpop(self._latest, (charge, scope))
-        age_ms, span_ms = self.now_ms - charge.at_ms, 1
+        age_ms = self.now_ms - charge.at_ms
+        span_ms = 1
         if age_ms > self.period_ms(scope):
             # Spans of 2**n ms nest, so repeated prunings do not move a run any further.
             span_ms = 1 << (age_ms // (2 * _SPANS_PER_AGE)).bit_length()

@@ -29,10 +29,8 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
     for depth, swarm in enumerate([parent, *ancestors_of(store, parent)], 1):
         if kind_of(store, swarm) != "swarm":
             continue
-        depth_max, tasks_max = (
-            _limit(context, swarm, "depth_max"),
-            _limit(context, swarm, "tasks_max"),
-        )
+        depth_max = _limit(context, swarm, "depth_max")
+        tasks_max = _limit(context, swarm, "tasks_max")
         if depth_max is not None and depth > depth_max:
             raise Precondition(
                 f"{_label(context, swarm)} allows at most {depth_max} levels of items",

@@ -39,10 +39,12 @@ def parse_rate(text: str) -> tuple[int, int] | None:
     """Return the starts and the seconds of `100/1m` or `100/minute`; None for `off`."""
     if text.strip().lower() == _OFF:
         return None
-    starts = period_s = 0
+    starts = 0
+    period_s = 0
     # A fraction of a second would be dropped, which would raise the rate.
     if (found := _FORM.fullmatch(text.strip())) and "." not in text:
-        starts, period = int(found[1]), found[2]
+        starts = int(found[1])
+        period = found[2]
         with suppress(UsageError):
             period_s = parse_duration(period if period[0].isdigit() else f"1{period}")
     if not period_s:
@@ -65,7 +67,8 @@ def rate_text(rate: Rate) -> str:
 
 async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
     """Set or remove the rate of a subtree, and return the rates that then apply to it."""
-    subtree, parsed = resolve(context.node.replica, args["node"]), parse_rate(args["rate"])
+    subtree = resolve(context.node.replica, args["node"])
+    parsed = parse_rate(args["rate"])
     wanted = None if parsed is None else Rate(subtree, *parsed)
     if is_job_session(context.session):
         raise Denied("a worker's command cannot change a rate", hint="ask a person: mesh ask")

@@ -53,7 +53,8 @@ class RunningTotals:
     def logged(self, node: Node, task: WorknodeId, author: NodeKey, attempt: int) -> Reported:
         """Return what a run itself has logged. A correction must not revive its totals."""
         if self._read_at != node.replica.log_version:
-            self._read_at, self._logged = node.replica.log_version, {}
+            self._read_at = node.replica.log_version
+            self._logged = {}
         if task not in self._logged:
             self._logged[task] = reports_of(node.replica, task, is_corrected=False)
         return self._logged[task].get((author, attempt)) or Reported()
@@ -65,7 +66,8 @@ class RunningTotals:
 
 def unlogged(node: Node, since_ms: int = -1) -> Iterator[Unlogged]:
     """Yield what each metered run has used beyond the log. Cost: O(metered runs in the mesh)."""
-    totals, store = node.services.get(RunningTotals), node.replica.store
+    totals = node.services.get(RunningTotals)
+    store = node.replica.store
     heard = {key: it.runs for key, it in node.meters.heard.items() if it.number > since_ms}
     for author, runs in {**heard, node.node_key: totals.own}.items():
         for task, attempt, tokens, cost_micros in runs:

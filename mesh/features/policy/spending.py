@@ -166,7 +166,8 @@ def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -
     With *may_lag*, the runs of the last few seconds may be missing, as for `lagging_index`.
     Cost: O(depth) if there are none.
     """
-    store, reading = node.replica.store, _READ.get()
+    store = node.replica.store
+    reading = _READ.get()
     known = {} if reading is None or may_lag else reading.spending
     subtrees = (worknode_id, *ancestors_of(store, worknode_id))
     for subtree in subtrees:
@@ -226,7 +227,8 @@ class _Ledger:
 
     def __init__(self, index: Index) -> None:
         self.windows: dict[WorknodeId, _Window] = {}
-        self._index, self._generation = index, index.generation
+        self._index = index
+        self._generation = index.generation
         index.observers.append(self._observe)
 
     def spending(
@@ -261,7 +263,9 @@ class _Ledger:
         return evolve(known, is_provisional=True)
 
     def _exact(self, window: _Window, budget: Budget, since_ms: int) -> Spending:
-        node, subtree, used = self._index.node, window.subtree, self._used(window, since_ms)
+        node = self._index.node
+        subtree = window.subtree
+        used = self._used(window, since_ms)
         used = used.plus(PrunedSpending.of(node).used(subtree, since_ms))
         if not budget.is_hard:
             return Spending(subtree, budget, used)
@@ -272,7 +276,8 @@ class _Ledger:
             tokens=used.tokens + sum(it.tokens for it in more),
             estimated_micros=used.estimated_micros + sum(it.cost_micros for it in more),
         )
-        notes, freed = BudgetShares.of(node), partial(self._freed_since, window)
+        notes = BudgetShares.of(node)
+        freed = partial(self._freed_since, window)
         shares = notes.out_of_reach(
             subtree, budget.limits, used.by_unit(is_hard=True), since_ms, freed
         )
@@ -294,7 +299,8 @@ class _Ledger:
             self._generation = index.generation
             self._invalidate()
         if window.used is None:
-            window.used, window.since_ms = Amounts(), since_ms
+            window.used = Amounts()
+            window.since_ms = since_ms
             window.add_period(index, since_ms, INT_MAX, 1)
         elif since_ms > window.since_ms:
             window.add_period(index, window.since_ms, since_ms, -1)

@@ -151,7 +151,8 @@ class Starts:
         return len(window.in_order)
 
     def _read(self, index: Index, rate: Rate) -> _Window:
-        window, now_ms = _Window(rate, index.generation), self.node.now().wall_ms
+        window = _Window(rate, index.generation)
+        now_ms = self.node.now().wall_ms
         # The index dates a run from its last report. That errs on the safe side, for one period,
         # and saves reading every finished task from disk.
         for task, scope, at_ms in index.rows(_RECENT, max(-1, now_ms - 1_000 * rate.period_s)):
@@ -183,7 +184,8 @@ class Starts:
 def _starts_ms(node: Node, task: WorknodeId) -> list[int]:
     """Return when the runs of *task* began. A review counts even before it has reported usage."""
     replica = node.replica
-    checked, outcomes = checked_task(replica.store, task), replica.store.task_state(task).outcomes
+    checked = checked_task(replica.store, task)
+    outcomes = replica.store.task_state(task).outcomes
     is_review = checked is not None and review_gates(Context(node, is_running=True), checked)
     return [
         milliseconds(run.claim.hlc)

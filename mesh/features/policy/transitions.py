@@ -175,7 +175,8 @@ def _check_completion(
     for which the batch writes a result.
     """
     replica = context.node.replica
-    store, short = replica.store, short_id(replica, task_id)
+    store = replica.store
+    short = short_id(replica, task_id)
     state = store.task_state(task_id)
     # A late result is kept as an alternate, and changes nothing.
     if state.status == COMPLETED:
@@ -207,7 +208,8 @@ def _check_completion(
 
 def _check_approved(context: Context, task_id: WorknodeId, written: set[_Register]) -> None:
     replica = context.node.replica
-    short, delivery = short_id(replica, task_id), current_delivery(replica, task_id)
+    short = short_id(replica, task_id)
+    delivery = current_delivery(replica, task_id)
     # An agent that is told about overrides would use them.
     override = f", or skip it: mesh done {short} --override REASON"
     override = override if is_person(context) else ""
@@ -265,7 +267,8 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
 def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
     """Require a person or APPROVE to free an exclusive task that may already have had effects."""
     replica = context.node.replica
-    record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
+    record = replica.store.worknodes[task_id]
+    state = replica.store.task_state(task_id)
     if not record.is_exclusive or not state.claims or is_person(context, surely=True):
         return
     is_freed = any(
@@ -366,7 +369,8 @@ def _edited(
     view = context.view(task_id)
     fields = dict(view["fields"])
     for edit in edits:
-        value, members = to_json(edit.value), fields.get(edit.name)
+        value = to_json(edit.value)
+        members = fields.get(edit.name)
         if isinstance(edit, SetRegister):
             fields[edit.name] = value
         else:
@@ -389,7 +393,8 @@ def _exemption(context: Context, target: WorknodeId, lifted: Sequence[str]) -> W
     namespace = next(
         (ns for ns, perms in namespaces.items() if permission_filter(context, perms)(target)), None
     )
-    short, names = short_id(context.node.replica, target), ", ".join(lifted)
+    short = short_id(context.node.replica, target)
+    names = ", ".join(lifted)
     if namespace is None or not is_person(context):
         raise Denied(
             f"this change would exempt task {short} from gates or plans: {names}",

@@ -60,7 +60,8 @@ class _Notes:
         is_anyone_near = any(it.absent_ms is None for it in self.contacts.by_member.values())
         is_old = self.saved_ms is None or now_ms >= self.saved_ms + SAVE_MS
         if self.contacts.has_changed or (is_anyone_near and is_old):
-            self.contacts.has_changed, self.saved_ms = False, now_ms
+            self.contacts.has_changed = False
+            self.saved_ms = now_ms
             with suppress(OSError):
                 self.path.with_suffix(".new").write_text(_encode(self.contacts))
                 self.path.with_suffix(".new").replace(self.path)
@@ -103,7 +104,8 @@ def absences(node: Node) -> Absences:
     """Note which members can be reached, and return the others. Free without such a swarm."""
     if not node.tasks.has_shared_swarms():
         return NOBODY_ABSENT
-    notes, now = node.services.get(_Notes, lambda: _load(node)), node.now()
+    notes = node.services.get(_Notes, lambda: _load(node))
+    now = node.now()
     moment = node.replica.log_version, now.mono_ms // _FRESH_MS, len(node.beats.links)
     if notes.observed_at != moment:
         notes.observed_at = moment
@@ -126,7 +128,8 @@ def remedy(context: Context, reserved: Reserved, parent: WorknodeId) -> str:
     assert reserved.absent_ms is not None
     if broken := route_problems(context.node):
         return f"{broken[0].cause}; {broken[0].remedy}"
-    replica, name = context.node.replica, member_name(context, reserved.member)
+    replica = context.node.replica
+    name = member_name(context, reserved.member)
     namesakes = [key for key in current_members(replica, ()) if member_name(context, key) == name]
     word = reserved.member.hex()[:8] if len(namesakes) > 1 else shlex.quote(name)
     forget = f"mesh forget {word} --everywhere"
@@ -173,7 +176,8 @@ def warn_of_older_members(context: Context, writes: Sequence[Write]) -> None:
         isinstance(it, SetRegister) and (it.name, it.value) == (WHEN_APART, SHARE) for it in writes
     ):
         return
-    node, hellos = context.node, context.node.hellos()
+    node = context.node
+    hellos = context.node.hellos()
     others = set(current_members(node.replica, hellos)) - {node.node_key}
     if older := [key for key, hello in hellos.items() if hello.is_older_than(*_FIRST_VERSION)]:
         context.warn(

@@ -82,7 +82,8 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
 
 async def register(context: Context, args: RegisterArgs) -> ProcessView:
     """Register a process that was started externally, so that it is listed and can be stopped."""
-    supervisor, info = supervisor_of(context.node), inspect_process(args["pid"])
+    supervisor = supervisor_of(context.node)
+    info = inspect_process(args["pid"])
     if info is None or info.is_over:
         raise NotFound(
             f"no process {args['pid']} on this machine", hint="find its process id with `ps -e`"
@@ -176,13 +177,15 @@ async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
 
 def _is_responsive(context: Context, author: NodeKey) -> bool:
     beats = context.node.beats
-    last_s, beat = beats.last_heard_s(author, context.node.now()), beats.last_beat(author)
+    last_s = beats.last_heard_s(author, context.node.now())
+    beat = beats.last_beat(author)
     beat_ms = BEAT_MS if beat is None else max(beat.beat_ms, beats.beat_ms)
     return last_s is not None and last_s * 1000 < _MISSED_MAX * beat_ms
 
 
 def _local_view(context: Context, supervised: SupervisedProcess) -> ProcessView:
-    node, spec = context.node, supervised.spec
+    node = context.node
+    spec = supervised.spec
     fields = values(spec, supervised.state)
     view = _view(context, node.node_key, spec.name, fields, supervised.usage)
     return {**view, "healthy": supervised.is_healthy}
@@ -260,7 +263,8 @@ async def stop(context: Context, args: StopArgs) -> ProcessView:
 
 
 async def restart(context: Context, args: RestartArgs) -> ProcessView:
-    supervisor, supervised = supervisor_of(context.node), _find(context, args["name"])
+    supervisor = supervisor_of(context.node)
+    supervised = _find(context, args["name"])
     if not supervised.spec.is_ours:
         raise Precondition(
             f"the process {supervised.spec.name} was not started by this node",

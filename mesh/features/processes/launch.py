@@ -104,7 +104,8 @@ def _wrapper_command(node: Node, spec: ProcessSpec) -> tuple[str, ...]:
     if not spec.is_sandboxed:
         return unprivileged
     bwrap = find_bubblewrap()
-    home, socket = node.home, node.home.find_socket()
+    home = node.home
+    socket = node.home.find_socket()
     if spec.folder == "/":
         raise Precondition(
             "a sandbox cannot run in /: the whole file system would be writable",

@@ -88,7 +88,8 @@ def values(spec: ProcessSpec, state: State) -> dict[str, Value]:
 
 def writes(replica: Replica, spec: ProcessSpec, state: State) -> list[Write]:
     """Return the writes, if any, that update a supervised process's replicated record."""
-    node, parent = worknode_of(replica, spec.name, replica.author), folder(replica)
+    node = worknode_of(replica, spec.name, replica.author)
+    parent = folder(replica)
     creation = folder_writes(replica.store, PROCESSES)
     if not replica.store.exists(node):
         creation += [

@@ -49,7 +49,8 @@ async def supervise(
 
 def _resume(supervisor: ProcessSupervisor, spec: ProcessSpec, state: State) -> None:
     """Resume supervising a process from the state that the node's previous run saved."""
-    node, previous = supervisor.node, state.process
+    node = supervisor.node
+    previous = state.process
     if previous is None or not is_running(previous):
         # The node may have been killed between starting a process and recording it.
         state.process = launch.find_orphan(node, spec) if spec.is_ours else None
@@ -57,7 +58,8 @@ def _resume(supervisor: ProcessSupervisor, spec: ProcessSpec, state: State) -> N
         not state.is_wanted or not spec.is_ours or spec.restart == "never"
     ):
         if state.status in ACTIVE:
-            state.status, state.reason = "stopped", "it ended while the node was not running"
+            state.status = "stopped"
+            state.reason = "it ended while the node was not running"
         state.is_wanted = False
         supervisor.remember(spec, state)
         return
@@ -67,7 +69,9 @@ def _resume(supervisor: ProcessSupervisor, spec: ProcessSpec, state: State) -> N
     try:
         supervised = supervisor.begin(spec, state)
     except MeshError as error:
-        state.status, state.reason, state.is_wanted = "failed", error.message, False
+        state.status = "failed"
+        state.reason = error.message
+        state.is_wanted = False
         supervisor.remember(spec, state)
         return
     if not state.is_wanted:

@@ -110,7 +110,8 @@ def read_all(node: Node) -> list[tuple[ProcessSpec, State]]:
 
 
 def _read(document: dict[str, Any]) -> tuple[ProcessSpec, State]:
-    spec, state = document["plan"], document["state"]
+    spec = document["plan"]
+    state = document["state"]
     health = spec["health"]
     spec |= {
         "command": tuple(spec["command"]),

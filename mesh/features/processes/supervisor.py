@@ -171,7 +171,8 @@ class ProcessSupervisor:
 
     async def _close(self, supervised: SupervisedProcess) -> None:
         """Clean up after a process has exited or was stopped, or when the node shuts down."""
-        spec, state = supervised.spec, supervised.state
+        spec = supervised.spec
+        state = supervised.state
         if state.status in ACTIVE and (spec.is_ours or not state.is_wanted):
             state.status = "stopping"
             self._record_change(supervised)
@@ -184,7 +185,9 @@ class ProcessSupervisor:
 
     async def _run(self, supervised: SupervisedProcess) -> None:
         """Run the process under its restart policy; return when it is not to be restarted."""
-        spec, state, failures = supervised.spec, supervised.state, 0
+        spec = supervised.spec
+        state = supervised.state
+        failures = 0
         while True:
             started_s = trio.current_time()
             exit_ = await self._run_once(supervised)
@@ -214,7 +217,8 @@ class ProcessSupervisor:
         """Start the process unless it is already running, and monitor it until it has ended."""
         state = supervised.state
         if state.process is None:
-            state.started_ms, state.ended_ms = self.node.now().wall_ms, 0
+            state.started_ms = self.node.now().wall_ms
+            state.ended_ms = 0
             # Save first, so that after a crash an unrecorded process can be found by its marker.
             self._save(supervised)
             try:
@@ -233,7 +237,9 @@ class ProcessSupervisor:
 
     async def _watch(self, supervised: SupervisedProcess) -> _Exit:
         """Return when the process has exited or must be stopped."""
-        spec, process, failed_probes = supervised.spec, supervised.state.process, 0
+        spec = supervised.spec
+        process = supervised.state.process
+        failed_probes = 0
         assert process is not None, "it was started"
         probed_s = trio.current_time()
         while True:
@@ -259,7 +265,8 @@ class ProcessSupervisor:
 
     def _exceeded_limit(self, supervised: SupervisedProcess) -> _Exit | None:
         """Return the reason to stop a process that is over its time, CPU or memory limit."""
-        spec, used = supervised.spec, supervised.usage
+        spec = supervised.spec
+        used = supervised.usage
         ran_s = (self.node.now().wall_ms - supervised.state.started_ms) / 1000
         if spec.time_s is not None and ran_s > spec.time_s:
             return _Exit(reason=f"it ran longer than {spec.time_s:g} s", is_final=True)
@@ -273,12 +280,15 @@ class ProcessSupervisor:
 
     async def _end(self, supervised: SupervisedProcess) -> int | None:
         """Stop an OS process and its descendants; return its exit code if we are its parent."""
-        state, code = supervised.state, None
+        state = supervised.state
+        code = None
         if state.process is not None:
             await launch.terminate(self.node, supervised.spec, state.process)
         if supervised.child is not None:
             code = await supervised.child.wait()
-        supervised.child, supervised.usage, supervised.is_healthy = None, None, None
+        supervised.child = None
+        supervised.usage = None
+        supervised.is_healthy = None
         state.process, state.ended_ms = None, self.node.now().wall_ms
         return code
 

@@ -157,8 +157,11 @@ async def _run(
             while node.hellos().keys() & members.holders(node):  # noqa: ASYNC110 - no event
                 await trio.sleep(_POLL_S)
     else:
-        planned, is_done = await _preview(context, args, before_ms, subtree), False
-    selection, composed, own = planned.selection, planned.composed, node.prunings.own
+        planned = await _preview(context, args, before_ms, subtree)
+        is_done = False
+    selection = planned.selection
+    composed = planned.composed
+    own = node.prunings.own
     if subtree is not None and subtree not in composed.choice.items:
         context.warn(
             f"{short_id(node.replica, subtree)} itself stays: it or an item in it is claimed, has "

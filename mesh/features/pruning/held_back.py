@@ -32,7 +32,8 @@ def remember(node: Node, groups: Sequence[HeldBack]) -> None:
 
 def warning(node: Node) -> str | None:
     """Describe the groups whose tasks are still failed, with the command for the largest."""
-    now_ms, groups = node.now().wall_ms, []
+    now_ms = node.now().wall_ms
+    groups = []
     for tasks, ids in keeper_file.load(node).held_back:
         named = filter(None, map(id_bytes, ids))
         if failed := [it for it in named if node.tasks.stage(it, now_ms) is Stage.FAILED]:
@@ -48,7 +49,8 @@ def warning(node: Node) -> str | None:
 
 def _command(node: Node, failed: Sequence[WorknodeId]) -> str:
     replica = node.replica
-    batch, parent = batch_of(replica, failed[0]), replica.store.parent(failed[0])
+    batch = batch_of(replica, failed[0])
+    parent = replica.store.parent(failed[0])
     # Any member chooses a key, and this one is shown in a terminal.
     if batch is None or parent is None or not batch.key.isprintable():
         return f"mesh cancel {' '.join(short_id(replica, it) for it in failed)}"

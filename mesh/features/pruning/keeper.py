@@ -43,7 +43,8 @@ def twins(node: Node) -> list[NodeKey]:
 
 def has_inherited_order(node: Node) -> bool:
     """Whether this node is the keeper, but the mesh has a former keeper's order."""
-    own, ledger = node.prunings.own, node.replica.entry_store.ledger
+    own = node.prunings.own
+    ledger = node.replica.entry_store.ledger
     if not ledger.is_keeper(node.node_key):
         return False
     if own is None:

@@ -34,7 +34,8 @@ def lasting(node: Node) -> list[NodeKey]:
 
 def too_old(node: Node) -> list[NodeKey]:
     """Return the lasting members that could not follow an order when they were last connected."""
-    hellos, noted = node.hellos(), keeper_file.load(node).too_old
+    hellos = node.hellos()
+    noted = keeper_file.load(node).too_old
     return [
         key
         for key in lasting(node)
@@ -69,7 +70,8 @@ def holders(node: Node) -> list[NodeKey]:
 
 async def record_followed(node: Node) -> None:
     """Publish which order this node has followed, for members that are not connected to it."""
-    replica, own = node.replica, node.prunings.own
+    replica = node.replica
+    own = node.prunings.own
     if own is None or own.keeper == node.node_key or is_ephemeral(replica, node.node_key):
         return
     mark = own.digest[:_DIGEST_BYTES].hex()

@@ -22,7 +22,8 @@ class Phases:
 
     def keeps(self, item: WorknodeId) -> bool:
         """Return whether *item* is the first task of some phase to be asked about."""
-        store, is_first = self.replica.store, False
+        store = self.replica.store
+        is_first = False
         labels = set(map(str, members(self.replica, item, NS_PLAIN, "labels", SET)))
         if not labels or not is_task(store, item) or is_archived(store, item):
             return False

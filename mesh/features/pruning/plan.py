@@ -67,7 +67,8 @@ def _objection(
     node: Node, awaiting: set[WorknodeId], phases: Phases, item: WorknodeId
 ) -> Stays | None:
     """Keep what `mesh report` still asks a person to look at, and files that are still wanted."""
-    replica, store = node.replica, node.replica.store
+    replica = node.replica
+    store = node.replica.store
     if awaiting and not awaiting.isdisjoint(lineage(store, item)):
         return Stays.NEEDS_PERSON
     age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])

@@ -69,7 +69,8 @@ async def tend(node: Node) -> None:
 
 
 async def _prune_if_due(node: Node) -> None:
-    noted, now_ms = keeper_file.load(node), node.now().wall_ms
+    noted = keeper_file.load(node)
+    now_ms = node.now().wall_ms
     # A clock that was set back must not postpone it.
     if noted.daily_s is None or abs(now_ms - noted.ran_ms) < DAY_MS:
         return

@@ -39,7 +39,9 @@ class PruningStatus(TypedDict):
 def pruning_status(context: Context) -> PruningStatus | None:
     """Return None if no person has asked for a pruning."""
     node = context.node
-    own, daily_s, found = node.prunings.own, keeper_file.load(node).daily_s, list(problems(node))
+    own = node.prunings.own
+    daily_s = keeper_file.load(node).daily_s
+    found = list(problems(node))
     if own is None and daily_s is None and not found:
         return None
     return {

@@ -39,8 +39,10 @@ class Activity(WorknodeRef):
 
 async def log(context: Context, args: LogArgs) -> list[Activity]:
     """List the latest changes to tasks and other items, newest first."""
-    node, limit = context.node, args["limit"]
-    replica, slices = node.replica, TimeSlices(node)
+    node = context.node
+    limit = args["limit"]
+    replica = node.replica
+    slices = TimeSlices(node)
     root = resolve(replica, args["node"]) if args["node"] else None
     since_ms = (
         parse_period_start(args["since"], node.now().wall_ms, LocalZone()) if args["since"] else 0
@@ -68,7 +70,8 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
 
 def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activity]:
     replica = context.node.replica
-    store, table = replica.store, replica.table
+    store = replica.store
+    table = replica.table
     data = replica.entry_store.data_at(n) if table.should_apply(n) else None
     by_item: defaultdict[WorknodeId, list[object]] = defaultdict(list)
     for index in range(len(data.ops)) if data else ():
@@ -98,7 +101,8 @@ def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activit
 def _action(payloads: Sequence[object], names: Sequence[str]) -> str | None:
     """Summarize the operations that one log entry made on an item as a verb, such as "moved"."""
     by_type = {type(payload): payload for payload in payloads}
-    result, move = by_type.get(ops.Result), by_type.get(ops.Move)
+    result = by_type.get(ops.Result)
+    move = by_type.get(ops.Move)
     if ops.Create in by_type:
         return "created"
     if isinstance(result, ops.Result):

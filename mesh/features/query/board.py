@@ -112,7 +112,8 @@ async def board(context: Context, args: BoardArgs) -> Board:
 
     If `state` names a column, tasks are listed only for that column.
     """
-    under, slices = context.subtree(args["under"]), TimeSlices(context.node)
+    under = context.subtree(args["under"])
+    slices = TimeSlices(context.node)
     index = await current_index(context.node)
     ended_count, ended = await _finished(index, under, args)
     rows = await open_tasks_under(context, under)
@@ -178,7 +179,8 @@ async def _finished(
 
 def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId, Row], bool]]:
     """Yield a predicate on tasks for each filter option in *args*, the cheapest first."""
-    node, now_ms = context.node, context.node.now().wall_ms
+    node = context.node
+    now_ms = context.node.now().wall_ms
 
     def has_member(name: str, wanted: str, task_id: WorknodeId, _: Row) -> bool:
         members = read_fields(node.replica, task_id).members(NS_PLAIN, name, SET)
@@ -221,10 +223,13 @@ def _columns(
 
 
 def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
-    replica, backlog = context.node.replica, context.node.tasks
-    row, state = backlog.row(task_id), replica.store.task_state(task_id)
+    replica = context.node.replica
+    backlog = context.node.tasks
+    row = backlog.row(task_id)
+    state = replica.store.task_state(task_id)
     assert row is not None, "a task is never removed"
-    holder, result = state.holder, state.result
+    holder = state.holder
+    result = state.result
     claim = holder
     if result is not None:
         claim = claim_for_result(replica, task_id, result)

@@ -57,7 +57,8 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
 
     The latter are included even if they are outside the subtree.
     """
-    root, slices = context.subtree(args["under"]), TimeSlices(context.node)
+    root = context.subtree(args["under"])
+    slices = TimeSlices(context.node)
     needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     open_needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     tasks = list(await open_tasks_under(context, root))
@@ -78,7 +79,8 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
     ordered = _nearest_first([*blockers, *needs], needs)
     included = dict.fromkeys([*blockers[:BLOCKERS_MAX], *ordered])
     included = dict.fromkeys(islice(included, args["limit"]))
-    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    replica = context.node.replica
+    now_ms = context.node.now().wall_ms
     return {
         "under": reference(replica, root),
         "count": len(ordered),
@@ -103,8 +105,10 @@ async def _finished_dependants(context: Context, root: WorknodeId) -> list[Workn
 
     A dependency can be stored on either task (`depends_on` or `blocks`), so both ends are returned.
     """
-    node, slices = context.node, TimeSlices(context.node)
-    index, candidates = await current_index(node), set[WorknodeId]()
+    node = context.node
+    slices = TimeSlices(context.node)
+    index = await current_index(node)
+    candidates = set[WorknodeId]()
     query = "SELECT id FROM item WHERE key BETWEEN ? AND ? AND has_dependencies"
     for keys in key_ranges(index):
         for (item,) in index.rows(query, *keys):
@@ -112,7 +116,8 @@ async def _finished_dependants(context: Context, root: WorknodeId) -> list[Workn
                 candidates.update((item, *row.blocks))
             await slices.next()
         await slices.next()
-    is_inside, dependants = inside(node.replica.store, root), []
+    is_inside = inside(node.replica.store, root)
+    dependants = []
     for item in sorted(candidates):
         row = node.tasks.row(item)
         if row is not None and row.is_task and not row.is_open and is_inside(row.parent):
@@ -122,7 +127,8 @@ async def _finished_dependants(context: Context, root: WorknodeId) -> list[Workn
 
 
 def _prerequisites(context: Context, task: WorknodeId, row: Row) -> dict[WorknodeId, Row]:
-    backlog, store = context.node.tasks, context.node.replica.store
+    backlog = context.node.tasks
+    store = context.node.replica.store
     return {
         other: other_row
         for other in backlog.needs(task) - row.waived

@@ -30,7 +30,8 @@ def expected_s(replica: Replica, task: WorknodeId) -> int | None:
     own = _estimate(replica, task)
     times = []
     for other in islice(replica.store.tree.family(parent), _SIBLINGS_MAX):
-        took, estimate = took_s(replica, other), _estimate(replica, other)
+        took = took_s(replica, other)
+        estimate = _estimate(replica, other)
         if took is not None and (own is None or estimate):
             times.append(took if own is None else own * took / (estimate or 1))
     return round(median(times)) if len(times) >= _SIBLINGS_MIN else None

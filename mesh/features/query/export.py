@@ -85,7 +85,8 @@ async def export(context: Context, args: ExportArgs) -> Export:
     """Export a subtree as JSON Lines, CSV or Markdown; streamed if the caller supports it."""
     top = context.subtree(args["node"])
     below = await descendants(context.node, top)
-    items, count = chain([(0, top)], below), len(below) + 1
+    items = chain([(0, top)], below)
+    count = len(below) + 1
     if not context.has_listener and count > WORKNODES_MAX:
         raise UsageError(
             f"{count} items are too many for one response",

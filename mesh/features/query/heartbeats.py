@@ -19,7 +19,9 @@ class Heartbeat(TypedDict):
 
 
 async def heartbeats(context: Context, _: HeartbeatsArgs) -> list[Heartbeat]:
-    beats, now, label = context.node.beats, context.node.now(), context.labels()
+    beats = context.node.beats
+    now = context.node.now()
+    label = context.labels()
     alive = beats.alive(now)
     return [
         {

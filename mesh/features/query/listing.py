@@ -62,7 +62,8 @@ class _Line:
 
 def _line_of(replica: Readable, node: WorknodeId, kinds: KindRegistry) -> _Line:
     """Return an item's kind, title, status and priority. Cost: a fifth of a view."""
-    reader, name = read_fields(replica, node), kind_of(replica.store, node)
+    reader = read_fields(replica, node)
+    name = kind_of(replica.store, node)
     kind = kinds.get(name)
     priority = kind.field("priority")
     return _Line(
@@ -164,8 +165,10 @@ def filter_of(context: Context, args: Mapping[str, Any]) -> ItemFilter | None:
     given = {name: args[name] for name in (argument.name for argument in FILTERS) if args.get(name)}
     if not given:
         return None
-    query, parsing = _with_own_name(context, Query(limit=0, **given)), parse_context(context)
-    item_filter, conditions = _filter(context, query, parsing), _conditions(query, parsing)
+    query = _with_own_name(context, Query(limit=0, **given))
+    parsing = parse_context(context)
+    item_filter = _filter(context, query, parsing)
+    conditions = _conditions(query, parsing)
     _reject_unknown_names(parsing.registry, query)
 
     def matches(item: WorknodeId) -> bool:
@@ -199,8 +202,10 @@ def brief(context: Context, ids: Sequence[WorknodeId | None], limit: int) -> Bri
 
 async def run_query(context: Context, query: Query) -> list[Listed]:
     """Return the items that *query* selects, in the order that it asks for."""
-    parsing, limit = parse_context(context), query.limit
-    item_filter, conditions = _filter(context, query, parsing), _conditions(query, parsing)
+    parsing = parse_context(context)
+    limit = query.limit
+    item_filter = _filter(context, query, parsing)
+    conditions = _conditions(query, parsing)
     columns = columns_of(query.fields, parsing)
     order = None if query.sort is None else Order.of(query.sort, parsing)
     is_prefix = order is None and not conditions and item_filter is None
@@ -238,10 +243,12 @@ async def _walk(
     context: Context, query: Query, kinds: KindRegistry, limit: int | None
 ) -> Iterator[tuple[int, WorknodeId]]:
     """Return the items that may match *query*, with their depths; the caller filters further."""
-    node, hint = context.node, _index_condition(query, kinds)
+    node = context.node
+    hint = _index_condition(query, kinds)
     past = resolve(node.replica, query.past) if query.past else None
     if past is not None:
-        hint, limit = hint | Where("id = ?", (past,)), None
+        hint = hint | Where("id = ?", (past,))
+        limit = None
     candidates: Iterator[tuple[int, WorknodeId]]
     if query.text:
         hint = hint if query.kind else hint & NOT_INTERNAL
@@ -255,7 +262,8 @@ async def _walk(
         )
         candidates = ((0, match) for match in matches)
     elif query.astray:
-        store, orphans = node.replica.store, node.astray.find()
+        store = node.replica.store
+        orphans = node.astray.find()
         candidates = iter(
             [(0, orphan) for orphan in orphans if query.kind or not is_internal(store, orphan)]
         )
@@ -330,7 +338,8 @@ ItemFilter = Callable[[WorknodeId], bool]
 
 def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter | None:
     """Return a cheap test of an item's kind, status and owner; None if *query* needs none."""
-    kinds, statuses = parsing.registry, any_of(query.status)
+    kinds = parsing.registry
+    statuses = any_of(query.status)
     names = {kinds.canonical_name(kind) for kind in any_of(query.kind) if kind}
     is_mine = ownership_filter(context) if query.mine else None
     is_in_stage = stage_filter(context, any_of(query.stage)) if any_of(query.stage) else None
@@ -505,7 +514,8 @@ async def search(
     context: Context, text: str, where: Where, *, under: str | None, archived: bool, astray: bool
 ) -> Iterator[WorknodeId]:
     """Return the items that contain *text* in the selected part of the tree, best match first."""
-    index, replica = await current_index(context.node), context.node.replica
+    index = await current_index(context.node)
+    replica = context.node.replica
     if astray:
         orphans = frozenset(context.node.astray.find())
         return await text_index.search(index, text, lambda match, _: match in orphans, where)

@@ -159,7 +159,8 @@ class _Summary:
     def add(
         self, task: WorknodeId, state: int, ended_ms: int, batch: str | None, data: bytes
     ) -> None:
-        period, stage = self.period, FINISHED_STAGES.get(state)
+        period = self.period
+        stage = FINISHED_STAGES.get(state)
         if stage is None and (row := self.context.node.tasks.row(task)) and not row.parked:
             stage = END_STAGES.get(row.status)
         if stage is not None and ended_ms < period.since_ms:
@@ -204,14 +205,16 @@ class _Summary:
     def _add_runs(self, run: RunFacts, usage: UsageSum) -> None:
         """Add the runs that *usage* sums up, which are like *run*."""
         if run.actor not in self._programs:
-            replica, actor = self.context.node.replica, self.index.actor(run.actor)
+            replica = self.context.node.replica
+            actor = self.index.actor(run.actor)
             name = session_name(replica, agent_of(replica, *actor))
             self._programs[run.actor] = actor.author, _program(name)
         author, program = self._programs[run.actor]
         self.groups[author, run.program or program].add(run, usage)
         self.groups[author, None].add(run, usage)
         self.usage.merge(usage)
-        step, cost = self.period.step_of(run.at_ms), usage.used.cost_micros or 0
+        step = self.period.step_of(run.at_ms)
+        cost = usage.used.cost_micros or 0
         self.amounts["cost", step] += cost
         self.amounts["estimate", step] += cost + (usage.used.estimated_micros or 0)
         self.amounts["failures", self.period.step_of(run.last_ms)] += run.has_failed * usage.runs
@@ -226,7 +229,8 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
 
     Cost: O(tasks), but only those that were open during the period and are in no tally are decoded.
     """
-    root, now_ms = context.subtree(args["under"]), context.node.now().wall_ms
+    root = context.subtree(args["under"])
+    now_ms = context.node.now().wall_ms
     period = _Period(
         parse_period_start(args["since"] or "1d", now_ms, LocalZone()), now_ms, args["steps"]
     )

@@ -155,7 +155,8 @@ class _Totals:
             self.sums["amount"] += facts.amount
         if state == State.OTHER:
             return
-        node, task = self.context.node, _Task(*columns)
+        node = self.context.node
+        task = _Task(*columns)
         self.statuses[facts.status] += 1
         stage = FINISHED_STAGES.get(state) or node.tasks.stage(task.id, node.now().wall_ms)
         self.stages[stage] += 1
@@ -167,7 +168,8 @@ class _Totals:
                 self._add_runs(run, UsageSum.of(run.used))
         if facts.duplication and self._is_in_period(facts.duplication[1]):
             self.duplicated[task] = Duplication(facts.duplication[0])
-        done, is_in_batch = facts.completion, task.batch is not None
+        done = facts.completion
+        is_in_batch = task.batch is not None
         if state == State.DONE and done and self._is_in_period(done.at_ms):
             self.latest.add((done.at_ms, task, done), is_in_batch=is_in_batch)
             self._add_finished(done, 1, done.took_s or 0, self.position(task.parent, task.place))
@@ -249,11 +251,13 @@ async def report(
 
     Cost: O(tasks in it), except the finished ones of batches, which come from tallies.
     """
-    node, now_ms = context.node, context.node.now().wall_ms
+    node = context.node
+    now_ms = context.node.now().wall_ms
     root = context.subtree(args["node"])
     since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
-    index, slices = await current_index(node), query_slices(node)
+    index = await current_index(node)
+    slices = query_slices(node)
     await refresh_backlog(node, slices)
     totals = _Totals(context, index, since, until, work, _tree_order(node.replica.store))
     for row in index.rows(_ROOT, root):
@@ -300,7 +304,8 @@ async def report(
 async def _last(
     context: Context, totals: _Totals, describe: Callable[[FinishedTask], _Finished]
 ) -> list[_Finished]:
-    node, slices = context.node, query_slices(context.node)
+    node = context.node
+    slices = query_slices(context.node)
     entries = totals.latest.entries()
     entries.sort(key=lambda it: (-it[0], totals.position(it[1].parent, it[1].place)))
     last: list[_Finished] = []

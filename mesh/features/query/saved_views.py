@@ -37,7 +37,8 @@ class SavedView(TypedDict):
 
 async def save(context: Context, args: ViewSaveArgs) -> SavedView:
     """Save a query under a name, replacing any query of that name."""
-    replica, parsing = context.node.replica, parse_context(context)
+    replica = context.node.replica
+    parsing = parse_context(context)
     # Validate the query before saving it.
     if args["where"] is not None:
         Predicate(args["where"], parsing)

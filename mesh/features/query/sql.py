@@ -89,7 +89,8 @@ class _Queries:
 
 async def sql(context: Context, args: SqlArgs) -> SqlResult:
     """Run an SQL query on a temporary SQLite copy of the tree, or save that copy as a file."""
-    query, save = args["query"], args["save"]
+    query = args["query"]
+    save = args["save"]
     if query is None and save is not None:
         return await _save(context, Path(save))
     if save is not None:
@@ -171,7 +172,9 @@ def _insert(database: sqlite3.Connection, views: list[tuple[int, ExportedView]])
 
 def _row(depth: int, view: WorknodeView) -> tuple[Cell, ...]:
     plain = ("id", "short", "kind", "title", "status", "priority", "parent", "path")
-    fields, created, updated = view["fields"], view["created"], view["updated"]
+    fields = view["fields"]
+    created = view["created"]
+    updated = view["updated"]
     return (
         *map(_to_cell, map(view.get, plain)),
         *(depth, view["children"], _to_cell(fields.get("due")), _to_cell(fields.get("estimate"))),

@@ -32,7 +32,8 @@ def run(request: dict[str, Any]) -> dict[str, Any]:
         database.execute("PRAGMA temp_store = MEMORY")
         database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, request["result_bytes"])
         database.set_authorizer(lambda action, *_: 0 if action in _ALLOWED else 1)
-        rows, size = [], 0
+        rows = []
+        size = 0
         try:
             cursor = database.execute(request["query"])
             for row in islice(cursor, request["rows"]):

@@ -50,7 +50,8 @@ def stages_named(words: Iterable[str]) -> set[Stage]:
 
 def stage_filter(context: Context, words: Iterable[str]) -> Callable[[WorknodeId], bool]:
     """Return a test of whether a task matches one of *words*. Raises UsageError."""
-    node, words = context.node, list(words)
+    node = context.node
+    words = list(words)
     columns = _COLUMNS.intersection(map(as_choice, words))
     stages = stages_named(word for word in words if as_choice(word) not in columns)
 

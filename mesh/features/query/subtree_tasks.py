@@ -13,6 +13,7 @@ async def open_tasks_under(context: Context, root: WorknodeId) -> dict[WorknodeI
     """Return the unfinished tasks below *root*. Cost: O(open tasks)."""
     node = context.node
     await refresh_backlog(node, TimeSlices(node))
-    is_inside, backlog = inside(node.replica.store, root), node.tasks
+    is_inside = inside(node.replica.store, root)
+    backlog = node.tasks
     rows = ((task, backlog.row(task)) for task in backlog.open())
     return {task: row for task, row in rows if row is not None and is_inside(row.parent)}

@@ -111,7 +111,8 @@ class WorkTotals:
         """Return the totals of each model, those with most runs first."""
         rows: list[ModelTotals] = []
         for (agent, name), model in self._models.items():
-            landed, not_landed = model.fates[Fate.LANDED], model.fates[Fate.NOT_LANDED]
+            landed = model.fates[Fate.LANDED]
+            not_landed = model.fates[Fate.NOT_LANDED]
             rows.append(
                 {
                     "agent": agent,

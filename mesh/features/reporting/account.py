@@ -29,7 +29,7 @@ from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_o
 from mesh.features.tasks.goals.judgement import Judgement, judgement_of
 from mesh.features.tasks.outcomes.returns import returns_of
 from mesh.operations.context import Context
-from mesh.operations.timeslice import query_slices
+from mesh.operations.timeslice import TimeSlices, query_slices
 from mesh.replica.replica import Replica
 from mesh.worknode.batches import batch_of, first_with_displaced
 from mesh.worknode.gates import checked_task
@@ -136,17 +136,22 @@ async def account(
     outcome_of: Callable[[WorknodeId], DeliveryOutcome],
 ) -> Account:
     """*outcome_of* may remember its results, since the caller lists many of the same tasks."""
-    node, slices = context.node, query_slices(context.node)
+    node = context.node
+    slices = query_slices(context.node)
     completed, delivered = await _ended(context, root, since_ms, until_ms)
-    done, rest = completed.latest + completed.displaced, delivered.latest + delivered.displaced
-    statuses, flagged, returned = Counter[str](), list[FlaggedTask](), list[ReturnedTask]()
+    done = completed.latest + completed.displaced
+    rest = delivered.latest + delivered.displaced
+    statuses = Counter[str]()
+    flagged = list[FlaggedTask]()
     own = node.tasks.row(root)
     if own is not None and own.is_task:
         is_counted = not own.is_open and since_ms <= own.ended_ms <= until_ms
         (done if is_counted else rest).append((own.ended_ms, root))
     open_goals = list(filter(inside(node.replica.store, root), node.tasks.goals()))
-    goals, reverted = _goals(node.replica, open_goals), list[RevertedTask]()
-    work, changed = _FinishedWork(), Counter[str | None]()
+    goals = _goals(node.replica, open_goals)
+    reverted = list[RevertedTask]()
+    work = _FinishedWork()
+    changed = Counter[str | None]()
     batches_land = False
     for ended_ms, task in done:
         reverted += _reverted_by(context, task)
@@ -162,13 +167,8 @@ async def account(
         if outcome["flags"]:
             flagged.append(_flagged(node.replica, task, outcome["flags"]))
         await slices.next()
-    for _, task in rest:
-        if _has_overage(node.replica, task, since_ms, until_ms):
-            flagged.append(_flagged(node.replica, task, [OVERAGE]))
-        await slices.next()
-    for _, task in (*rest, *done):
-        returned += _returned(context, task, since_ms, until_ms)
-        await slices.next()
+    flagged += await _overages(context, rest, since_ms, until_ms, slices)
+    returned = await _all_returned(context, rest + done, since_ms, until_ms, slices)
     is_partial = max(completed.total, delivered.total) > READ_MAX
     has_unread = max(completed.outside_batches, delivered.outside_batches) > READ_MAX
     return {
@@ -188,6 +188,35 @@ async def account(
         "are_landings_partial": has_unread or (is_partial and batches_land),
         "are_remarks_partial": has_unread or work.outside_batches > REMARKS_MAX,
     }
+
+
+async def _overages(
+    context: Context,
+    tasks: list[tuple[int, WorknodeId]],
+    since_ms: int,
+    until_ms: int,
+    slices: TimeSlices,
+) -> list[FlaggedTask]:
+    flagged = []
+    for _, task in tasks:
+        if _has_overage(context.node.replica, task, since_ms, until_ms):
+            flagged.append(_flagged(context.node.replica, task, [OVERAGE]))
+        await slices.next()
+    return flagged
+
+
+async def _all_returned(
+    context: Context,
+    tasks: list[tuple[int, WorknodeId]],
+    since_ms: int,
+    until_ms: int,
+    slices: TimeSlices,
+) -> list[ReturnedTask]:
+    returned = list[ReturnedTask]()
+    for _, task in tasks:
+        returned += _returned(context, task, since_ms, until_ms)
+        await slices.next()
+    return returned
 
 
 def _has_overage(replica: Replica, task: WorknodeId, since_ms: int, until_ms: int) -> bool:
@@ -269,7 +298,8 @@ def _batch_key(replica: Replica, task: WorknodeId) -> str | None:
 
 
 def _unjudged(context: Context, goals: Iterable[WorknodeId]) -> Iterator[OpenGoal]:
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     for goal in goals:
         if judgement_of(replica, goal) is None:
             rows = filter(None, map(backlog.row, replica.store.siblings(goal)))
@@ -283,11 +313,13 @@ def _unjudged(context: Context, goals: Iterable[WorknodeId]) -> Iterator[OpenGoa
 
 
 def _reverted_by(context: Context, revert: WorknodeId) -> list[RevertedTask]:
-    node, original = context.node, original_of(context.node.replica, revert)
+    node = context.node
+    original = original_of(context.node.replica, revert)
     task = id_bytes(original["task"]) if original else None
     if not original or not task or not node.replica.store.exists(task) or not context.can_see(task):
         return []
-    named, stage = reference(node.replica, task), node.tasks.stage(task, node.now().wall_ms)
+    named = reference(node.replica, task)
+    stage = node.tasks.stage(task, node.now().wall_ms)
     by = reference(node.replica, revert)
     return [{**named, "stage": stage, "revert": by, "reason": original["reason"]}]
 

@@ -124,8 +124,10 @@ class _Batch:
 
 async def batches(context: Context, root: WorknodeId, since_ms: int) -> tuple[int, list[BatchView]]:
     """Count the batches below *root* that are open or have ended since then; return the latest."""
-    node, found = context.node, dict[tuple[WorknodeId, str], _Batch]()
-    index, now_ms = await current_index(node), node.now().wall_ms
+    node = context.node
+    found = dict[tuple[WorknodeId, str], _Batch]()
+    index = await current_index(node)
+    now_ms = node.now().wall_ms
 
     def note(
         name: tuple[WorknodeId, str], began_ms: int, latest: tuple[int, WorknodeId], last_ms: int
@@ -160,7 +162,8 @@ async def batches(context: Context, root: WorknodeId, since_ms: int) -> tuple[in
 
 
 async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
-    node, by_name = index.node, {(it.parent, it.key): it for it in listed}
+    node = index.node
+    by_name = {(it.parent, it.key): it for it in listed}
     now_ms = node.now().wall_ms
 
     def count_task(parent: WorknodeId, key: str, task: WorknodeId, *columns: Any) -> None:
@@ -200,8 +203,11 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
 
 
 async def _view(context: Context, batch: _Batch) -> BatchView:
-    replica, stages, ends_ms = context.node.replica, batch.stages, sorted(batch.ends_ms)
-    tasks, stated = stages.total(), batch_of(replica, batch.latest[1])
+    replica = context.node.replica
+    stages = batch.stages
+    ends_ms = sorted(batch.ends_ms)
+    tasks = stages.total()
+    stated = batch_of(replica, batch.latest[1])
     size = None if stated is None or stated.size is None else max(stated.size, tasks)
     is_cancelled = batch.key in cancelled_batches(replica.store, batch.parent)
     unfinished = tasks - len(ends_ms) - stages[Stage.CANCELLED]
@@ -253,11 +259,9 @@ def _overdue(context: Context, batch: _Batch) -> Overdue | None:
 
 
 async def _failures(context: Context, tasks: list[WorknodeId]) -> list[Failures]:
-    replica, slices, groups = (
-        context.node.replica,
-        query_slices(context.node),
-        dict[str, Failures](),
-    )
+    replica = context.node.replica
+    slices = query_slices(context.node)
+    groups = dict[str, Failures]()
     for task in tasks[:_READ_MAX]:
         first_line = (standing_failure(replica, task) or "no reason was given").partition("\n")[0]
         reason = first_line[:_REASON_CHARACTERS_MAX]

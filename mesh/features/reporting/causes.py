@@ -112,9 +112,11 @@ async def causes(
     looked at, so that the cost is not O(open tasks). *for_alerts* also leaves out the deliveries of
     a moving queue, which can only have causes that raise no alert.
     """
-    node, slices = context.node, query_slices(context.node)
+    node = context.node
+    slices = query_slices(context.node)
     await refresh_backlog(node, slices)
-    groups, is_inside = _Groups(), inside(node.replica.store, root)
+    groups = _Groups()
+    is_inside = inside(node.replica.store, root)
     waits = survey.waits if survey else Waits(context)
     late = [(stub, Found(wait)) for stub, wait in unreviewed_stubs(context)]
     for task, incident in [*await incident_waits(context), *late]:
@@ -161,7 +163,8 @@ async def incident_waits(context: Context) -> list[tuple[WorknodeId, Found]]:
     """Return the done tasks that need a person. The hints have `TASK` in place of an id."""
     found = []
     for task, flag in await incidents(context):
-        code, row = flag["code"], context.node.tasks.row(task)
+        code = flag["code"]
+        row = context.node.tasks.row(task)
         at = iso(row.ended_ms if row else 0)
         # Those of one hour probably have one cause. A later one deserves another alert.
         hour = at.partition(":")[0]
@@ -174,7 +177,8 @@ async def _name_tasks(
     context: Context, cause: Cause, members: dict[WorknodeId, str], survey: Survey | None
 ) -> None:
     """Fill in those of a cause's tasks that hold up most, in their order of urgency."""
-    held, slices = dict[WorknodeId, int](), query_slices(context.node)
+    held = dict[WorknodeId, int]()
+    slices = query_slices(context.node)
     batches: dict[WorknodeId, str] = {}
     for task in members:
         if batch := batch_of(context.node.replica, task):
@@ -202,9 +206,11 @@ def raises_alert(code: str, *, needs_person: bool) -> bool:
 
 def target_problems(state: TargetState) -> Iterator[Found]:
     """Yield what is wrong with a target, and with the machines that check it."""
-    branch, subject = state["branch"], target_subject(state["repository"], state["branch"])
+    branch = state["branch"]
+    subject = target_subject(state["repository"], state["branch"])
     if (failing := state["failing"]) is not None:
-        repair, hint = state["repair"], f"push a fix to {branch}"
+        repair = state["repair"]
+        hint = f"push a fix to {branch}"
         is_moving = repair is not None and repair["stage"] in {Stage.RUNNING, Stage.LANDING}
         if repair is not None:
             stage = f"its repair, task {repair['short']}, is in the stage {repair['stage']}"
@@ -262,7 +268,8 @@ class _Groups:
             )
 
     def add(self, found: Found, task: WorknodeId | None) -> None:
-        wait, code = found.wait, found.wait["code"]
+        wait = found.wait
+        code = found.wait["code"]
         if not wait["hint"] and not wait["needs_person"] and not found.subject:
             return
         key = f"{code} {found.subject}".rstrip()
@@ -301,8 +308,10 @@ def headline(cause: Cause) -> str:
 
 async def open_alerts(context: Context, root: WorknodeId) -> list[Found]:
     """Return the raised alerts, except those of questions and of tasks outside *root*."""
-    index, replica = await index_for(context), context.node.replica
-    is_inside, found = inside(replica.store, root), {}
+    index = await index_for(context)
+    replica = context.node.replica
+    is_inside = inside(replica.store, root)
+    found = {}
     for (alert,) in index.rows(_RAISED) if index else ():
         if is_question_alert(replica, alert) or is_archived(replica.store, alert):
             continue

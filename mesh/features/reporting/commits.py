@@ -36,10 +36,12 @@ async def task_of_commit(context: Context, prefix: str) -> WorknodeId | None:
 
     The latter reads every landed task. Raises Conflict if *prefix* is ambiguous.
     """
-    node, slices = context.node, TimeSlices(context.node)
+    node = context.node
+    slices = TimeSlices(context.node)
     index = await current_index(node)
     for text in (prefix[:12], " landed on "):
-        tasks, found = list[WorknodeId](), list[WorknodeId]()
+        tasks = list[WorknodeId]()
+        found = list[WorknodeId]()
         where = Where(f"state >= {State.UNAPPROVED}") & Where(_MENTIONS, (text,))
         await scan(index, node.replica.store.root, "id", where, tasks.append)
         for task in tasks:

@@ -159,7 +159,8 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
     item = resolve(replica, args["node"])
     if is_stub(replica.store, item):
         plain: items.WorknodeDetails = await items.show(context, args)
-        wait, results = _wait(Waits(context), item), late_results(context, item)
+        wait = _wait(Waits(context), item)
+        results = late_results(context, item)
         return StubDetails(**plain, wait=wait, late_results=results)
     if kind_of(replica.store, item) not in CLAIMABLE:
         return await items.show(context, args)
@@ -178,7 +179,8 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
 
 
 async def why(context: Context, args: WhyArgs) -> list[Explanation]:
-    waits, stale = Waits(context), staleness(context)
+    waits = Waits(context)
+    stale = staleness(context)
     return [
         {
             **line,
@@ -201,7 +203,8 @@ async def list_causes(context: Context, args: CausesArgs) -> list[Cause]:
 
 
 async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
-    replica, root = context.node.replica, context.subtree(args["node"])
+    replica = context.node.replica
+    root = context.subtree(args["node"])
     # First, since the node may catch up while the rest is being read.
     stale = staleness(context)
     if args["queue"]:
@@ -238,7 +241,8 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
 async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSummary:
     stale = staleness(context)
     summary = await summaries.period_summary(context, args)
-    root, replica = context.subtree(args["under"]), context.node.replica
+    root = context.subtree(args["under"])
+    replica = context.node.replica
     outcomes = cache(partial(outcome_of, replica))
     return {
         **summary,
@@ -269,7 +273,8 @@ async def inbox(context: Context, args: InboxArgs) -> list[messages.MessageView]
     found = await messages.inbox(context, args)
     if args["sent"] or args["node"]:
         return found
-    replica, announced = context.node.replica, context.services.get(_Announced)
+    replica = context.node.replica
+    announced = context.services.get(_Announced)
     alerts = [
         cause
         for cause in await causes(context, replica.store.root)
@@ -318,7 +323,8 @@ async def audit(context: Context, args: AuditArgs) -> Audit | CommitAudit:
 
 
 def _with_pruned(context: Context, found: log_audit.AuditResult, name: str | None) -> Audit:
-    node, result = context.node, cast("Audit", found)
+    node = context.node
+    result = cast("Audit", found)
     is_item = name is not None and found["what"] == "worknode"
     root = resolve(node.replica, str(name)) if is_item else node.replica.store.root
     if context.can_see(root) and (pruned := pruned_work(node, root, 0, node.now().wall_ms)):

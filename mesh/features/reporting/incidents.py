@@ -81,7 +81,8 @@ class _Known:
     def forget_changed(self, store: Store) -> None:
         """A write from across a partition may be older than the task's last change."""
         if not store.feeds(self._changed):
-            self._changed, self.flags = store.follow(), {}
+            self._changed = store.follow()
+            self.flags = {}
         self.flags = {key: it for key, it in self.flags.items() if key[0] not in self._changed}
         self._changed.clear()
 
@@ -91,7 +92,8 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
     node = context.node
     # The monitor of an embedded node is no reason to build an index.
     index = await index_for(context) if context.operation or index_of(node).exists else None
-    known, slices = node.services.get(_Known), query_slices(node)
+    known = node.services.get(_Known)
+    slices = query_slices(node)
 
     @cache
     def withdrawn(parent: WorknodeId) -> tuple[object, ...]:
@@ -133,7 +135,8 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
 
 async def _recent(index: Index) -> list[tuple[WorknodeId, WorknodeId]]:
     """Return the latest completed tasks with their parents, and those that batches displace."""
-    node, slices = index.node, query_slices(index.node)
+    node = index.node
+    slices = query_slices(index.node)
     since_ms = node.now().wall_ms - INCIDENT_MS
     latest = index.rows(_RECENT, since_ms)
     if len(latest) < LOOKED_AT_MAX:
@@ -179,7 +182,8 @@ def _flags(replica: Replica, task: WorknodeId) -> list[Flag]:
 
 def _events(replica: Replica, task: WorknodeId) -> list[int]:
     """Return the timestamps of a task's end and of what it missed; none if it has no incident."""
-    store, history = replica.store, history_of(replica.store, task)
+    store = replica.store
+    history = history_of(replica.store, task)
     missed = [it.hlc for it in missed_corrections(replica, task)]
     missed += [it.hlc for it in overridden_decisions(store, task).values()]
     missed += [it.hlc for it in missed_rejections(replica, task)]

@@ -30,7 +30,8 @@ class _Cache:
 
 def late_machines(context: Context) -> Iterator[Found]:
     """Yield a cause for each such ticket, while one of those machines has access."""
-    replica, now = context.node.replica, context.node.now()
+    replica = context.node.replica
+    now = context.node.now()
     if not context.can_see(replica.store.root):
         return
     cache = context.services.get(_Cache)

@@ -51,7 +51,8 @@ def late_results(context: Context, stub: WorknodeId) -> list[ResultView]:
         for step in sorted(store.worknodes[stub].steps, key=lambda step: step.hlc)
         if step.code == OP_RESULT and isinstance(step.value, tuple) and is_ok(step)
     ]
-    cell, creates = store.cell(stub, (NS_PLAIN, RESULT, REGISTER)), store.worknodes[stub].creates
+    cell = store.cell(stub, (NS_PLAIN, RESULT, REGISTER))
+    creates = store.worknodes[stub].creates
     if isinstance(cell, RegisterCell) and dot_entry(cell.dot) not in map(dot_entry, creates):
         attempts = members(context.node.replica, stub, NS_PLAIN, DELIVERED_ATTEMPTS, SET)
         attempt = max((it for it in attempts if type(it) is int), default=0)
@@ -61,7 +62,8 @@ def late_results(context: Context, stub: WorknodeId) -> list[ResultView]:
 
 def _result_view(context: Context, at: Dot, attempt: int, value: Value) -> ResultView:
     replica = context.node.replica
-    author, document = replica.author_of(at), node_of(value)
+    author = replica.author_of(at)
+    document = node_of(value)
     return {
         "by": context.labels()(author) or author.hex()[:8],
         "attempt": attempt,
@@ -72,7 +74,8 @@ def _result_view(context: Context, at: Dot, attempt: int, value: Value) -> Resul
 
 
 def stub_wait(context: Context, item: WorknodeId) -> Wait | None:
-    replica, label = context.node.replica, context.labels()
+    replica = context.node.replica
+    label = context.labels()
     if not needs_review(replica.store, item):
         return None
     writes = list(late_writes(replica.store.worknodes[item]))

@@ -93,8 +93,10 @@ class DeliveryOutcome(TypedDict):
 
 
 def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
-    landing, status = landing_of(replica, task_id), landing_status(replica, task_id)
-    pull, judged = pull_request_of(replica, task_id), judgement_of(replica, task_id)
+    landing = landing_of(replica, task_id)
+    status = landing_status(replica, task_id)
+    pull = pull_request_of(replica, task_id)
+    judged = judgement_of(replica, task_id)
     if landing is None or status is None:
         return {
             "landing": None,
@@ -102,7 +104,8 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
             "pull_request": pull,
             "judgement": judged,
         }
-    branch, receipt = landing["branch"], receipt_of(replica, task_id)
+    branch = landing["branch"]
+    receipt = receipt_of(replica, task_id)
     if status is LandingStatus.NO_CHANGES:
         receipt = None
     view: LandingView = {
@@ -198,7 +201,8 @@ def _landing_flags(
     if files := ", ".join(receipt["check_files"]):
         yield {"code": "check_changed", "message": f"changes the check itself: {files}"}
     target = target_of(replica, task_id)
-    worker, project = target["check"] if target else None, receipt["project_check"]
+    worker = target["check"] if target else None
+    project = receipt["project_check"]
     for text in differences(receipt["command"], worker=worker, project=project):
         yield {"code": "check_differs", "message": f"another check: its lander {text}"}
     if files := ", ".join(receipt["skip_files"]):

@@ -31,7 +31,8 @@ def pruned_work(node: Node, root: WorknodeId, since_ms: int, until_ms: int) -> P
     store = node.replica.store
     if store.manifest is None:
         return None
-    total, horizon_ms = Amounts(), store.manifest.horizon_ms
+    total = Amounts()
+    horizon_ms = store.manifest.horizon_ms
     for at_ms, amounts in PrunedSpending.of(node).charges(root, since_ms - 1):
         if at_ms <= until_ms:
             total = total.plus(amounts)

@@ -59,7 +59,8 @@ async def queues(context: Context, root: WorknodeId) -> list[Queue]:
     """Return the queue of each target that has deliveries below *root*, or a problem."""
     node = context.node
     await refresh_backlog(node, TimeSlices(node))
-    is_inside, waiting = inside(node.replica.store, root), dict[_Key, list[WorknodeId]]()
+    is_inside = inside(node.replica.store, root)
+    waiting = dict[_Key, list[WorknodeId]]()
     for task in filter(is_inside, node.tasks.parked(Stage.LANDING)):
         if (target := target_of(node.replica, task)) is not None:
             waiting.setdefault(_key(target), []).append(task)
@@ -75,7 +76,9 @@ def _key(target: Target) -> _Key:
 
 
 async def _queue(context: Context, key: _Key, tasks: list[WorknodeId]) -> Queue:
-    replica, waits, slices = context.node.replica, Waits(context), TimeSlices(context.node)
+    replica = context.node.replica
+    waits = Waits(context)
+    slices = TimeSlices(context.node)
     repository, branch, is_mesh = key
     args: LandingQueueArgs = defaults(OPERATIONS["landing_queue"].arguments)
     args.update({"branch": branch, "repository": repository or None})
@@ -85,9 +88,11 @@ async def _queue(context: Context, key: _Key, tasks: list[WorknodeId]) -> Queue:
     tasks.sort(key=lambda task: places.get(id_text(task), len(places)))
     items: list[QueueItem] = []
     for task in tasks[:LISTED_MAX]:
-        found, repairs = waits.of(task), is_repair(replica, task, branch)
+        found = waits.of(task)
+        repairs = is_repair(replica, task, branch)
         wait = None if found is None else found.wait
-        named, pull = reference(replica, task), pull_request_of(replica, task)
+        named = reference(replica, task)
+        pull = pull_request_of(replica, task)
         after = list(map(id_text, context.node.tasks.prerequisites(task)))
         items.append(
             {**named, "after": after, "is_repair": repairs, "wait": wait, "pull_request": pull}

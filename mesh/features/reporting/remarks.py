@@ -44,8 +44,10 @@ class Remarks(TypedDict):
 
 
 def remarks_on(replica: Replica, task: WorknodeId) -> Remarks:
-    store, summary = replica.store, summary_of(replica, task) or ""
-    delivery, review = history_of(store, task).latest, ""
+    store = replica.store
+    summary = summary_of(replica, task) or ""
+    delivery = history_of(store, task).latest
+    review = ""
     if delivery is not None and store.exists(check := check_id(task, delivery.attempt)):
         review = (summary_of(replica, check) or "").partition("Approved: ")[2]
     return {
@@ -80,7 +82,9 @@ def gist(text: str) -> str:
 
 def statements(text: str, label: str, cue: str) -> list[str]:
     """Return what follows *label* on a line or as a list, or else the sentences with *cue*."""
-    labelled, cued, is_listing = list[str](), list[str](), False
+    labelled = list[str]()
+    cued = list[str]()
+    is_listing = False
     for whole in filter(None, _lines(text)):
         bullet = _BULLET.match(whole)
         line = whole[bullet.end() :] if bullet else whole

@@ -64,7 +64,8 @@ async def results(context: Context, args: ValuesResultsArgs) -> values.Results:
 
 def _why(context: Context, tasks: set[WorknodeId]) -> values.Why:
     """Describe the task that best explains a wait: a running one, else a ready one, else any."""
-    backlog, now_ms = context.node.tasks, context.node.now().wall_ms
+    backlog = context.node.tasks
+    now_ms = context.node.now().wall_ms
     by_stage: dict[Stage | None, WorknodeId] = {}
     for task in sorted(tasks, reverse=True):
         by_stage.setdefault(backlog.stage(task, now_ms), task)
@@ -77,9 +78,11 @@ def _why(context: Context, tasks: set[WorknodeId]) -> values.Why:
 
 async def waits(context: Context, args: ValuesWaitsArgs) -> list[Cause]:
     """Group the tasks by what holds them up, and explain one of each group."""
-    node, slices = context.node, TimeSlices(context.node)
+    node = context.node
+    slices = TimeSlices(context.node)
     await refresh_backlog(node, slices)
-    explainer, causes = _Explainer(context), dict[object, Cause]()
+    explainer = _Explainer(context)
+    causes = dict[object, Cause]()
     for name in args["nodes"]:
         task = resolve(node.replica, name)
         if node.tasks.stage(task, node.now().wall_ms) in {None, *END_STAGES.values()}:
@@ -93,8 +96,10 @@ async def waits(context: Context, args: ValuesWaitsArgs) -> list[Cause]:
 
 class _Explainer:
     def __init__(self, context: Context) -> None:
-        self._node, self._now_ms = context.node, context.node.now().wall_ms
-        self._waits, self._takers = Waits(context), Takers(context)
+        self._node = context.node
+        self._now_ms = context.node.now().wall_ms
+        self._waits = Waits(context)
+        self._takers = Takers(context)
 
     def group(self, task: WorknodeId) -> object:
         """Return a key that is equal for tasks which wait for the same thing."""
@@ -106,7 +111,8 @@ class _Explainer:
 
     def cause(self, task: WorknodeId) -> Cause:
         """Explain *task*; by one of the tasks that it waits for, if that needs a person."""
-        own, short = self._own_cause(task), short_id(self._node.replica, task)
+        own = self._own_cause(task)
+        short = short_id(self._node.replica, task)
         if own["hint"]:
             return own
         behind = [it for it in map(self._own_cause, self._blockers(task)) if it["hint"]]
@@ -118,7 +124,9 @@ class _Explainer:
 
     def _blockers(self, task: WorknodeId) -> list[WorknodeId]:
         """Return the tasks that *task* waits for, directly or not, the nearest first."""
-        backlog, found, seen = self._node.tasks, [task], {task}
+        backlog = self._node.tasks
+        found = [task]
+        seen = {task}
         for waiting in found:
             obstacle = backlog.obstacle(waiting, self._now_ms)
             if obstacle and obstacle.reason in _BEHIND_OTHERS and len(found) < SEARCH_MAX:
@@ -127,8 +135,10 @@ class _Explainer:
         return [other for other in found[1:] if backlog.stage(other, self._now_ms) is not None]
 
     def _own_cause(self, task: WorknodeId) -> Cause:
-        replica, backlog = self._node.replica, self._node.tasks
-        short, stage = short_id(replica, task), backlog.stage(task, self._now_ms)
+        replica = self._node.replica
+        backlog = self._node.tasks
+        short = short_id(replica, task)
+        stage = backlog.stage(task, self._now_ms)
         if stage in {Stage.READY, Stage.RUNNING} and (apart := self._waits.apart(task)):
             return _cause(f"{short}: {apart.wait['message']}", apart.wait["hint"] or None)
         if stage is Stage.RUNNING:
@@ -138,7 +148,8 @@ class _Explainer:
             above = short_id(replica, stop.item)
             text = f"{short} is below {above} ({title_of(replica, stop.item)}), which is cancelled"
             return _cause(text, f"to go on: mesh reopen {above}", Stage.CANCELLED)
-        found, obstacle = self._waits.of(task), backlog.obstacle(task, self._now_ms)
+        found = self._waits.of(task)
+        obstacle = backlog.obstacle(task, self._now_ms)
         if found is None:
             return self._without_worker(task) if stage is Stage.READY else _cause(f"{short} waits")
         wait = found.wait
@@ -159,8 +170,10 @@ class _Explainer:
 
     def _running(self, task: WorknodeId) -> Cause:
         """A node that hears no other may be the one that is cut off, so its takeover comes late."""
-        node, short = self._node, short_id(self._node.replica, task)
-        beats, holder = node.beats, node.replica.store.task_state(task).holder
+        node = self._node
+        short = short_id(self._node.replica, task)
+        beats = node.beats
+        holder = node.replica.store.task_state(task).holder
         is_own = holder is None or node.replica.author_of(holder.at) == node.node_key
         if is_own or beats.isolated_ms < MISSED_MIN * beats.beat_ms:
             return _cause(f"{short} is running")

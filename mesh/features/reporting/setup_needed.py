@@ -43,7 +43,8 @@ async def publish(node: Node) -> None:
 
 def setup_needed(context: Context, *codes: str) -> Iterator[Found]:
     """Yield the notices with *codes*, or all, of this machine and the others that respond."""
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     if not context.can_see(replica.store.root):
         return
     pairs = [(code, key) for code in codes or _FOLDERS for key in publishers(node, f"_{code}")]

@@ -58,7 +58,8 @@ def _cause(context: Context) -> Code | None:
 
 
 def _last_news(node: Node, others: Collection[NodeKey]) -> str | None:
-    replica, stamps = node.replica, []
+    replica = node.replica
+    stamps = []
     for member in others:
         seq = replica.port.row(member, LANE_DATA).seq
         if seq and (signed := replica.port.header_at(member, LANE_DATA, seq)):

@@ -60,7 +60,9 @@ class StepDetails(TypedDict, total=False):
 
 
 def step_details(context: Context, task: WorknodeId) -> StepDetails:
-    node, replica, now_ms = context.node, context.node.replica, context.node.now().wall_ms
+    node = context.node
+    replica = context.node.replica
+    now_ms = context.node.now().wall_ms
     details: StepDetails = {}
     if has_steps(replica.store, task):
         is_over = node.tasks.stage(task, now_ms) in _WORK_IS_OVER

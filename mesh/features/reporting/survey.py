@@ -39,7 +39,8 @@ class Survey:
     @classmethod
     async def of(cls, context: Context, root: WorknodeId) -> Survey:
         """Survey the tasks at and below *root*. Cost: O(open tasks and their dependencies)."""
-        node, slices = context.node, query_slices(context.node)
+        node = context.node
+        slices = query_slices(context.node)
         await refresh_backlog(node, slices)
         store = node.replica.store
         survey = cls(Waits(context), list(filter(inside(store, root), node.tasks.open())))
@@ -48,7 +49,8 @@ class Survey:
             if parent is not None and kind_of(store, parent) == "task":
                 await read_children(node, parent)
         survey._counted = {task for task in survey.tasks if not checked_task(store, task)}
-        todo, seen = list(survey.tasks), set(survey.tasks)
+        todo = list(survey.tasks)
+        seen = set(survey.tasks)
         for task in todo:
             if found := survey.waits.of(task):
                 survey.found[task] = found

@@ -26,7 +26,8 @@ async def suspension_warnings(context: Context) -> list[str]:
     """Name each suspended trigger, with the cause and the next step."""
     # Probes call this often, so it leaves the latest changes to the index's service.
     index = await lagging_index(context.node, history=False)
-    replica, texts = context.node.replica, []
+    replica = context.node.replica
+    texts = []
     for (item,) in index.rows(_TRIGGERS, KIND) if index else ():
         trigger = read_trigger(replica, item) if context.can_see(item) else None
         if trigger is not None and (why := why_suspended(context.node, trigger)):

@@ -27,10 +27,12 @@ class Takeover(TypedDict):
 
 def takeover_of(context: Context, task: WorknodeId) -> Takeover | None:
     """Return None unless *task* is running on another machine, which this node does not hear."""
-    node, now = context.node, context.node.now()
+    node = context.node
+    now = context.node.now()
     if not context.is_running or node.tasks.stage(task, now.wall_ms) is not Stage.RUNNING:
         return None
-    state, beats = node.replica.store.task_state(task), node.beats
+    state = node.replica.store.task_state(task)
+    beats = node.beats
     if state.holder is None or not isinstance(state.holder.value, int):
         return None
     author = node.replica.author_of(state.holder.at)

@@ -43,11 +43,15 @@ class Untaken(NamedTuple):
 
 def untaken(context: Context, takers: Takers, task: WorknodeId) -> Untaken | None:
     """Only tasks that were meant for a repository's agents need a person; people do the others."""
-    node, replica, store = context.node, context.node.replica, context.node.replica.store
+    node = context.node
+    replica = context.node.replica
+    store = context.node.replica.store
     if checked_task(store, task) or (refusals := takers.refusals(task)) is None:
         return None
-    is_linked, first = _is_linked(replica, task), next(iter(refusals), None)
-    names, row = ", ".join(assignees(replica, task)), node.tasks.row(task)
+    is_linked = _is_linked(replica, task)
+    first = next(iter(refusals), None)
+    names = ", ".join(assignees(replica, task))
+    row = node.tasks.row(task)
     if first is not None and first.reason is WaitReason.ASSIGNED:
         return Untaken("assigned", f"it {first.why}")
     if first is not None and first.reason is not WaitReason.ANCESTOR:

@@ -154,15 +154,19 @@ class Waits:
     """Explains the waits of any number of tasks. It is meant for one call."""
 
     def __init__(self, context: Context) -> None:
-        self._context, self._replica = context, context.node.replica
-        self._takers, self._file_away = Takers(context), cache(partial(file_away, context))
-        self._rates, self._absences = ReachedRates(context), absences(context.node)
+        self._context = context
+        self._replica = context.node.replica
+        self._takers = Takers(context)
+        self._file_away = cache(partial(file_away, context))
+        self._rates = ReachedRates(context)
+        self._absences = absences(context.node)
         self._remedy = cache(partial(remedy, context))
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
 
     def of(self, task: WorknodeId) -> Found | None:
         """Return why a task waits; None if it is running, finished, or ready with nothing amiss."""
-        node, now_ms = self._context.node, self._context.node.now().wall_ms
+        node = self._context.node
+        now_ms = self._context.node.now().wall_ms
         stage = node.tasks.stage(task, now_ms)
         if stage is None and (late := stub_wait(self._context, task)):
             return Found(late)
@@ -302,12 +306,15 @@ class Waits:
 
     def _special(self, task: WorknodeId) -> Found | None:
         """Explain a ready task that only some workers take."""
-        row, now_ms = self._context.node.tasks.row(task), self._context.node.now().wall_ms
+        row = self._context.node.tasks.row(task)
+        now_ms = self._context.node.now().wall_ms
         if row is None or original_of(self._replica, task) is None:
             return self._unplanned(task)
-        code, why = "revert_returned", "it has come back, and no agent has taken it"
+        code = "revert_returned"
+        why = "it has come back, and no agent has taken it"
         if is_unprepared_revert(self._replica, task):
-            code, why = "revert", "no lander has made its commit"
+            code = "revert"
+            why = "no lander has made its commit"
         is_lasting = now_ms - row.since_ms > LASTING_MS
         found = self._own(code, task, why, needs_person=is_lasting)
         # A lander that has not made the commit after all this time is failing.
@@ -372,10 +379,12 @@ class Waits:
         return Found(new_wait(code, why, hint, needs_person=False))
 
     def _delivered(self, task: WorknodeId, stage: Stage) -> Found | None:
-        context, replica = self._context, self._replica
+        context = self._context
+        replica = self._replica
         if stage is Stage.LANDING and (stop := context.node.tasks.barrier(task, stops.LANDING)):
             return self._stopped("suspended", stop, landing_obstacle(task, stop))
-        wait, target = wait_of(context, task), target_of(replica, task)
+        wait = wait_of(context, task)
+        target = target_of(replica, task)
         if objections := "; ".join(found.reason for found in objections_to(context, task)):
             why = f"it returns to review before it lands: {objections}"
             if wait is None or not wait["needs_person"]:
@@ -401,8 +410,10 @@ class Waits:
         return self._in_review(task) if stage is Stage.REVIEW else None
 
     def _in_review(self, task: WorknodeId) -> Found:
-        context, node = self._context, self._context.node
-        delivery, about = current_delivery(self._replica, task), subject_of(context, task)
+        context = self._context
+        node = self._context.node
+        delivery = current_delivery(self._replica, task)
+        about = subject_of(context, task)
         if about == "follow_up":
             finders = (
                 short_id(self._replica, t) for t in follow_ups.finders_of(self._replica, task)
@@ -436,7 +447,8 @@ class Waits:
         for check in self._replica.store.tree.family(task):
             found = self.of(check) if is_check_due(self._replica, check, task) else None
             if found is not None and found.wait["code"] in {"budget", "whole_budget"}:
-                short, wait = short_id(self._replica, check), found.wait
+                short = short_id(self._replica, check)
+                wait = found.wait
                 why = f"its review, task {short}, cannot run: {wait['message']}"
                 unfunded = new_wait(code, why, wait["hint"], needs_person=False, since=since)
                 return Found(unfunded, "unfunded")

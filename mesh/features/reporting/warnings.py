@@ -48,7 +48,8 @@ async def worker_warnings(context: Context, *, expects_worker: bool) -> list[str
     for task in list(islice(node.tasks.ready(node.now().wall_ms), _LOOKED_AT_MAX)):
         found = waits.of(task) if context.can_see(task) else None
         if found and (wait := found.wait)["code"] in UNTAKEN and wait["needs_person"]:
-            code, why = wait["code"], f"{wait['message']}; see mesh report"
+            code = wait["code"]
+            why = f"{wait['message']}; see mesh report"
         elif found and expects_worker and waits.lacks_worker(task):
             code = "no_worker"
             why = f"no worker is running for its project; {UNTAKEN[code][1]}"
@@ -67,7 +68,8 @@ async def worker_warnings(context: Context, *, expects_worker: bool) -> list[str
 async def other_warnings(context: Context) -> list[str]:
     texts = [f"{it.wait['message']}; {it.wait['hint']}" for it in setup_needed(context, *WARNINGS)]
     texts += await suspension_warnings(context)
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     for task in filter(context.can_see, node.tasks.parked(Stage.LANDING)[:_LOOKED_AT_MAX]):
         pull = record_of(replica, task)
         if pull and pull["needs_person"] and disputed_key(pull["head"] or "") in pull["seen"]:

@@ -51,7 +51,9 @@ class Work(TypedDict):
 
 
 async def work(context: Context, totals: WorkTotals, survey: Survey) -> Work:
-    replica, stages, slices = context.node.replica, totals.stages, query_slices(context.node)
+    replica = context.node.replica
+    stages = totals.stages
+    slices = query_slices(context.node)
     waiting = []
     for task in filter(survey.is_stuck, survey.tasks):
         waiting += [task] if _is_finished(context, task) else []

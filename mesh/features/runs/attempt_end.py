@@ -72,7 +72,9 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
 
 async def note(context: Context, args: WorkerNoteArgs) -> None:
     """Add a text to the work log. A repetition writes nothing."""
-    replica, attempt, kind = context.node.replica, args["attempt"], args["kind"]
+    replica = context.node.replica
+    attempt = args["attempt"]
+    kind = args["kind"]
     task = resolve(replica, args["node"])
     if (replica.author, attempt) not in replica.store.task_state(task).claims:
         short = short_id(replica, task)

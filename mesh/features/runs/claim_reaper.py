@@ -142,7 +142,8 @@ async def archive_ended_agents(node: Node) -> None:
     Every runner, and every shell that claims a task, gets such a record, so a month leaves
     thousands. Task results still show the archived agents' names.
     """
-    agents, slices = list(node.replica.store.siblings(folder(node.replica))), TimeSlices(node)
+    agents = list(node.replica.store.siblings(folder(node.replica)))
+    slices = TimeSlices(node)
     with suppress(Denied):  # Not every member may archive.
         for at in range(0, len(agents), TIDY_MAX):
             ended = [agent for agent in agents[at : at + TIDY_MAX] if _has_ended(node, agent)]
@@ -153,7 +154,8 @@ async def archive_ended_agents(node: Node) -> None:
 
 def _has_ended(node: Node, agent: WorknodeId) -> bool:
     replica = node.replica
-    origin, creation = replica.store.origins.get(agent), replica.store.creation(agent)
+    origin = replica.store.origins.get(agent)
+    creation = replica.store.creation(agent)
     if origin is None or creation is None:
         return False
     if (author := NodeKey(origin.key[:32])) != node.node_key:
@@ -214,7 +216,8 @@ async def _end_suspects(node: Node) -> None:
 
 async def _dead_sessions(node: Node, sessions: set[bytes]) -> set[bytes]:
     """Return those of this node's agent sessions whose OS process has exited."""
-    slices, dead = TimeSlices(node), set()
+    slices = TimeSlices(node)
+    dead = set()
     is_alive = cache(is_running)  # One process may run thousands of agents.
     for session in sessions:
         process = local_agent(node, session).process
@@ -238,7 +241,9 @@ def _context_of(node: Node, claim: Step) -> Context:
 
 
 async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
-    context, failure, rerun = _context_of(node, claim), None, None
+    context = _context_of(node, claim)
+    failure = None
+    rerun = None
     if is_job_session(context.session):
         tree = ProcessTree.of_worker(context.session)
         if not await trio.to_thread.run_sync(tree.terminate, 0):
@@ -264,7 +269,8 @@ async def _hold_if_deadly(context: Context, task: WorknodeId, claim: Step) -> No
     """Take a delivery out of the queue if its check may be what kills each restarted lander."""
     if (delivery := current_delivery(context.node.replica, task)) is None:
         return
-    counts, key = context.services.get(_LanderDeaths).counts, (task, delivery.attempt)
+    counts = context.services.get(_LanderDeaths).counts
+    key = (task, delivery.attempt)
     counts[key] += 1
     if counts[key] >= LANDER_DEATHS_MAX:
         reason = (

@@ -72,11 +72,14 @@ def _status(context: Context, task: WorknodeId, state: ClaimState) -> WorkerStat
 
 async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
     """Emit the state of the caller's claim, and then each change, until its command has exited."""
-    node, task = context.node, resolve_run(context.node.replica, args["node"])
+    node = context.node
+    task = resolve_run(context.node.replica, args["node"])
     state = claim_state(context, task, args["attempt"])
     if not (context.has_listener and context.is_running and _has_claimed(context, task)):
         return {"state": state}
-    running, run, told = context.services.get(RunningTasks), (task, args["attempt"]), None
+    running = context.services.get(RunningTasks)
+    run = (task, args["attempt"])
+    told = None
     running.note(context, run)
     with running.watching(context, [run]) as changes, trio.move_on_after(args["seconds"]):
         await node.settled()

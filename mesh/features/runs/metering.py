@@ -74,7 +74,8 @@ async def note_worker(context: Context, under: str | None, process: Process | No
 
     A Python program names its *process*, whose loops may work in several subtrees.
     """
-    workers, store = _workers(context.node), context.node.replica.store
+    workers = _workers(context.node)
+    store = context.node.replica.store
     if process is None:
         process = process_in(context.session)
         if process is None or process.text() in workers:
@@ -85,7 +86,8 @@ async def note_worker(context: Context, under: str | None, process: Process | No
             f"the node finds neither the worker's process, {process.pid}, nor its lock in the home",
             hint="in another container, a worker needs 0.8.0 or later, and a writable home",
         )
-    subtree, known = context.subtree(under), workers.get(process.text())
+    subtree = context.subtree(under)
+    known = workers.get(process.text())
     if known is not None:
         common = (item for item in lineage(store, subtree) if is_within(store, known, item))
         subtree = next(common, store.root)
@@ -101,7 +103,8 @@ def _is_taken_for_dead(session: str) -> bool:
 
 async def leave(context: Context, _: WorkerLeaveArgs) -> None:
     """Give back the shares of the calling worker, and of those that died before it."""
-    workers, own = _workers(context.node), process_in(context.session)
+    workers = _workers(context.node)
+    own = process_in(context.session)
     takers.forget_loops(context.node, own)
     for text in list(workers):
         if (process := read_process(text)) is None or process == own or not is_running(process):
@@ -139,7 +142,8 @@ async def _publish_workers(node: Node) -> None:
 
 
 async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:
-    node, totals = context.node, context.services.get(RunningTotals)
+    node = context.node
+    totals = context.services.get(RunningTotals)
     task = resolve(node.replica, args["node"])
     attempt, report = await usage_report(context, task, args)
     reading = Reading(Reported(), node.now().mono_ms, is_hard=False)
@@ -184,17 +188,17 @@ async def settle(node: Node) -> None:
         await _publish_workers(node)
     totals = node.services.get(RunningTotals)
     for (task, attempt), reading in list(totals.readings.items()):
-        claim, now_ms = node.tasks.claims.get(node.node_key, task), node.now().mono_ms
-        has_ended, is_due = (
-            claim is None or claim.attempt != attempt,
-            now_ms >= reading.logged_ms + LOG_MS,
-        )
+        claim = node.tasks.claims.get(node.node_key, task)
+        now_ms = node.now().mono_ms
+        has_ended = claim is None or claim.attempt != attempt
+        is_due = now_ms >= reading.logged_ms + LOG_MS
         if reading.is_hard and not reading.usage.tokens and is_unmetered(node, task):
             running.wake(task)
         is_last = has_ended and not reading.has_ended
         if is_last or (is_due and (reading.is_hard or has_ended)):
             await _log(node, task, attempt, reading.usage)
-            reading.logged_ms, reading.has_ended = now_ms, has_ended
+            reading.logged_ms = now_ms
+            reading.has_ended = has_ended
             if has_ended and not is_last:
                 totals.readings.pop((task, attempt), None)
     for subtree in hard_budgets(node):

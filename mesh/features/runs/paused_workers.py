@@ -39,7 +39,8 @@ STOPPED_MS: Final = 3 * 86_400_000
 
 def _own(node: Node, field: str) -> dict[str, str]:
     """Return the reasons that belong in one field of the profile, by worker."""
-    home, found = node.home.path, []
+    home = node.home.path
+    found = []
     if field == _PAUSED:
         found = [(it.process, "", it.pause_reason()) for it in registrations(home)]
     for loop in loop_registrations(home):
@@ -67,7 +68,8 @@ async def publish(node: Node) -> None:
 
 
 async def _publish_reasons(node: Node, field: str) -> None:
-    replica, own = node.replica, _own(node, field)
+    replica = node.replica
+    own = _own(node, field)
     published = profile_field(replica, node.node_key, field) or {}
     if own == published:
         return
@@ -100,7 +102,8 @@ async def _publish_stop(node: Node) -> None:
 
 def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
     """Yield the node id, name and last stop of each machine that has one, even if it is down."""
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     for author in publishers(node, _STOPPED):
         is_own = author == node.node_key
         match _own_stop(node) if is_own else profile_field(replica, author, _STOPPED):
@@ -127,7 +130,8 @@ def slowed_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
 
 
 def _machines(context: Context, field: str) -> Iterator[tuple[str, str, list[str]]]:
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     for author in publishers(node, field):
         is_own = author == node.node_key
         paused = _own(node, field) if is_own else profile_field(replica, author, field)

@@ -150,7 +150,8 @@ def _is_in_the_way(context: Context, task: WorknodeId) -> bool:
     """Whether cheaper work has been under way for a moment, or waiting for the caller's job."""
     jobs = context.services.get(Jobs)
     claim = task, context.node.replica.store.task_state(task).highest_attempt
-    rival, now_ms = work_ahead(context.node, task), context.node.now().mono_ms
+    rival = work_ahead(context.node, task)
+    now_ms = context.node.now().mono_ms
     if rival is None and context.session in jobs.by_session:
         rival = _ready_rival(context, jobs.by_session[context.session])
     if rival is None:
@@ -162,7 +163,9 @@ def _is_in_the_way(context: Context, task: WorknodeId) -> bool:
 
 
 def _ready_rival(context: Context, task_filter: TaskFilter) -> WorknodeId | None:
-    node, accept, records = context.node, task_filter.accept, context.node.replica.store.worknodes
+    node = context.node
+    accept = task_filter.accept
+    records = context.node.replica.store.worknodes
 
     def is_rival(task: WorknodeId) -> bool:
         # The claim of an exclusive task may fail each time, for lack of a quorum.

@@ -115,9 +115,11 @@ class RunningTasks:
     def note(self, context: Context, run: RunId, *, is_supervised: bool = True) -> None:
         """Record that the caller's run is going on."""
         task, attempt = run
-        until_s, known = trio.current_time() + RUNNING_S, self._by_task.get(task)
+        until_s = trio.current_time() + RUNNING_S
+        known = self._by_task.get(task)
         if known is not None and known.attempt == attempt:
-            known.until_s, known.is_supervised = until_s, is_supervised
+            known.until_s = until_s
+            known.is_supervised = is_supervised
         elif known is None or known.attempt < attempt or not known.is_recent:
             self._prune()
             self._by_task[task] = _Run(context.session, attempt, until_s, is_supervised)

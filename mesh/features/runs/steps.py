@@ -103,7 +103,8 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
 
 async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping[str, Any]) -> None:
     """Store a step, also of a run that has lost its claim. Repeating this is safe."""
-    args, replica = check(STEP, dict(given)), context.node.replica
+    args = check(STEP, dict(given))
+    replica = context.node.replica
     is_own = (replica.author, attempt) in replica.store.task_state(task).claims
     if not is_own or is_stub(replica.store, task):
         return
@@ -140,7 +141,8 @@ async def _resume(context: Context, task: WorknodeId) -> Room:
         return {"has_room": True}
     async with context.services.get(_Resuming).lock:
         await node.settled()
-        full, row = node.tasks.full(with_promised=True), node.tasks.row(task)
+        full = node.tasks.full(with_promised=True)
+        row = node.tasks.row(task)
         is_waiting = row is not None and row.is_waiting_for_children
         if is_waiting and not full.isdisjoint(ancestors_of(node.replica.store, task)):
             return {"has_room": False}

@@ -210,7 +210,8 @@ class _Waiter:
 
         If a task is already being claimed for it, the worker still receives that task.
         """
-        self.deadline_s, self._is_recalled = trio.current_time(), True
+        self.deadline_s = trio.current_time()
+        self._is_recalled = True
         self._sleep.cancel()
 
     async def claim(self, task_filter: TaskFilter) -> WorkerClaim | None:
@@ -259,7 +260,8 @@ class _Waiter:
 
     def _wake_named_agents(self) -> None:
         """If the first in line leaves a task, wake those whose names may give them other rights."""
-        node, own = self.context.node, self.context.session
+        node = self.context.node
+        own = self.context.session
         if not self._has_news:
             return
         self._has_news = False
@@ -278,7 +280,8 @@ class _Waiter:
     def _accept(self, task_filter: TaskFilter) -> Callable[[WorknodeId], bool]:
         self.queue.expire()
         skipped = set(map(id_bytes, self.args["skip"]))
-        node, withheld = self.context.node, self.queue.withheld
+        node = self.context.node
+        withheld = self.queue.withheld
         running = node.services.get(RunningTasks)
 
         def accept(task: WorknodeId) -> bool:
@@ -361,7 +364,8 @@ async def _fail_if_taken_too_often(context: Context, view: WorkView) -> bool:
 
 
 def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
-    backlog, selects = context.node.tasks, Eligibility(context, task_filter).selects
+    backlog = context.node.tasks
+    selects = Eligibility(context, task_filter).selects
     if backlog.promised or is_catching_up(context.node):
         return False
     # An idle job usually waits for the others' tasks, and counting would read every open one.
@@ -376,7 +380,8 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
 
 
 def _note_run(context: Context, view: WorkView, *, is_supervised: bool) -> WorknodeId:
-    task, held = id_bytes(view["id"]), view["claim"]
+    task = id_bytes(view["id"])
+    held = view["claim"]
     assert task is not None and held is not None
     run = task, held["attempt"]
     context.services.get(RunningTasks).note(context, run, is_supervised=is_supervised)
@@ -384,7 +389,8 @@ def _note_run(context: Context, view: WorkView, *, is_supervised: bool) -> Workn
 
 
 def _claimed(context: Context, view: WorkView) -> WorkerClaim:
-    replica, task = context.node.replica, _note_run(context, view, is_supervised=True)
+    replica = context.node.replica
+    task = _note_run(context, view, is_supervised=True)
     return {
         "task": view,
         "empty": False,
@@ -399,7 +405,8 @@ def held_claim(context: Context, *, besides: WorknodeId | None = None) -> Worker
 
     This happens when the response to its earlier request was lost.
     """
-    node, caller = context.node, Caller.of(context)
+    node = context.node
+    caller = Caller.of(context)
     node.tasks.refresh()
     if caller.session not in node.tasks.claims.sessions(caller.author):
         return None
@@ -441,8 +448,13 @@ async def claim_several(
 
     The further claims are made beside the first, so they share its commit and its wait for peers.
     """
-    node, queue, tasks = context.node, context.services.get(WorkerQueue), list[WorkView]()
-    unstarted, is_dry, is_empty, refusal = most - 1, False, False, None
+    node = context.node
+    queue = context.services.get(WorkerQueue)
+    tasks = list[WorkView]()
+    unstarted = most - 1
+    is_dry = False
+    is_empty = False
+    refusal = None
 
     async def claim_another() -> None:
         nonlocal is_dry

@@ -149,7 +149,8 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
             "no tasks were given",
             hint="pass a JSON array of tasks as the argument, or on standard input with --file -",
         )
-    steps, replica = parse_plan(args["plan"]), context.node.replica
+    steps = parse_plan(args["plan"])
+    replica = context.node.replica
     root = context.subtree(args["under"])
     ids, writes = await compose_batch(context, root, steps)
     await context.submit(writes)

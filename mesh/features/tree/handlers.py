@@ -247,7 +247,8 @@ def reject_dependency_cycles(
 
     If the writes create a new item, *parent* is its parent.
     """
-    backlog, replica = context.node.tasks, context.node.replica
+    backlog = context.node.tasks
+    replica = context.node.replica
     for write in writes:
         if not isinstance(write, AddToSet) or write.name not in {"depends_on", "blocks"}:
             continue
@@ -274,7 +275,8 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
     await read_children(context.node, worknode_id)
     replica = context.node.replica
     _warn_of_conflicts(context, worknode_id)
-    levels, costs = levels_of(context, worknode_id), costs_of(context, worknode_id)
+    levels = levels_of(context, worknode_id)
+    costs = costs_of(context, worknode_id)
     records = files_of(replica.store, worknode_id)
     files = [file_view(context, file) for file in records if file.role not in INTERNAL_ROLES]
     if kind_of(replica.store, worknode_id) not in CLAIMABLE:
@@ -333,7 +335,8 @@ async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumma
 async def _update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSummary:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
-    fields, changes = read_fields(replica, worknode_id), changes_of(args, name_of(context))
+    fields = read_fields(replica, worknode_id)
+    changes = changes_of(args, name_of(context))
     if args["append"]:
         before = changes.set.get("description") or fields.register(NS_PLAIN, "description")
         changes.set["description"] = f"{before!s}\n\n{args['append']}" if before else args["append"]
@@ -378,7 +381,8 @@ def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
 
     A task is withheld from agents if, for example, its subtree is paused.
     """
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     short = short_id(replica, worknode_id)
     if is_archived(replica.store, worknode_id):
         context.warn(f"{short} is archived, so it is not listed: mesh unarchive {short}")
@@ -393,7 +397,8 @@ def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
 def _warn_if_ineffective(context: Context, task_id: WorknodeId, writes: Sequence[Write]) -> None:
     _warn_if_hidden(context, task_id)
     replica = context.node.replica
-    state, short = replica.store.task_state(task_id), short_id(replica, task_id)
+    state = replica.store.task_state(task_id)
+    short = short_id(replica, task_id)
     delays = any(
         isinstance(write, AddToSet | SetRegister)
         and write.name in {"depends_on", "not_before"}
@@ -421,7 +426,8 @@ async def update_sets(
 
 
 async def comment(context: Context, args: CommentArgs) -> WorknodeSummary:
-    worknode_id, text = resolve(context.node.replica, args["node"]), args["text"] or ""
+    worknode_id = resolve(context.node.replica, args["node"])
+    text = args["text"] or ""
     if not text.strip():
         raise UsageError("the comment is empty", hint="pass it as an argument, or with --file PATH")
     await _submit_if_any(context, [comment_on(context, worknode_id, text)])
@@ -431,12 +437,15 @@ async def comment(context: Context, args: CommentArgs) -> WorknodeSummary:
 
 def _warn_if_unread(context: Context, task: WorknodeId) -> None:
     """Tell a person who comments on finished work how to have it changed."""
-    node, short = context.node, short_id(context.node.replica, task)
+    node = context.node
+    short = short_id(context.node.replica, task)
     stage = node.tasks.stage(task, node.now().wall_ms)
     if stage in {Stage.DONE, Stage.CANCELLED}:
-        state, command = stage.value, f"mesh reopen {short}"
+        state = stage.value
+        command = f"mesh reopen {short}"
     elif stage in {Stage.REVIEW, Stage.LANDING} and current_delivery(node.replica, task):
-        state, command = "delivered", f"mesh tell {short} TEXT --now"
+        state = "delivered"
+        command = f"mesh tell {short} TEXT --now"
         if read_fields(node.replica, task).register(NS_PLAIN, BREAKDOWN):
             return  # Its subtasks' agents read it.
     else:

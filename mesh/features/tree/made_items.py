@@ -20,14 +20,16 @@ def maker_of(context: Context, made_by: str | None) -> WorknodeId | None:
 
     A task that this node never claimed does not count, since a command may use another mesh.
     """
-    node, store = context.node, context.node.replica.store
+    node = context.node
+    store = context.node.replica.store
     if made_by is not None:
         task = id_bytes(made_by)
         claims = () if task is None else store.task_state(task).claims
         return task if any(author == node.node_key for author, _ in claims) else None
     if not sessions.is_job(context.session):
         return None
-    job, held = session_id(context.session), node.tasks.claims_of(node.node_key)
+    job = session_id(context.session)
+    held = node.tasks.claims_of(node.node_key)
     return next((task for task, claim in held.items() if claim.session == job), None)
 
 

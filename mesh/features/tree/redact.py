@@ -44,7 +44,8 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
     await context.node.seal()
     replica = context.node.replica
     item = resolve(replica, args["node"])
-    redacted, root = redactions(replica), replica.store.root
+    redacted = redactions(replica)
+    root = replica.store.root
     existing = [pointer for pointer, text in redacted.items() if text == secret]
     overwrites = [] if args["undo"] else _overwrites(replica, item, secret)
     writes: list[Write] = [*overwrites]

@@ -60,7 +60,8 @@ def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
 async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:
     """Return a task's attempts, its agents' questions, and its open requests for help."""
     alerts = await open_escalations(context, task_id)
-    replica, questions = context.node.replica, questions_of(context, task_id)
+    replica = context.node.replica
+    questions = questions_of(context, task_id)
     return {
         "attempts": attempts_of(context, task_id, questions),
         "failure": last_failure(replica, task_id),

@@ -115,14 +115,16 @@ def _endings(context: Context, task: WorknodeId, runs: list[Run]) -> Iterator[_F
     for number, run in enumerate(runs, 1):
         end = run.result or run.end
         if end is not None and end.code == OP_RESULT and not is_ok(end):
-            signer, text = replica.author_of(end.at), result_summary(replica, end) or ""
+            signer = replica.author_of(end.at)
+            text = result_summary(replica, end) or ""
             if end is run.result:
                 yield _Fact(end.hlc, "rejection", _machine(context, signer), True, text, number)
             elif (signer, end.attempt) == (replica.author_of(run.claim.at), run.claim.attempt):
                 yield _Fact(end.hlc, "failure", holder_name(context, run.claim), True, text, number)
         elif run.is_delivered and run.claim.attempt in returns:
             hlc, signer, stored = returns[run.claim.attempt]
-            by, text = _machine(context, signer), str(stored.get("reason"))
+            by = _machine(context, signer)
+            text = str(stored.get("reason"))
             # People's feedback on a pull request comes back in the same way.
             yield _Fact(hlc, "return", by, stored.get("cause") != "review", text, number)
 
@@ -142,7 +144,8 @@ def _comments(
         comment = to_json(value)
         if not isinstance(comment, dict) or not comment.get("text"):
             continue
-        by, text = str(comment.get("author") or _machine(context, signer)), str(comment["text"])
+        by = str(comment.get("author") or _machine(context, signer))
+        text = str(comment["text"])
         is_agent = bool(_AGENT.match(by)) and not marks.get((hlc, signer), is_persons_name(by))
         if comment.get("type") == "question":
             run = numbers.get(attempt) if type(attempt := comment.get("attempt")) is int else None
@@ -179,7 +182,8 @@ def _with_notes(
     trusts: Callable[[NodeKey], bool],
 ) -> list[_Fact]:
     """Add the attempts' notes. A whole message replaces the reason or question that it opens."""
-    replica, facts = context.node.replica, list(facts)
+    replica = context.node.replica
+    facts = list(facts)
     numbers = {(replica.author_of(r.claim.at), r.claim.attempt): n for n, r in enumerate(runs, 1)}
     for note in notes_of(replica, task):
         number = numbers.get((note.signer, note.attempt))
@@ -234,7 +238,8 @@ def _merged(facts: list[_Fact]) -> list[LogEntry]:
     for index, fact in enumerate(facts):
         key = index if fact.kind in {"question", "answer"} else (fact.kind, fact.text)
         earlier = entries.pop(key, None)
-        is_agent, text = fact.is_agent and (not earlier or earlier["is_agent"]), fact.text.strip()
+        is_agent = fact.is_agent and (not earlier or earlier["is_agent"])
+        text = fact.text.strip()
         entries[key] = {
             "kind": fact.kind,
             "runs": sorted({*(earlier["runs"] if earlier else ()), *filter(None, [fact.run])}),

@@ -89,7 +89,8 @@ async def _write(
 ) -> None:
     batch: list[Write] = []
     for item in levelled:
-        write, level = item.write, item.level
+        write = item.write
+        level = item.level
         if item.effective == "consensus" and isinstance(write, SetRegister) and level is not None:
             batch += await _decide(context, expect, write, level)
         else:
@@ -164,7 +165,9 @@ async def _decide(
 async def _request_decision(
     context: Context, expect: Expected, write: SetRegister, level: Level
 ) -> Stands:
-    store, group, value = context.node.replica.store, level.voters, encode(write.value)
+    store = context.node.replica.store
+    group = level.voters
+    value = encode(write.value)
     if group is None:
         raise Precondition(
             f"each change to the field {write.name} needs a vote, but it has no voters",
@@ -197,7 +200,8 @@ async def _request_decision(
 
 def _check_conditions(context: Context, expect: Expected, write: SetRegister) -> None:
     """Raise an error unless each `--if` condition names the written field and its value now."""
-    replica, parsing = context.node.replica, parse_context(context)
+    replica = context.node.replica
+    parsing = parse_context(context)
     current = to_json(read_fields(replica, write.node).register(write.ns, write.name))
     kind = parsing.registry.get(kind_of(replica.store, write.node))
     for name, expected in expect:

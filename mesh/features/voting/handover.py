@@ -35,7 +35,8 @@ async def hand_over(context: Context, subtree: WorknodeId) -> int:
     majority of those voters is reachable.
     """
     unreachable: set[tuple[NodeKey, ...]] = set()
-    slices, remaining = TimeSlices(context.node), 0
+    slices = TimeSlices(context.node)
+    remaining = 0
     for task in await open_exclusive_tasks(context.node, subtree):
         await slices.next()
         remaining += not await _hand_over_task(context, task, unreachable)
@@ -46,7 +47,8 @@ async def _hand_over_task(
     context: Context, task: WorknodeId, unreachable: set[tuple[NodeKey, ...]]
 ) -> bool:
     store = context.node.replica.store
-    record, (_, keys) = store.worknodes.get(task), nearest_voters(store, task)
+    record = store.worknodes.get(task)
+    (_, keys) = nearest_voters(store, task)
     assert record is not None, "it is open"
     seat = record.seats[-1]
     if not keys or seat.keys == keys:

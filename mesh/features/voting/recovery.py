@@ -100,8 +100,10 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
     Raise `Precondition` if this node is stopped, or if lost nodes cannot be what blocks the task:
     it is not exclusive, it has ended, or its claimant is reachable.
     """
-    node, replica = context.node, context.node.replica
-    record, short = replica.store.worknodes.get(task), short_id(replica, task)
+    node = context.node
+    replica = context.node.replica
+    record = replica.store.worknodes.get(task)
+    short = short_id(replica, task)
     if not context.is_running:
         raise Precondition(
             "the node is not running, so it cannot determine which other nodes are unreachable",
@@ -161,11 +163,13 @@ async def _replace(
     If no majority of the subtree's voters is available, the unavailable ones are dropped. Return
     the copy's id and the dropped nodes.
     """
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     store = replica.store
     parent = store.parent(task) or store.root
     subtree, keys = nearest_voters(store, parent)
-    able, remaining = able_to_vote(node), keys
+    able = able_to_vote(node)
+    remaining = keys
     writes = [audit_write]
     if not has_majority(keys, able):
         remaining = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
@@ -224,7 +228,8 @@ def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -
     The original is being cancelled because lost nodes keep anyone from claiming it. Tasks that
     depend on it are made to depend on the replacement too.
     """
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     for child in replica.store.siblings(task):
         if kind_of(replica.store, child) in CLAIMABLE | {"plan"}:
             yield Move(child, successor)

@@ -78,7 +78,8 @@ async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[Worknode
 
     Cost: O(open tasks), yielding to other work in between.
     """
-    slices, tasks = TimeSlices(node), []
+    slices = TimeSlices(node)
+    tasks = []
     await refresh_backlog(node, slices)
     for task in node.tasks.open():
         await slices.next()
@@ -113,21 +114,27 @@ async def stuck_tasks(context: Context, subtree: WorknodeId) -> list[StuckTask]:
 
     Either the claimant, whose claim does not expire, or a majority of the voters is unavailable.
     """
-    node, label = context.node, context.labels()
+    node = context.node
+    label = context.labels()
     tasks = await open_exclusive_tasks(node, subtree)
-    present, able, slices = reachable(node), able_to_vote(node), TimeSlices(node)
+    present = reachable(node)
+    able = able_to_vote(node)
+    slices = TimeSlices(node)
     stuck: list[StuckTask] = []
     for task in tasks:
         await slices.next()
         record = node.replica.store.worknodes.get(task)
         if record is None:
             continue
-        keys, holder = record.seats[-1].keys, holder_of(node, task)
+        keys = record.seats[-1].keys
+        holder = holder_of(node, task)
         cause: Cause
         if holder is not None and holder not in present:
-            cause, absent = "holder_away", [holder]
+            cause = "holder_away"
+            absent = [holder]
         elif holder is None and not has_majority(keys, able):
-            cause, absent = "no_majority", [key for key in keys if key not in able]
+            cause = "no_majority"
+            absent = [key for key in keys if key not in able]
         else:
             continue
         names = [label(key) or key.hex()[:8] for key in absent]

@@ -99,7 +99,8 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     """Add voters to a subtree, and hand its open exclusive tasks over where possible."""
     replica = context.node.replica
     subtree = context.subtree(args["under"])
-    keys, unable = set(voters_at(replica.store, subtree)), abstaining(context.node)
+    keys = set(voters_at(replica.store, subtree))
+    unable = abstaining(context.node)
     new = {_member(context, reference): reference for reference in (args["who"], *args["others"])}
     for key, reference in new.items():
         if key in unable and key not in keys:
@@ -185,10 +186,13 @@ async def voters(context: Context, args: VotersListArgs) -> VotersView:
 
 
 async def _voters_view(context: Context, subtree: WorknodeId) -> VotersView:
-    node, stuck = context.node, await stuck_tasks(context, subtree)
+    node = context.node
+    stuck = await stuck_tasks(context, subtree)
     owner, keys = nearest_voters(node.replica.store, subtree)
-    label, group = context.labels(), node.voting(keys)
-    present, unable = reachable(node), abstaining(node)
+    label = context.labels()
+    group = node.voting(keys)
+    present = reachable(node)
+    unable = abstaining(node)
     return {
         "under": id_text(owner),
         "voters": [
@@ -331,7 +335,8 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     record = replica.store.worknodes.get(claim.node)
     if record is None or not record.is_exclusive:
         return [claim]
-    caller, task_state = Caller.of(context), replica.store.task_state(claim.node)
+    caller = Caller.of(context)
+    task_state = replica.store.task_state(claim.node)
     if task_state.holder is not None and caller.has_made(replica, task_state.holder):
         return [claim]
     holder = task_state.holder

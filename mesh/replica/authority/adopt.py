@@ -28,7 +28,8 @@ def adoptable_entries(
     entry_store: EntryStore, author: NodeKey, node: WorknodeId | None
 ) -> list[int]:
     """Return the numbers of *author*'s adoptable entries, ascending; only on *node* if given."""
-    table, lane = entry_store.table, entry_store.ledger.lane(author, LANE_DATA)
+    table = entry_store.table
+    lane = entry_store.ledger.lane(author, LANE_DATA)
     covered = entry_store.ledger.covered(author, LANE_DATA)
     if lane is None or covered is None:
         return []
@@ -68,7 +69,8 @@ def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
 
 def ranges_of(entry_store: EntryStore, entries: Iterable[int]) -> list[Adoption]:
     """Return the fewest ranges that cover the data entries with these numbers, in order."""
-    table, ranges = entry_store.table, list[Adoption]()
+    table = entry_store.table
+    ranges = list[Adoption]()
     for author, seq, n in sorted((table.authors[n], table.seqs[n], n) for n in entries):
         is_next = ranges and (ranges[-1].author, ranges[-1].last_seq) == (author, seq - 1)
         first = ranges.pop().first_seq if is_next else seq

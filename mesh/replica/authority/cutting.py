@@ -88,9 +88,11 @@ def prepare_cut(
         Denied: It needs adoptions, for which *by* lacks permissions.
         FormError: The reason is too long.
     """
-    rows, rescues = plan.rows, []
+    rows = plan.rows
+    rescues = []
     if len(rows) > PIN_ROWS_MAX:
-        ledger, named = entry_store.ledger, _named_keys(entry_store, plan)
+        ledger = entry_store.ledger
+        named = _named_keys(entry_store, plan)
         rows = tuple(row for row in rows if row.author in named)
         for (perms, scopes), entries in sorted(_left_out(entry_store, plan, named).items()):
             request = IssueGrant(0, revoker, MEMBER, scopes, perms, by.max_depth, by.exp_ms)
@@ -123,7 +125,8 @@ def _keys_on_chain(grant: Authority | None, plan: RevocationPlan) -> set[NodeKey
 
 def _named_keys(entry_store: EntryStore, plan: RevocationPlan) -> set[NodeKey]:
     """Choose the cut's keys: first those with entries that nobody can adopt, then the busiest."""
-    ledger, named = entry_store.ledger, set[NodeKey]()
+    ledger = entry_store.ledger
+    named = set[NodeKey]()
 
     def importance(grant: Authority) -> tuple[bool, bool, int]:
         lane = ledger.lane(grant.audience, LANE_DATA)
@@ -141,7 +144,8 @@ def _left_out(
     entry_store: EntryStore, plan: RevocationPlan, named: set[NodeKey]
 ) -> dict[_Rights, list[int]]:
     """Return the data entries that the plan keeps, but a cut with the keys *named* would void."""
-    table, lost = entry_store.table, set(plan.lost)
+    table = entry_store.table
+    lost = set(plan.lost)
     found: dict[_Rights, list[int]] = defaultdict(list)
     for grant in _conferred(entry_store, plan):
         for n in () if _keys_on_chain(grant, plan) <= named else table.citing(grant.leaf):

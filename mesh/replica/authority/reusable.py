@@ -69,10 +69,12 @@ class Reusable:
         grant = act.grant
         if grant is None or grant.akind != JOIN or grant.caveat(CAVEAT_GRANTS) != 0:
             return None
-        mask, before_ms = grant.caveat(CAVEAT_CHILD_PERMS), grant.caveat(CAVEAT_ISSUE_BEFORE)
+        mask = grant.caveat(CAVEAT_CHILD_PERMS)
+        before_ms = grant.caveat(CAVEAT_ISSUE_BEFORE)
         if type(mask) is not int or type(before_ms) is not int:
             return None
-        scopes, perms = tuple(scope.id for scope in grant.scopes), grant.perms & mask & ~WITHHELD
+        scopes = tuple(scope.id for scope in grant.scopes)
+        perms = grant.perms & mask & ~WITHHELD
         before_ms = max(0, min(before_ms, grant.exp_ms))
         return cls(act, Terms(scopes, perms, grant.label, before_ms, grant.exp_ms))
 
@@ -108,11 +110,14 @@ class Reusable:
 
     def exchanged(self, now_ms: int, valid_ms: int) -> Terms:
         """Return the terms of the ordinary ticket for a machine that joins now."""
-        terms, role = self.terms, self.role.encode()[:_ROLE_BYTES].decode(errors="ignore")
-        label, exp_ms = f"{role} via {self.act.id[:_ID_BYTES].hex()}", terms.exp_ms
+        terms = self.terms
+        role = self.role.encode()[:_ROLE_BYTES].decode(errors="ignore")
+        label = f"{role} via {self.act.id[:_ID_BYTES].hex()}"
+        exp_ms = terms.exp_ms
         if self.is_ephemeral:
             lifetime_ms = max(GRANT_MS_MIN, terms.before_ms - milliseconds(self.act.header.hlc))
-            label, exp_ms = label + EPHEMERAL, min(exp_ms, now_ms + lifetime_ms)
+            label = label + EPHEMERAL
+            exp_ms = min(exp_ms, now_ms + lifetime_ms)
         return Terms(terms.scopes, terms.perms, label, now_ms + valid_ms, exp_ms)
 
     def may_be_admitted_under(self, authority: Authority, store: Store) -> bool:

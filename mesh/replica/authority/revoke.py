@@ -130,10 +130,12 @@ def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | No
 
     That is its last required entry; with *before*, the last older than that timestamp.
     """
-    covered, log = entry_store.ledger.covered(author, lane), entry_store.ledger.lane(author, lane)
+    covered = entry_store.ledger.covered(author, lane)
+    log = entry_store.ledger.lane(author, lane)
     if covered is None or log is None:
         return None
-    path, table = entry_store.ledger.pinned(author, lane), entry_store.table
+    path = entry_store.ledger.pinned(author, lane)
+    table = entry_store.table
 
     def at(seq: int) -> bytes:
         return (path.beyond_trunk(seq) if path is not None else None) or log.at(seq)

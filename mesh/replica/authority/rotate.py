@@ -114,7 +114,8 @@ def sign_takeover(
     The first takeover of a mesh retires its founder's key. A later one instead revokes the nodes
     that took over before. Both then grant this node all permissions.
     """
-    entry_store, author = replica.entry_store, signer.public
+    entry_store = replica.entry_store
+    author = signer.public
     grant = Grant(
         audience=replica.author,
         akind=MEMBER,

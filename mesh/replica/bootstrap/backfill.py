@@ -74,7 +74,8 @@ class Backfill:
     ) -> Backfill:
         """Create the log downloader, resuming from the position saved in storage, if any."""
         marker = reader.meta(META_BACKFILL) or b""
-        sender, after = NodeKey(marker[:PUBLIC_BYTES]), int.from_bytes(marker[PUBLIC_BYTES:], "big")
+        sender = NodeKey(marker[:PUBLIC_BYTES])
+        after = int.from_bytes(marker[PUBLIC_BYTES:], "big")
         return cls(replica, encode, reach, sender, after, deadline=0 if sender else None)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
@@ -86,14 +87,18 @@ class Backfill:
         if peer.key != self.sender_key:
             self.others.add(link)
             return []
-        self.link, self._asked, self._partial_chunk, self._gone_ms = link, None, b"", None
+        self.link = link
+        self._asked = None
+        self._partial_chunk = b""
+        self._gone_ms = None
         self.deadline = now.mono_ms + START_DELAY_MS
         return []
 
     def closed(self, link: int) -> None:
         self.others.discard(link)
         if link == self.link:
-            self.link, self._asked = None, None
+            self.link = None
+            self._asked = None
             self.deadline = 0
 
     def tick(self, now: Now) -> list[Effect]:
@@ -181,12 +186,15 @@ class Backfill:
             self.deadline = now.mono_ms + RECONNECT_MS
             return []
         # The whole log is on disk: each part was committed before the next was requested.
-        self.sender_key, self.deadline = NodeKey(b""), None
+        self.sender_key = NodeKey(b"")
+        self.deadline = None
         self.replica.entry_store.is_behind = False
         return [Persist((PutMeta(META_BACKFILL, b""),)), Log("info", "loan.whole", ())]
 
     def stop(self) -> None:
-        self.sender_key, self.deadline, self._asked = NodeKey(b""), None, None
+        self.sender_key = NodeKey(b"")
+        self.deadline = None
+        self._asked = None
 
     def _give_up(self, why: str) -> list[Effect]:
         # The bootstrap verifier sees this mark and rebuilds the engine without the data.

@@ -181,7 +181,8 @@ class BootstrapSender:
     def _accept(
         self, link: int, request: BootstrapRequest | RangeRequest, now: Now
     ) -> list[Effect]:
-        replica, effects = self.replica, list[Effect]()
+        replica = self.replica
+        effects = list[Effect]()
         if self._can_serve(link, request) and not _is_backfill(request):
             effects += replica.snapshot(least=max(1, replica.table.last // TAIL_DIVISOR))
         # The new snapshot may be the first that this member cannot read.
@@ -254,7 +255,8 @@ class BootstrapSender:
         return Send(link, self.encode(BootstrapData(data, done)))
 
     def _can_serve(self, link: int, message: BootstrapRequest | RangeRequest) -> bool:
-        replica, entry_store = self.replica, self.replica.entry_store
+        replica = self.replica
+        entry_store = self.replica.entry_store
         # A node with unverified bootstrap data of its own must not pass it on.
         if replica.table.last < BOOTSTRAP_ENTRIES_MIN or entry_store.unverified_n:
             return False
@@ -290,6 +292,7 @@ def parts_of(pieces: Iterator[bytes]) -> Iterator[bytes]:
             size += len(found[-1])
             if size >= PART_BYTES:
                 yield b"".join(found)
-                found, size = [], 0
+                found = []
+                size = 0
     if found:
         yield b"".join(found)

@@ -60,7 +60,8 @@ class Blanking:
         return is_named or bool(choice.secrets) or not data.ops
 
     def _operation(self, n: int, data: Data, index: int) -> Value:
-        fields, op = data.ops[index], parse_op(data, index)
+        fields = data.ops[index]
+        op = parse_op(data, index)
         if op is None or not isinstance(fields, tuple):
             return fields
         if op.node in self.choice.items or self._is_overwritten(n, index, op):
@@ -73,7 +74,8 @@ class Blanking:
         return clean
 
     def _is_overwritten(self, n: int, index: int, op: Op) -> bool:
-        write, table = op.payload, self.entry_store.table
+        write = op.payload
+        table = self.entry_store.table
         if op.node not in self.choice.thinned or not isinstance(write, Register):
             return False
         cell = self.entry_store.store.cell(op.node, (write.ns, write.name, REGISTER))

@@ -29,7 +29,9 @@ class Floors:
     @classmethod
     def of(cls, entry_store: EntryStore) -> Floors:
         """Return each lane's last required entry before any fork and any parked entry."""
-        ledger, table, tips = entry_store.ledger, entry_store.table, {}
+        ledger = entry_store.ledger
+        table = entry_store.table
+        tips = {}
         parked: dict[LaneKey, int] = {}
         for n in sorted(table.parked, reverse=True):
             parked[table.authors[n], LANE_DATA] = table.seqs[n]
@@ -81,7 +83,8 @@ def prunable(
     An item that stays keeps every parent that it has had, since its writes were authorized through
     them. A task that stays keeps its subtree. *ties* gives what else an item keeps.
     """
-    store, gone = entry_store.store, set(candidates)
+    store = entry_store.store
+    gone = set(candidates)
     gone.discard(store.root)
     for key in entry_store.ledger.lanes():
         lane = entry_store.ledger.lane(*key)
@@ -117,7 +120,8 @@ def keep(
 
 
 def _needed_by(store: Store, node: WorknodeId) -> list[WorknodeId]:
-    origin, record = store.origins.get(node), store.worknodes.get(node)
+    origin = store.origins.get(node)
+    record = store.worknodes.get(node)
     parents = [] if origin is None else [origin.parent]
     parents += [move.parent for move in record.moves.values()] if record else []
     below = list(store.tree.family(node)) if is_task(store, node) else []

@@ -45,7 +45,8 @@ def compose(entry_store: EntryStore, choice: Choice) -> Generator[None, None, Co
     seen = yield from walk.sightings.follow()
     candidates = walk.authority + walk.data
     kept = [it for author, it in candidates if author not in departed and it not in dropped]
-    tips, earlier = choice.floors.tips, entry_store.ledger.pruning
+    tips = choice.floors.tips
+    earlier = entry_store.ledger.pruning
     manifest = Manifest(
         horizon_ms=max(choice.horizon_ms, earlier.manifest.horizon_ms if earlier else 0),
         floors={key: tip for key, tip in tips.items() if key[0] not in departed},
@@ -81,7 +82,8 @@ class _Walk:
     bytes_gone: int = 0
 
     def visit(self, n: int, entry: Entry) -> None:
-        header, body = entry.header, entry.body
+        header = entry.header
+        body = entry.body
         floor = self.choice.floors.seq((header.author, header.lane))
         if header.seq > floor:
             return

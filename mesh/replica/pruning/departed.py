@@ -24,7 +24,8 @@ def departures(
     Such a key belongs to an ephemeral machine or its ticket, and expired before the horizon. It is
     none of the *writers*, whose data entries stay, and it signed nothing that concerns other keys.
     """
-    keys, authors = set(), {author for author, _ in choice.floors.tips}
+    keys = set()
+    authors = {author for author, _ in choice.floors.tips}
     for key in sorted(authors - writers):
         if has_expired(ledger, choice, key):
             keys.add(key)
@@ -39,7 +40,8 @@ def departures(
         if not ledger.grants_held(key) and not ledger.links.is_root(key) and key not in authors
     }
     while True:
-        count, dropped = len(keys), set()
+        count = len(keys)
+        dropped = set()
         for act, subjects in acts:
             author = act.header.author
             # A lane that stays keeps its floor, and whatever follows.

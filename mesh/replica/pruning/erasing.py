@@ -40,7 +40,8 @@ class Erasing:
 
     def prepare(self, last: int) -> Iterator[None]:
         """Find the items that may have a secret in the entries up to number *last*."""
-        entry_store, numbers = self.entry_store, set[int]()
+        entry_store = self.entry_store
+        numbers = set[int]()
         for n, entry in ((it.n, it.entry) for it in entry_store.reader.entries()):
             if n > last:
                 break
@@ -61,7 +62,8 @@ class Erasing:
 
     def operation(self, at: Dot, op: Op, fields: tuple[Value, ...]) -> tuple[Value, ...]:
         """Return the *fields* of *op* without the secrets."""
-        values, place = self._items.get(op.node), _VALUE_AT.get(op.code)
+        values = self._items.get(op.node)
+        place = _VALUE_AT.get(op.code)
         if values is None or place is None or self._is_decision_in_force(at, op):
             return fields
         value = fields[place]

@@ -152,7 +152,8 @@ class Prunings:
 
     def is_later(self, order: Order) -> bool:
         """Whether the current keeper signed *order*, and it supersedes this node's."""
-        own, is_keeper = self.own, self.replica.entry_store.ledger.is_keeper
+        own = self.own
+        is_keeper = self.replica.entry_store.ledger.is_keeper
         if order == own or not is_keeper(order.keeper):
             return False
         return own is None or order.generation > own.generation or not is_keeper(own.keeper)
@@ -169,7 +170,8 @@ class Prunings:
 
     def swapped(self) -> list[Effect]:
         """Offer the order that this node has just followed."""
-        self._attempt, self._manifest = None, b""
+        self._attempt = None
+        self._manifest = b""
         return [effect for link in self.peers for effect in self._offer(link)]
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - as declared
@@ -190,12 +192,15 @@ class Prunings:
         return self._give_up() if is_due else []
 
     def _give_up(self) -> list[Effect]:
-        asked, self._asked, self.deadline = self._asked, None, None
+        asked = self._asked
+        self._asked = None
+        self.deadline = None
         return [] if asked is None else [Reply(asked[1], error=_unanswered())]
 
     def fetch(self, item: FetchKept, now: Now) -> list[Effect]:
         """Ask a peer that offers the order. Each failed attempt moves on to the next peer."""
-        effects, digest = self._give_up(), item.wanted.digest
+        effects = self._give_up()
+        digest = item.wanted.digest
         links = sorted(link for link, order in self.offers.items() if order.digest == digest)
         if not links:
             return [*effects, Reply(item.request, error=_unanswered())]
@@ -227,7 +232,8 @@ class Prunings:
                 answer = Send(link, self.encode(Kept(number, self._read(wanted))))
                 return [*self.pin_link(self.peers[link], now), answer]
             case Kept(number, parts) if self._asked == (link, number):
-                self._asked = self.deadline = None
+                self._asked = None
+                self.deadline = None
                 return [Reply(number, parts)]
         return []
 
@@ -237,10 +243,12 @@ class Prunings:
         if pruning is None or pruning.order.digest != wanted.digest:
             return ()
         if not wanted.ids:
-            manifest, end = self._manifest or pruning.manifest.encode(), wanted.offset + PART_BYTES
+            manifest = self._manifest or pruning.manifest.encode()
+            end = wanted.offset + PART_BYTES
             self._manifest = manifest if end < len(manifest) else b""
             return (manifest[wanted.offset : end],)
-        parts, size = [], 0
+        parts = []
+        size = 0
         for n in map(entry_store.table.number.get, wanted.ids):
             if n is None or size >= PART_BYTES:
                 break

@@ -79,7 +79,8 @@ class Expiry:
             return Stays.LASTING
         if self._is_recent(item):
             return Stays.RECENT
-        kind, above = kind_of(store, item), list(ancestors_of(store, item))
+        kind = kind_of(store, item)
+        above = list(ancestors_of(store, item))
         if kind == "agent" and (machine := machine_of(store, item)) is not None:
             return None if self._has_ended(item, machine, above) else Stays.LASTING
         if kind in CLAIMABLE and store.task_state(item).holder is not None:
@@ -115,7 +116,8 @@ class Expiry:
         return Stays.NEEDS_PERSON if row is not None and row.parked is not None else None
 
     def _has_ended(self, agent: WorknodeId, machine: NodeKey, above: list[WorknodeId]) -> bool:
-        store, ledger = self.replica.store, self.replica.entry_store.ledger
+        store = self.replica.store
+        ledger = self.replica.entry_store.ledger
         if has_expired(ledger, self.choice, machine):
             return True
         if agent == profile_id(store.root, machine):
@@ -127,7 +129,8 @@ class Expiry:
         return fields.register(*STATUS) == DISCONNECTED and not is_registered
 
     def _is_over(self, item: WorknodeId, kind: str, above: list[WorknodeId]) -> bool:
-        store, fields = self.replica.store, read_fields(self.replica, item)
+        store = self.replica.store
+        fields = read_fields(self.replica, item)
         file = files.file_record(store, item)
         if file is not None and (file.is_pinned or file.is_deleted):
             return file.is_deleted

@@ -77,7 +77,8 @@ def select(
         subtree: An archived item. Nothing outside it goes, and the horizon stays.
         objection: Says why an expired item stays all the same.
     """
-    store, choice = replica.store, empty_choice(replica)
+    store = replica.store
+    choice = empty_choice(replica)
     if subtree is None:
         choice = evolve(choice, horizon_ms=before_ms)
     late = yield from replica.arrivals.late_items(replica.entry_store, before_ms)
@@ -88,7 +89,8 @@ def select(
         yield
         if subtree is not None and item != subtree and not store.tree.is_ancestor(subtree, item):
             continue
-        reason, kind = expiry.stays(item) or objection(item), kind_of(store, item)
+        reason = expiry.stays(item) or objection(item)
+        kind = kind_of(store, item)
         found.visit(item, kind, reason)
         if reason is not None and kind in CLAIMABLE:
             staying[reason] += 1
@@ -165,7 +167,8 @@ class _Candidates:
     def _note_landing(self, task: WorknodeId) -> None:
         history = history_of(self.replica.store, task)
         if history.completion is not None and history.landing.get("merged"):
-            land, landing = to_json(history.register(LAND)), (history.completion.hlc, task)
+            land = to_json(history.register(LAND))
+            landing = (history.completion.hlc, task)
             repository = land.get("repository") if isinstance(land, dict) else None
             target = f"{repository} {history.landing.get('branch')}"
             self.last_landings[target] = max(landing, self.last_landings.get(target, landing))

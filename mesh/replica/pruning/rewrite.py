@@ -73,7 +73,8 @@ def require_keeper(replica: Replica) -> None:
 def sign(replica: Replica, composed: Composed, now: Now) -> Pruning:
     """Sign the next pruning. Nobody learns of it before this node has swapped it in."""
     require_keeper(replica)
-    manifest, earlier = composed.manifest.encode(), replica.entry_store.ledger.pruning
+    manifest = composed.manifest.encode()
+    earlier = replica.entry_store.ledger.pruning
     if len(manifest) > MANIFEST_BYTES_MAX:
         raise Precondition(
             f"the list of what stays has {len(manifest)} bytes; the limit is {MANIFEST_BYTES_MAX}",
@@ -204,7 +205,8 @@ class Rewrite:
     # -- the manifest's entries -----------------------------------------------------------------
 
     def _store_kept(self) -> Steps[None]:
-        manifest, ledger = self.pruning.manifest, self.new.ledger
+        manifest = self.pruning.manifest
+        ledger = self.new.ledger
         ids = kept_ids(manifest)
         while batch := list(islice(ids, IDS_MAX)):
             for entry in (yield from self._entries(batch)):
@@ -266,7 +268,8 @@ class Rewrite:
 
     def catch_up(self) -> Steps[None]:
         """Copy the entries and fork proofs beyond the floors that the new log still lacks."""
-        table, manifest = self.old.table, self.pruning.manifest
+        table = self.old.table
+        manifest = self.pruning.manifest
         has_grown = self._copied < table.last
         while self._copied < table.last:
             n = self._copied = self._copied + 1

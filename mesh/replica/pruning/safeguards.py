@@ -53,7 +53,8 @@ def twin_pruning() -> PruningRefused:
 
 def check_floors(replica: Replica, pruning: Pruning) -> None:
     """Refuse a pruning that lowers a floor, or that contradicts this node's own lanes."""
-    ledger, manifest = replica.entry_store.ledger, pruning.manifest
+    ledger = replica.entry_store.ledger
+    manifest = pruning.manifest
     for key, (seq, _) in manifest.floors.items():
         if ledger.floor(key) > seq:
             raise twin_pruning()
@@ -108,7 +109,8 @@ def check_open_work(
 
 def reaches_floors(old: EntryStore, pruning: Pruning) -> bool:
     """Whether a log has had every entry that the pruning covers."""
-    earlier, manifest = old.ledger.pruning, pruning.manifest
+    earlier = old.ledger.pruning
+    manifest = pruning.manifest
     # A manifest does not list the lanes that earlier prunings dropped.
     is_next = pruning.order.generation == (earlier.order.generation if earlier else 0) + 1
     if old.is_behind or not is_next:
@@ -140,7 +142,8 @@ def _has_unsettled_move(old: EntryStore, pruning: Pruning, node: WorknodeId) -> 
 
 
 def _unsettled_entries(old: EntryStore, pruning: Pruning, node: WorknodeId) -> Iterator[int]:
-    table, manifest = old.table, pruning.manifest
+    table = old.table
+    manifest = pruning.manifest
     for n in old.touching(node):
         key = table.authors[n], LANE_DATA
         last, _ = manifest.floors.get(key) or manifest.departed.get(key) or (0, b"")

@@ -29,7 +29,9 @@ def set_aside_stubs(
     replica: Replica, new: EntryStore, late: LateWrites, secrets: Sequence[str]
 ) -> list[bytes]:
     """Add the set-aside entries to *late*, and return the stubs that the old state cannot give."""
-    reissue, recovery, old = replica.reissue, replica.recovery, replica.store
+    reissue = replica.reissue
+    recovery = replica.recovery
+    old = replica.store
     if not recovery.set_aside and not reissue.entries:
         return []
     settled = Settled.of(new, recovery.set_aside).pruned | reissue.settled_in(new).pruned
@@ -48,7 +50,8 @@ def set_aside_stubs(
             visited.update(op.node for op in operations if op.code == ops.OP_CREATE)
     restated: list[Op] = []
     for named in sorted(late.named):
-        node, path = named, list[Op]()
+        node = named
+        path = list[Op]()
         while not (node in visited or node in new.store.origins or old.exists(node)):
             visited.add(node)
             creates = [op.payload for op in earlier[node] if isinstance(op.payload, ops.Create)]

@@ -32,7 +32,8 @@ class Sightings:
     _seen: dict[bytes, dict[NodeKey, int]] = field(factory=dict)
 
     def add(self, n: int, entry: Entry, data: Data, *, stays: bool) -> None:
-        header, earlier = entry.header, self.entry_store.ledger.pruning
+        header = entry.header
+        earlier = self.entry_store.ledger.pruning
         is_new = earlier is None or header.seq > earlier.manifest.floor(header.author, header.lane)
         if data.nheads and is_new:
             self._entries.append((header.hlc, n, data.refs[: data.nheads]))
@@ -45,7 +46,8 @@ class Sightings:
         table = self.entry_store.table
         defined = [(table.hlcs[table.number[gate]], seqs) for gate, seqs in self._seen.items()]
         for hlc, n, heads in sorted(self._entries) if self._seen else ():
-            author, seq = table.authors[n], table.seqs[n]
+            author = table.authors[n]
+            seq = table.seqs[n]
             unseen = [it for at, it in defined if at < hlc and it.get(author, seq + 1) > seq]
             numbers = [head for head in map(table.number.get, heads) if head] if unseen else []
             places = [(table.authors[head], table.seqs[head]) for head in numbers]

@@ -44,7 +44,8 @@ class Ties:
     _tied: defaultdict[Hashable, list[WorknodeId]] = field(factory=lambda: defaultdict(list))
 
     def add(self, candidate: WorknodeId, kind: str) -> None:
-        store, fields = self.replica.store, read_fields(self.replica, candidate)
+        store = self.replica.store
+        fields = read_fields(self.replica, candidate)
         owners: list[Hashable] = [*_linked(fields, "blocks", "also_child_of")]
         if kind in CLAIMABLE:
             owners.append(self.batch(candidate, fields))
@@ -62,7 +63,8 @@ class Ties:
 
     def needed_by(self, item: WorknodeId) -> Iterator[WorknodeId]:
         """Yield what *item* needs, possibly leaving out what was yielded before."""
-        store, fields = self.replica.store, read_fields(self.replica, item)
+        store = self.replica.store
+        fields = read_fields(self.replica, item)
         kind = kind_of(store, item)
         yield from self._tied.pop(item, ())
         yield from _linked(fields, "depends_on", "also_child_of")
@@ -86,7 +88,8 @@ class Ties:
     def batch(self, task: WorknodeId, fields: FieldReader) -> Hashable:
         """Return what identifies the task's map or ordered list; None if it is in neither."""
         store = self.replica.store
-        parent, origin = store.parent(task), store.origins[task]
+        parent = store.parent(task)
+        origin = store.origins[task]
         if parent is not None and is_ordered(store, parent):
             return (parent,)
         if (batch := batch_of(self.replica, task)) is not None:

@@ -158,7 +158,8 @@ def rebuild(
         unsent = [e for e in own if not may_be_replicated(e, sent)]
     log = _place_entries(salvaged, unsent)
     if orphans := _orphans(log, author, sent):
-        log, unsent = _place_entries(salvaged, [*unsent, *orphans]), [*unsent, *orphans]
+        log = _place_entries(salvaged, [*unsent, *orphans])
+        unsent = [*unsent, *orphans]
     unsent += [entry for entry in log.left if entry.header.author == author]
     before, unreadable = earlier_set_aside(
         salvaged, {e.id for e in (*log.placed, *unsent)}, is_signed
@@ -184,7 +185,8 @@ def rebuild(
 
 
 def _place_entries(salvaged: SalvagedHome, unsent: Iterable[Entry]) -> PlacedLog:
-    log, aside = PlacedLog(salvaged.empty_ledger()), {entry.id for entry in unsent}
+    log = PlacedLog(salvaged.empty_ledger())
+    aside = {entry.id for entry in unsent}
     log.take(entry for entry in salvaged.entries if entry.id not in aside)
     return log
 

@@ -221,7 +221,8 @@ class Recovery:
                 records.append(PutEntry(n, entry, touched, own=True))
                 fresh.append(entry)
         records += [PutMeta(key, b"") for key in _RECOVERY_META_KEYS]
-        self.mode, self.set_aside = b"", ()
+        self.mode = b""
+        self.set_aside = ()
         fields = (("entries", len(fresh)), ("signed_anew", resigner.resigned_count))
         recovered = Log("info", "node.recovered", fields)
         return [Persist(tuple(records)), *settled.report(), recovered], fresh
@@ -296,11 +297,9 @@ class _Resigner:
         leaf = self._ids.get(old.leaf, old.leaf)
         if old.kind != KIND_DATA or not leaf or self._authorizes(leaf, old.author, hlc):
             return leaf
-        data, session_grants, now = (
-            self.entry_store.data_of(entry),
-            SessionGrants(self.entry_store, old.author),
-            Now(0, 0),
-        )
+        data = self.entry_store.data_of(entry)
+        session_grants = SessionGrants(self.entry_store, old.author)
+        now = Now(0, 0)
         draft = _operations(data)
         fresh = {op.node: _origin(op.payload) for op in draft if isinstance(op.payload, Create)}
         origins = self.entry_store.store.authorization_origins(fresh)

@@ -175,8 +175,13 @@ class Reissue:
         metas += (PutMeta(META_STRANDED_ROWS, b""),) if self.row_filter.ids else ()
         count = sum(run[2] for run in self.runs)
         fields = (("entries", len(self.entries)), ("reissued", count), ("lost", self.lost))
-        self.entries, self.mode, self.runs, self._rewriter = (), b"", [], None
-        self.done, self.due_ms, self._settled = 0, None, None
+        self.entries = ()
+        self.mode = b""
+        self.runs = []
+        self._rewriter = None
+        self.done = 0
+        self.due_ms = None
+        self._settled = None
         return [*effects, Persist(metas), *settled.report(), Log("info", "node.reissued", fields)]
 
     def _record_run(self, at: int, seq: int) -> None:
@@ -306,7 +311,8 @@ class _Rewriter:
             for op in draft
             if isinstance(op.payload, Create)
         }
-        session_grants, session = self.writer.session_grants, data.session
+        session_grants = self.writer.session_grants
+        session = data.session
         origins = self.entry_store.store.authorization_origins(fresh)
         effects: list[Effect] = []
         try:
@@ -353,7 +359,8 @@ class _Rewriter:
     def _entry_at(self, r: int, entry: Entry, data: Data) -> bytes:
         if r > 0:
             return data.refs[r - 1]
-        author, seq = entry.header.author, entry.header.seq + r
+        author = entry.header.author
+        seq = entry.header.seq + r
         if (author, seq) in self._at:
             return self._at[author, seq]
         lane = self.entry_store.ledger.lane(author, LANE_DATA)

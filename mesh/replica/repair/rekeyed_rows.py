@@ -122,7 +122,8 @@ def entries_of(
         if group and (is_full or row.session != group[0].session):
             after += 1
             yield _entry_from_rows(old, mesh_id, group, after)
-            group, size = [], 0
+            group = []
+            size = 0
         group.append(row)
         size += row_bytes
     if group:

@@ -29,7 +29,8 @@ class Settled:
 
     @classmethod
     def of(cls, entry_store: EntryStore, entries: Iterable[Entry]) -> Settled:
-        ledger, settled = entry_store.ledger, cls()
+        ledger = entry_store.ledger
+        settled = cls()
         below = [entry for entry in entries if _is_below_floor(ledger, entry.header)]
         below.sort(key=lambda entry: entry.header.seq)
         proven: set[bytes] = set()
@@ -69,7 +70,8 @@ def has_diverged(entry_store: EntryStore, entry: Entry) -> bool:
 def _is_below_floor(ledger: Ledger, header: Header) -> bool:
     if ledger.pruning is None:
         return False
-    manifest, key = ledger.pruning.manifest, (header.author, header.lane)
+    manifest = ledger.pruning.manifest
+    key = (header.author, header.lane)
     if tip := manifest.floors.get(key) or manifest.departed.get(key):
         return header.seq <= tip[0]
     # An earlier pruning may have dropped the lane of an expired runner.
@@ -90,7 +92,8 @@ def _true_id(entry_store: EntryStore, header: Header) -> bytes:
 
 def _would_have_stayed(entry_store: EntryStore, entry: Entry) -> bool:
     """Whether an entry adds to an item that no pruning has removed since."""
-    data, store = entry_store.data_of(entry), entry_store.store
+    data = entry_store.data_of(entry)
+    store = entry_store.store
     for op in (parse_op(data, index) for index in range(len(data.ops))) if data else ():
         if op is not None and isinstance(op.payload, Append | Increment):
             creation = store.creation(op.node)

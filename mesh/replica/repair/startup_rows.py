@@ -157,7 +157,8 @@ class StartupRows:
     def release(self) -> None:
         """Let the start-up rows be sealed as ordinary entries."""
         if self.is_waiting:
-            self.pending.startup_until = self.old_until = 0
+            self.pending.startup_until = 0
+            self.old_until = 0
             self.pending.early.clear()
             self.unsaved += [PutMeta(META_STARTUP_ROWS, b""), PutMeta(META_EARLY, b"")]
             self.pending.due_ms = 0 if self.pending.rows else None
@@ -215,7 +216,8 @@ class StartupRows:
 
         Return the records to commit.
         """
-        sealed, until = self._sealed or SealedWrites(), self.old_until
+        sealed = self._sealed or SealedWrites()
+        until = self.old_until
         slots = [
             slot
             for slot, row in sorted(self.pending.rows.items())
@@ -224,7 +226,8 @@ class StartupRows:
         ]
         self.pending.drop(slots)
         self.release()
-        self._sealed, self.is_restored = None, False
+        self._sealed = None
+        self.is_restored = False
         records, self.unsaved = self.unsaved, []
         return [DeletePending(tuple(slots)), *records] if slots else records
 

@@ -66,7 +66,8 @@ class Arrivals:
         self, entry_store: EntryStore, before_ms: int
     ) -> Generator[None, None, set[WorknodeId]]:
         """Return the items of the entries that were written before *before_ms*, but came later."""
-        items, table = set[WorknodeId](), entry_store.table
+        items = set[WorknodeId]()
+        table = entry_store.table
         for author, number in list(entry_store.ledger.lanes()):
             rows = self._rows_of(author) if number == LANE_DATA else []
             seqs = [row.seq for row in rows if row.at_ms >= before_ms]

@@ -48,7 +48,8 @@ def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[
 
 def _latest_arrivals(entry_store: EntryStore, author: NodeKey, before: int) -> list[int]:
     """Return each other author's latest valid data entry since that of *author*, newest first."""
-    table, found = entry_store.table, dict[NodeKey, int]()
+    table = entry_store.table
+    found = dict[NodeKey, int]()
     for n in _backwards(entry_store, author, before):
         if table.lanes[n] != LANE_DATA:
             continue
@@ -76,7 +77,8 @@ def _leads_to(entry_store: EntryStore, witness: int, n: int) -> bool:
 
 def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterator[int]:
     """Yield numbers below *before*: all recent ones, then those that may end a lane."""
-    table, far = entry_store.table, max(before - 1 - _NEAR, 0)
+    table = entry_store.table
+    far = max(before - 1 - _NEAR, 0)
     yield from range(before - 1, far, -1)
     last: list[int] = []
     for by, number in entry_store.ledger.lanes() if far else ():
@@ -104,7 +106,9 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     Cost: at worst O(entries with timestamps between the two).
     """
     table = entry_store.table
-    author, seq, hlc = table.authors[earlier], table.seqs[earlier], table.hlcs[earlier]
+    author = table.authors[earlier]
+    seq = table.seqs[earlier]
+    hlc = table.hlcs[earlier]
 
     ledger = entry_store.ledger
     recorded = ledger.pruning.manifest.seen.get(table.ids[earlier]) if ledger.pruning else None
@@ -124,7 +128,8 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     if not table.ids[later]:
         return None
     visited: set[int] = set()
-    todo, is_complete = [later], True
+    todo = [later]
+    is_complete = True
     while todo:
         n = todo.pop()
         if n in visited or table.hlcs[n] <= hlc or (ends_at_floors and is_settled(n)):

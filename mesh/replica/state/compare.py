@@ -54,7 +54,8 @@ def _directory_difference(one: EntryStore, other: EntryStore) -> str:
     if any(entry != other.read(n) for n, entry in one.kept.items()):
         return "the authority entries or the heads of the logs"
     if one.table.past.count:
-        claimed, actual = deepcopy(one.table.past.contents), PageDirectory()
+        claimed = deepcopy(one.table.past.contents)
+        actual = PageDirectory()
         one.table.paged(claimed)
         other.table.paged(actual)
         # Other zlib versions compress differently. Checksums were verified when the pages were
@@ -131,5 +132,6 @@ def same_waiting_ops(one: EntryStore, other: EntryStore) -> bool:
 
 
 def _waiting(entry_store: EntryStore) -> set[tuple[WorknodeId, int, int]]:
-    should_apply, waiting = entry_store.table.should_apply, entry_store.fold.waiting.items()
+    should_apply = entry_store.table.should_apply
+    waiting = entry_store.fold.waiting.items()
     return {(node, n, index) for node, ops in waiting for n, index in ops if should_apply(n)}

@@ -59,9 +59,11 @@ class Dots:
         """
         lane = self.ledger.lane(facts.author, LANE_DATA)
         assert lane is not None and back < facts.seq
-        here, entry_id = facts.seq, facts.id
+        here = facts.seq
+        entry_id = facts.id
         while here > facts.seq - back and entry_id in lane.branches:
-            here, entry_id = here - 1, lane.branches[entry_id][1]
+            here = here - 1
+            entry_id = lane.branches[entry_id][1]
         return lane.at(facts.seq - back) if here > facts.seq - back else entry_id
 
     def step(
@@ -85,17 +87,22 @@ class Dots:
             session: The session that wrote it.
             may_release: Whether its author may release other agents' claims.
         """
-        dots, attempt = op.cites, 0
+        dots = op.cites
+        attempt = 0
         value: Value
         match op.payload:
             case Claim(attempt, lease_ms):
-                dots, value = (), lease_ms
+                dots = ()
+                value = lease_ms
             case Release(kills):
-                dots, value = kills, may_release
+                dots = kills
+                value = may_release
             case Result(attempt, ok, account):
-                dots, value = (), (ok, account)
+                dots = ()
+                value = (ok, account)
             case payload:
                 assert isinstance(payload, Register), "any other step is a status write"
-                session, value = b"", payload.value
+                session = b""
+                value = payload.value
         cites = tuple(name if at is None else at for at, name in self.resolve(dots, facts, refs))
         return Step(facts.hlc - op.age, at, op.code, session, attempt, value, cites)

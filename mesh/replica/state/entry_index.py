@@ -102,7 +102,8 @@ class Column(Generic[Item]):
         pick: Callable[[TablePage, int], Item],
         fresh: MutableSequence[Item],
     ) -> None:
-        self._past, self._pick = past, pick
+        self._past = past
+        self._pick = pick
         #: Row 0, followed by the rows after the paged part.
         self.fresh = fresh
 
@@ -177,7 +178,8 @@ class EntryTable:
 
     def append(self, entry_id: bytes, header: Header) -> int:
         """Add a row for an entry and return its number. An unsigned entry's id is empty."""
-        n, shared = len(self.lanes), self._names.setdefault
+        n = len(self.lanes)
+        shared = self._names.setdefault
         self.ids.fresh.append(entry_id)
         self.authors.fresh.append(NodeKey(shared(header.author, header.author)))
         self.leaves.fresh.append(shared(header.leaf, header.leaf))
@@ -207,7 +209,8 @@ class EntryTable:
 
     def count_since(self, hlc: int) -> int:
         """Count the entries dated *hlc* or later. Cost: O(index pages that span that time)."""
-        count, full = 0, self.past.contents.full
+        count = 0
+        full = self.past.contents.full
         mixed = [range(numbers_of(len(full)).start, self.last + 1)]
         for page, summary in enumerate(full):
             if summary.earliest >= hlc:
@@ -226,7 +229,8 @@ class EntryTable:
         filled: list[tuple[int, bytes]] = []
         while (whole := numbers_of(number := len(contents.full))).start <= self.last:
             rows = range(whole.start, min(whole.stop, self.last + 1))
-            authors, leaves = self.authors.of(rows), self.leaves.of(rows)
+            authors = self.authors.of(rows)
+            leaves = self.leaves.of(rows)
             numbers = (self.lanes[rows.start : rows.stop], self.seqs.of(rows), self.hlcs.of(rows))
             page = TablePage.of(self.ids.of(rows), [*zip(authors, *numbers, leaves, strict=True)])
             if rows != whole:
@@ -244,11 +248,13 @@ class EntryTable:
         Returns:
             For each author of the freed rows, the last seq of its data lane among them.
         """
-        past, pages = self.past, len(self.past.contents.full)
+        past = self.past
+        pages = len(self.past.contents.full)
         count = numbers_of(pages).start - 1
         if count <= past.count or not past.is_stored(pages - 1):
             return {}
-        rows, last_seqs = count - past.count, {}
+        rows = count - past.count
+        last_seqs = {}
         for row, n in enumerate(range(past.count + 1, count + 1), 1):
             if self.lanes[n] == LANE_DATA:
                 last_seqs[self.authors.fresh[row]] = self.seqs.fresh[row]
@@ -258,7 +264,8 @@ class EntryTable:
             del column.fresh[1 : rows + 1]
         self.number.forget_page(len(past.pages) - 1)
         past.grow_to(count)
-        self._by_leaf, self._cited = {}, count
+        self._by_leaf = {}
+        self._cited = count
         return last_seqs
 
     def starting_with(self, digits: str) -> Iterator[int]:

@@ -364,7 +364,8 @@ class EntryStore:
         for n in sorted(suspects):
             # Use the table's header: most verdicts are unchanged, and need no read of the log.
             found = self.ledger.validate(self.table.header(n), self.table.ids[n])
-            verdict, before = found[0], self.table.verdicts[n]
+            verdict = found[0]
+            before = self.table.verdicts[n]
             # Under an adopter's authority, a different set of its operations may be valid.
             was_adopted = n in self.table.adopted
             self.table.set_verdict(n, *found)

@@ -98,7 +98,9 @@ class EventDrafts:
                 names[name] = None
 
     def drafts(self) -> list[Draft]:
-        hlc, author, session = self._facts.hlc, self._facts.author, self._session
+        hlc = self._facts.hlc
+        author = self._facts.author
+        session = self._session
         made = [Draft(hlc, kind, node, author, session, data) for kind, node, data in self._others]
         # Most entries write the same fields of each item, so share one tuple of names.
         shared: dict[tuple[str, ...], tuple[str, ...]] = {}

@@ -64,9 +64,11 @@ def _evict_finished(entry_store: EntryStore) -> Iterator[None]:
 
 
 def _evict(entry_store: EntryStore, candidates: Sequence[WorknodeId]) -> None:
-    store, latest_hlc = entry_store.store, 0
+    store = entry_store.store
+    latest_hlc = 0
     entry_store.hash.update(store, only=candidates)
-    items, links = [], []
+    items = []
+    links = []
     for node in candidates:
         record = store.worknodes.get(node)
         # It may have been reopened or evicted since it was selected.

@@ -310,7 +310,8 @@ class Fold:
 
     def _is_authorized(self, context: Context, index: int, op: Op) -> bool:
         """Whether the grant permits this operation. If that is still unknown, queue it."""
-        facts, authority = context.facts, context.authority
+        facts = context.facts
+        authority = context.authority
         # Without caveats, a field's authorization depends only on its item and namespace.
         plain = op.code in LOOSE and not authority.caveats
         if plain and (op.node, op.payload.ns) in context.allowed:  # type: ignore[union-attr]
@@ -353,7 +354,8 @@ class Fold:
     def _join(self, op: Op, hlc: int, at: Dot, context: Context) -> None:
         # The common case, checked first because a class pattern costs more than the join.
         if isinstance(op.payload, Register):
-            ns, name = op.payload.ns, op.payload.name
+            ns = op.payload.ns
+            name = op.payload.name
             self.store.put(op.node, (ns, name, REGISTER), hlc, at, op.payload.value)
             if (ns, name) != STATUS or is_status_echo(op):
                 return
@@ -369,7 +371,9 @@ class Fold:
         )
 
     def _join_cell(self, op: Op, hlc: int, at: Dot, context: Context) -> None:
-        store, node, payload = self.store, op.node, op.payload
+        store = self.store
+        node = op.node
+        payload = op.payload
 
         def resolve(kills: Iterable[WireDot]) -> list[tuple[Dot | None, bytes]]:
             return self.dots.resolve(kills, context.facts, context.refs)
@@ -444,11 +448,13 @@ class Fold:
         again = set(nodes)
         self._dequeue_reauthorized()
         self.store.clear_all(sorted(again))
-        was_quiet, refused = self.is_quiet, dict(self.refused)
+        was_quiet = self.is_quiet
+        refused = dict(self.refused)
         for n in sorted({n for node in again for n in self.touching(node)}):
             if self.table.should_apply(n):
                 self.is_quiet = was_quiet or n not in self.unreported
                 data = self.data_at(n)
                 if data is not None:
                     self.fold(self._facts(n), data, only=again)
-        self.is_quiet, self.refused = was_quiet, refused
+        self.is_quiet = was_quiet
+        self.refused = refused

@@ -66,7 +66,8 @@ class TablePage:
         Raises:
             CodecError, TypeError, ValueError: The data is not a valid page.
         """
-        ids, rest = data[: count * ID_BYTES], data[count * ID_BYTES :]
+        ids = data[: count * ID_BYTES]
+        rest = data[count * ID_BYTES :]
         fields: Any = unpack(rest, size_max=len(rest), depth_max=2, length_max=2 * count)
         names, packed = fields
         plain = inflate(packed, count * _ROW_BYTES + 1)
@@ -128,7 +129,8 @@ def _little_endian(column: array[int]) -> array[int]:
 
 
 def _planes(column: array[int]) -> bytes:
-    data, width = _little_endian(column).tobytes(), column.itemsize
+    data = _little_endian(column).tobytes()
+    width = column.itemsize
     return b"".join(data[plane::width] for plane in range(width))
 
 

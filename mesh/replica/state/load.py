@@ -73,7 +73,8 @@ def empty_entry_store(
     reader: LogReader, mesh_id: bytes, author: NodeKey, verifier: Verifier
 ) -> EntryStore:
     """Return a store without entries, ready for those of the log in *reader*."""
-    table, pruning = EntryTable(), stored_pruning(reader)
+    table = EntryTable()
+    pruning = stored_pruning(reader)
     store = Store(root_worknode(mesh_id), table.order, table.dot_id)
     if pruning is not None:
         store.manifest, store.pruned_keys = pruning.manifest, pruning.manifest.keys
@@ -96,7 +97,8 @@ def stored_pruning(reader: LogReader) -> Pruning | None:
 def _load(
     entry_store: EntryStore, saved: tuple[int, bytes] | None, *, wall_ms: int, rules: int
 ) -> EntryStore:
-    table, folded = entry_store.table, saved[0] if saved is not None else 0
+    table = entry_store.table
+    folded = saved[0] if saved is not None else 0
     entry_store.parked_from = int.from_bytes(entry_store.reader.meta(META_PARKED) or b"", "big")
     entry_store.unverified_n = int.from_bytes(
         entry_store.reader.meta(META_UNVERIFIED) or b"", "big"
@@ -233,7 +235,8 @@ def _observe(entry_store: EntryStore, wall_ms: int, *, until: int) -> None:
     """Advance the HLC past the entries up to number *until*, parking those too far ahead."""
     # Timestamps increase along a chain, and no lane has forked.
     lanes = (entry_store.ledger.lane(*key) for key in entry_store.ledger.lanes())
-    table, last = entry_store.table, max(lane.stamp for lane in lanes if lane is not None)
+    table = entry_store.table
+    last = max(lane.stamp for lane in lanes if lane is not None)
     if milliseconds(last) <= wall_ms + SKEW_MS_MAX:
         entry_store.clock.observe(last)
         return

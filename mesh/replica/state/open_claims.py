@@ -82,7 +82,8 @@ class OwnClaims:
 
     def take_lost(self) -> list[tuple[WorknodeId, Step]]:
         """Return (task id, claim), once, for each of this node's lost claims."""
-        nodes, self.lost = sorted(self.lost), set()
+        nodes = sorted(self.lost)
+        self.lost = set()
         return [
             (node, claim)
             for node in nodes

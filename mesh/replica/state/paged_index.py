@@ -49,7 +49,8 @@ class PageDirectory:
 
     def add(self, page: TablePage) -> bytes:
         """Add the page after the full ones, or update it as it grows, and return its encoding."""
-        number, data = len(self.full), page.encode()
+        number = len(self.full)
+        data = page.encode()
         for author, rows in page.written().items():
             seqs, pages = self.starts.setdefault(author, ([], []))
             if pages[-1:] != [number]:
@@ -107,7 +108,8 @@ class PagedEntries:
 
     def grow_to(self, count: int) -> None:
         """Cover the entries up to *count*, which must end a stored page."""
-        self.count, self.partial = count, None
+        self.count = count
+        self.partial = None
 
     def decode(self, number: int, data: bytes) -> TablePage:
         """Decode a page, and check each entry's lane number against memory."""

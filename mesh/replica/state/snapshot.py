@@ -232,7 +232,8 @@ def settle(entry_store: EntryStore, basis: Basis) -> None:
 
 def _possibly_changed(entry_store: EntryStore, basis: Basis) -> list[int]:
     """Return the numbers of the entries whose status (`Basis`) may have changed."""
-    table, count = entry_store.table, len(basis.verdicts)
+    table = entry_store.table
+    count = len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}
     pairs = ((basis.verdicts, table.verdicts[:count]), (basis.required, table.required[:count]))
     for was, now in pairs:

@@ -39,7 +39,8 @@ def dump(entry_store: EntryStore) -> tuple[Value, Pages]:
     The table is None if a lane is not a plain chain, as after a fork. The pages are considered
     saved from now on. Cost: O(authority entries + lanes + entries since the last call).
     """
-    table, ledger = entry_store.table, entry_store.ledger
+    table = entry_store.table
+    ledger = entry_store.ledger
     lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
     if not all(lane.is_plain for lane in lanes):
         return None, ()
@@ -69,7 +70,8 @@ def restore(
         LookupError, TypeError, ValueError, AssertionError, FormError: The data is malformed.
     """
     *listed, rest, kept = found
-    table, contents = entry_store.table, _contents(*listed)
+    table = entry_store.table
+    contents = _contents(*listed)
     past = PagedEntries(len(verdicts) - 1, contents, entry_store.reader.table_page, table.lanes)
     last = numbers_of(len(contents.full))
     if past.count + 1 not in last:
@@ -110,7 +112,9 @@ def _contents(full: Any, starts: Any, cited: Any) -> PageDirectory:
 
 
 def _restore_ledger(entry_store: EntryStore) -> None:
-    table, ledger, tips = entry_store.table, entry_store.ledger, []
+    table = entry_store.table
+    ledger = entry_store.ledger
+    tips = []
     count = 0 if ledger.pruning is None else ledger.pruning.manifest.count
     for entry in entry_store.kept.values():
         beyond_floor = entry.header.seq - ledger.floor((entry.header.author, entry.header.lane))

@@ -168,7 +168,8 @@ class Planner:
             raise UsageError(f"schema version {write.schema} is not in 0 … 2**63 - 1")
         if write.shared_key is not None:
             _check_size("key", write.shared_key, KEY_BYTES_MAX)
-        depth, node = 1, write.parent
+        depth = 1
+        node = write.parent
         while node != self.store.root:
             depth += 1
             origin = self.origin_of(node)
@@ -186,7 +187,8 @@ class Planner:
         self.fresh[node] = origin
 
     def _check_move(self, write: Move) -> None:
-        node, parent = write.node, write.parent
+        node = write.node
+        parent = write.parent
         self._exists(node)
         _check_size("position", write.position, POSITION_BYTES_MAX)
         if node == self.store.root:

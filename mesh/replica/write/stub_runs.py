@@ -54,7 +54,8 @@ def _is_pruned(before: EntryStore, after: EntryStore, at: Dot) -> bool:
         return False
     # A write that was late for an earlier pruning stays below the floors until it has its stub.
     n = after.table.number.get(before.table.ids[dot_entry(at)])
-    data, index = None if n is None else after.data_at(n), dot_index(at)
+    data = None if n is None else after.data_at(n)
+    index = dot_index(at)
     return data is None or index >= len(data.ops) or is_padding(data.ops[index])
 
 

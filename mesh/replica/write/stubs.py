@@ -70,8 +70,11 @@ class LateWrites:
 
     def stubs(self, before: EntryStore, after: EntryStore, secrets: Sequence[str]) -> list[bytes]:
         """Return the operations that restate what *after* lacks of these items, as bodies."""
-        old, new, origins = before.store, after.store, dict[WorknodeId, Origin]()
-        todo, needed = sorted(self.named), []
+        old = before.store
+        new = after.store
+        origins = dict[WorknodeId, Origin]()
+        todo = sorted(self.named)
+        needed = []
         for node in todo:
             # This node's writes must not depend on another member's stub, which may be revoked.
             is_there = new.exists(node) and not _has_written_on_stub(after, node)
@@ -96,7 +99,9 @@ class LateWrites:
 
 def held_claims(before: EntryStore, after: EntryStore, tasks: Iterable[WorknodeId]) -> list[bytes]:
     """Return the bodies that restate this node's pruned claims on *tasks*, so its runs go on."""
-    new, author, bodies = after.store, after.author, []
+    new = after.store
+    author = after.author
+    bodies = []
     for task in sorted(tasks):
         if new.exists(task) and not is_stub(new, task):
             continue
@@ -119,7 +124,8 @@ def _items_in(value: Value) -> Iterable[WorknodeId]:
 
 def _creates(entry_store: EntryStore, node: WorknodeId) -> dict[bytes, Origin]:
     """Return an item's origin by the id of each stored entry that states it, valid or not."""
-    store, ids = entry_store.store, entry_store.table.ids
+    store = entry_store.store
+    ids = entry_store.table.ids
     if entry_store.is_behind:
         dots = store.worknodes[node].creates if store.exists(node) else ()
         return {ids[dot_entry(at)]: store.origins[node] for at in dots}
@@ -157,14 +163,17 @@ def _empty_stub(node: WorknodeId, origin: Origin) -> Op:
 def _depth(origins: Mapping[WorknodeId, Origin], node: WorknodeId) -> int:
     depth = 0
     while (origin := origins.get(node)) is not None:
-        depth, node = depth + 1, origin.parent
+        depth = depth + 1
+        node = origin.parent
     return depth
 
 
 def _restated(
     old: Store, node: WorknodeId, secrets: Sequence[str], *, is_reopened: bool
 ) -> Iterator[Op]:
-    origin, creation, parent = old.origins[node], old.creation(node), old.parent(node)
+    origin = old.origins[node]
+    creation = old.creation(node)
+    parent = old.parent(node)
     assert creation is not None
     made = creation[1]
     kind = STUB if made.kind in CLAIMABLE else made.kind
@@ -223,7 +232,8 @@ def write_stubs(writer: Writer, bodies: Sequence[bytes], now: Now) -> list[Effec
         writer.may_write(LANE_DATA)
     except Precondition:
         return None
-    grants, effects = writer.session_grants, list[Effect]()
+    grants = writer.session_grants
+    effects = list[Effect]()
     if not (candidates := grants.candidates(b"", now)):
         return None
     for body in bodies:

@@ -130,7 +130,8 @@ class TaskOpPlanner:
 
     def operation(self, write: TaskWrite, cite: Citer) -> Op | None:
         """Convert a validated task claim, release or result to an operation; None for a no-op."""
-        task_state, node = self.store.task_state(write.node), write.node
+        task_state = self.store.task_state(write.node)
+        node = write.node
         holder = task_state.holder
         match write:
             case ClaimTask(lease_ms=lease_ms):
@@ -170,7 +171,8 @@ class TaskOpPlanner:
         If the agent that has claimed the task sets it to completed, this is a successful result
         instead.
         """
-        task_state, value = self.store.task_state(write.node), write.value
+        task_state = self.store.task_state(write.node)
+        value = write.value
         target = task_state.result or task_state.holder
         self.is_on_claimed |= task_state.highest_attempt > 0
         if target is None:

@@ -106,7 +106,8 @@ class Writer:
         planner = Planner(self.entry_store.store, self.author, session)
         planner.check(request.writes)
         draft, cited = planner.draft(request.writes)
-        created, planner.created = tuple(planner.created), []
+        created = tuple(planner.created)
+        planner.created = []
         size = cited + sum(map(size_of, request.writes))
         if size > SUBMIT_BYTES_MAX:
             raise UsageError(

@@ -82,9 +82,11 @@ class RelayClient:
 
     async def wait_for_callers(self, signer: Signer, accept: Callable[[WebSocket], None]) -> None:
         """Keep one idle socket at the relay until cancelled, and pass each called one on."""
-        proof, pause_s = protocol.proof_of(signer, self.url.token), RETRY_S_MIN
+        proof = protocol.proof_of(signer, self.url.token)
+        pause_s = RETRY_S_MIN
         while True:
-            began_s, is_refused = trio.current_time(), False
+            began_s = trio.current_time()
+            is_refused = False
             try:
                 accept(await self._next_caller(proof))
             except DialError as error:

@@ -56,7 +56,8 @@ def proven_room(proof: bytes, token: str) -> str | None:
         data = bytes.fromhex(proof.decode())
     except ValueError:
         return None
-    node, signature = NodeKey(data[:PUBLIC_BYTES]), data[PUBLIC_BYTES:]
+    node = NodeKey(data[:PUBLIC_BYTES])
+    signature = data[PUBLIC_BYTES:]
     if len(signature) != SIGNATURE_BYTES or not verify(node, _DOMAIN + token.encode(), signature):
         return None
     return room_of(node)

@@ -244,7 +244,8 @@ async def _wait(room: _Room, end: _End) -> None:
         await _forward(end)
     finally:
         if room.idle is end:
-            room.idle, room.expected_s = None, -inf
+            room.idle = None
+            room.expected_s = -inf
 
 
 async def _forward(end: _End) -> None:

@@ -21,7 +21,8 @@ class WebSocket(trio.abc.Stream):
     """
 
     def __init__(self, stream: trio.abc.Stream, connection: WSConnection) -> None:
-        self._stream, self._connection = stream, connection
+        self._stream = stream
+        self._connection = connection
         self._sending = trio.StrictFIFOLock()
         self._unread = bytearray()
         self._message_bytes = 0

@@ -70,7 +70,8 @@ class Bill:
         return bill
 
     def _add_turn(self, turn: Transcript, requests: Sequence[Request], meter: Meter) -> None:
-        seen, follows_a_stop = _total(requests), bool(turn.totals and meter.since.tokens)
+        seen = _total(requests)
+        follows_a_stop = bool(turn.totals and meter.since.tokens)
         used = meter.charge(turn.own.at_least(seen), turn.totals, turn.summed)
         items = [it for it in requests if it.counts.tokens]
         items += _unseen(turn, items, used.less(seen))
@@ -91,7 +92,8 @@ class Bill:
         elif used.cost_usd:
             self.priced_tokens += meter.priced_tokens
             if meter.priced_tokens == used.tokens and not follows_a_stop:
-                self._known_usd, paid = self._known_usd + used.cost_usd, []
+                self._known_usd = self._known_usd + used.cost_usd
+                paid = []
         self.used = self.used.plus(used)
         for request in paid:
             self._add_unpriced(request)

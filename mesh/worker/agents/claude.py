@@ -62,7 +62,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
 
 
 def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
-    text, models = result.get("result"), result.get("modelUsage")
+    text = result.get("result")
+    models = result.get("modelUsage")
     if "usage" in result:
         transcript.reset_tokens()
         _add_usage(transcript, result["usage"])
@@ -72,10 +73,8 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
         def total(*keys: str) -> int:
             return sum(count(usage, key) for usage in models.values() for key in keys)
 
-        fresh, cached = (
-            total("inputTokens", "cacheCreationInputTokens"),
-            total("cacheReadInputTokens"),
-        )
+        fresh = total("inputTokens", "cacheCreationInputTokens")
+        cached = total("cacheReadInputTokens")
         # It also puts a price on a model that it does not know.
         free_usd = sum(number(models, name, "costUSD") or 0 for name in transcript.free_models)
         cost_usd = cost_usd and max(0, cost_usd - free_usd)
@@ -91,13 +90,15 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     # `subtype` is "success" for API errors too.
     if result.get("is_error"):
         message = text or result.get("errors") or result.get("subtype") or "unknown error"
-        status, ending = count(result, "api_error_status") or None, result.get("terminal_reason")
+        status = count(result, "api_error_status") or None
+        ending = result.get("terminal_reason")
         transcript.error = AgentError(str(message), status, is_of_request=ending == "api_error")
         # Its own limits, such as `--max-budget-usd`, may end a turn that has counted no tokens.
         transcript.has_responded |= str(result.get("subtype")).startswith("error_max_")
     else:
         transcript.set_answer(text if isinstance(text, str) else "")
-        transcript.has_ended, transcript.error = True, None
+        transcript.has_ended = True
+        transcript.error = None
         endings = (str(result.get(key)) for key in ("stop_reason", "terminal_reason", "subtype"))
         transcript.aborted = next(filter(_ABORTED.search, endings), None)
 
@@ -114,7 +115,8 @@ def _read_request(line: Mapping[str, Any]) -> Request | None:
     match line:
         case {"type": "assistant", "message": {"id": str(message), "usage": dict(usage)}}:
             _add_usage(alone := Transcript(), usage)
-            model, alias = line["message"].get("model"), line.get("requestedModel")
+            model = line["message"].get("model")
+            alias = line.get("requestedModel")
             model, alias = (name if isinstance(name, str) else None for name in (model, alias))
             # Bedrock answers with the plain name, but its prices depend on the region in the alias.
             is_bedrock = model and alias and f"anthropic.{model}" in alias

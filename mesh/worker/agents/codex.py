@@ -56,7 +56,8 @@ def _argv(launch: Launch) -> list[str]:
 def _sandbox(launch: Launch) -> list[str]:
     """Return the options that let it commit, but not write git's hooks or configuration."""
     mode = "danger-full-access" if launch.is_confined else "workspace-write"
-    option, git = launch.default("--sandbox", mode, unless=_SANDBOX_OPTIONS), launch.git
+    option = launch.default("--sandbox", mode, unless=_SANDBOX_OPTIONS)
+    git = launch.git
     if launch.is_confined or git is None:
         return option
     if git.is_linked or not option:
@@ -76,7 +77,8 @@ def _read_connection(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.retrying = message
             transcript.reconnections += 1
         case {"item": {"type": kind}} if kind != "error":
-            transcript.retrying, transcript.has_responded = None, True
+            transcript.retrying = None
+            transcript.has_responded = True
 
 
 def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
@@ -209,7 +211,8 @@ def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
         settings = tomllib.loads(login.text(".codex/config.toml"))
     except ValueError:
         return None
-    providers, chosen = settings.get("model_providers"), str(settings.get("model_provider"))
+    providers = settings.get("model_providers")
+    chosen = str(settings.get("model_provider"))
     match providers.get(chosen) if isinstance(providers, dict) else None:
         case {"env_key": str(key)} if key not in passed:
             return f"the sandbox has no {key}; export it, and: git config --add mesh.allowEnv {key}"

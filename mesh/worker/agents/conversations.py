@@ -128,7 +128,8 @@ class Conversation:
         (home / self.folder).mkdir(parents=True, exist_ok=True)
         with suppress(OSError):
             shutil.copytree(kept, home / self.folder, dirs_exist_ok=True)
-        ended, saved = clock.event(), self._listing(home)
+        ended = clock.event()
+        saved = self._listing(home)
 
         def save() -> None:
             nonlocal saved
@@ -163,7 +164,8 @@ class Conversation:
     def _save(self, home: Path, kept: Path) -> None:
         kept.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix="copy-", dir=kept.parent) as scratch:
-            copy, room = Path(scratch, "new"), BYTES_MAX
+            copy = Path(scratch, "new")
+            room = BYTES_MAX
             copy.mkdir()
             for name, handle, status in self._files(home):
                 if (room := room - status.st_size) < 0:
@@ -180,7 +182,8 @@ class Conversation:
 
     def _files(self, home: Path) -> Iterator[tuple[str, int, os.stat_result]]:
         """Yield each regular file's name, descriptor and status. No link is followed."""
-        flags, seen = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, 0
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+        seen = 0
         with ExitStack() as handles:
             top = None
             for part in (str(home), *self.folder.split("/")):

@@ -80,14 +80,17 @@ class AgentDriver:
         return (*AGENTS[agent].argv(launch), *launch.arguments)
 
     def start(self, assignment: Assignment, checkout: Checkout) -> AgentRun:
-        client, task = assignment.client, assignment.task["id"]
-        job, purpose = self._job(assignment, checkout), Purpose(task, Role.IMPLEMENT)
+        client = assignment.client
+        task = assignment.task["id"]
+        job = self._job(assignment, checkout)
+        purpose = Purpose(task, Role.IMPLEMENT)
         if isinstance(checkout, ReadingCheckout):
             purpose = checkout.purpose
         among = self.models.choices(purpose.role, self._rung(assignment, purpose.role))
         with self._lock:
             choice = self._outages.choose(client.session, among, client.clock.wall())
-        profile, folder = AGENTS[choice.agent], checkout.folder
+        profile = AGENTS[choice.agent]
+        folder = checkout.folder
         session = (
             self.sessions.open(assignment, purpose, profile, folder, choice.model)
             if self.sessions
@@ -128,7 +131,8 @@ class AgentDriver:
         if not self.models.has_rungs(role):
             return 0
         task: Mapping[str, Any] = assignment.task
-        client, name = assignment.client, task["fields"].get("rung")
+        client = assignment.client
+        name = task["fields"].get("rung")
         first = 0 if name in (None, "") else self.models.rung_named(role, name)
         if first is None:
             client.echo(

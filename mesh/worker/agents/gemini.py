@@ -61,7 +61,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
 
 
 def _tokens(stats: object) -> dict[str, int]:
-    prompt, cached = count(stats, "input_tokens"), count(stats, "cached")
+    prompt = count(stats, "input_tokens")
+    cached = count(stats, "cached")
     # Only the total includes the reasoning.
     output = max(count(stats, "total_tokens") - prompt, 0) or count(stats, "output_tokens")
     return {"fresh": max(0, prompt - cached), "cached": cached, "output": output}
@@ -90,7 +91,8 @@ def auth_type(login: Login) -> str | None:
 def _read_request(line: Mapping[str, Any]) -> Request | None:
     match line:
         case {"id": str(message), "tokens": dict(tokens), "model": str(model)}:
-            prompt, cached = count(tokens, "input"), count(tokens, "cached")
+            prompt = count(tokens, "input")
+            cached = count(tokens, "cached")
             output = max(count(tokens, "total") - prompt, count(tokens, "output"))
             return Request(message, Counts(max(0, prompt - cached), cached, output), model)
     return None

@@ -92,7 +92,8 @@ class GoalWorkspace:
         client = assignment.client
         if task["fields"].get("breakdown") is not True:
             return self.others.prepare(assignment)
-        brief, repository = brief_of(assignment), repository_at(self.folder)
+        brief = brief_of(assignment)
+        repository = repository_at(self.folder)
 
         def job(*notes: str) -> Breakdown:
             return Breakdown(

@@ -75,7 +75,8 @@ class Work:
 def given_up(verdict: Verdict) -> Report:
     """Return the outcome of a FAILED or QUESTION verdict."""
     # Before it is shortened, which could leave half of a secret.
-    text, message = mask(verdict.text or verdict.before), Message(verdict.summary, is_summary=False)
+    text = mask(verdict.text or verdict.before)
+    message = Message(verdict.summary, is_summary=False)
     if verdict.word == "QUESTION" and text:
         return Report(Outcome.NEEDS_ANSWER, text[:_QUESTION_CHARACTERS_MAX], message=message)
     return Report(

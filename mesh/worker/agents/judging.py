@@ -123,7 +123,8 @@ def _subtasks(
     subtasks = judging["subtasks"]
     most = max(_SUMMARIES_CHARACTERS_MAX // max(len(subtasks), 1), _SUMMARY_CHARACTERS_MIN)
     for task in subtasks:
-        text, commit = task["summary"] or "", task["commit"]
+        text = task["summary"] or ""
+        commit = task["commit"]
         if task["status"] == "completed":
             # This covers all of its runs, and the result only the last.
             text = summaries.get(task["id"]) or text

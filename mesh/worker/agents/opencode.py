@@ -46,7 +46,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             if transcript.error is not None:
                 # After an overflow it compacts the conversation, and goes on.
                 transcript.is_compacted |= transcript.error.is_overflow
-                transcript.error, transcript.has_recovered = None, True
+                transcript.error = None
+                transcript.has_recovered = True
         case {"type": "tool_use", "part": {"tool": "task", "state": {"status": "completed"}}}:
             # The requests of a subagent are not among the events.
             transcript.omits_usage = True
@@ -64,7 +65,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "error", "error": dict(error)}:
             data = error["data"] if isinstance(error.get("data"), dict) else {}
             message = f"{error.get('name', 'error')}: {data.get('message', '')}"
-            status, name = count(data, "statusCode") or None, error.get("name")
+            status = count(data, "statusCode") or None
+            name = error.get("name")
             transcript.error = AgentError(message, status, is_of_request=name == "APIError")
 
 

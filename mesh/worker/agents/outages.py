@@ -64,7 +64,8 @@ class Outages:
         start = self._running.pop(job, None)
         if start is None or len(start.among) == 1:
             return report, None
-        choice, outage = start.choice, self._down.get(start.choice)
+        choice = start.choice
+        outage = self._down.get(start.choice)
         # A run that began before the last failure shows nothing about the time since.
         is_news = outage is None or start.at_s >= outage.noted_s
         is_failure = report.outcome in {Outcome.WORKER_FAILED, Outcome.DEFERRED}

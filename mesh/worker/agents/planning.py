@@ -64,7 +64,8 @@ class Breakdown:
 
     def read(self, answer: str) -> Report | Incomplete:
         subtasks, rest = split_answer(answer)
-        subtasks, rest = masked_json(subtasks), mask(rest)
+        subtasks = masked_json(subtasks)
+        rest = mask(rest)
         verdict = find_verdict(rest, WORK_WORDS)
         if verdict is not None and verdict.word != WORK_WORDS[0]:
             return given_up(verdict)
@@ -84,7 +85,8 @@ def split_answer(answer: str) -> tuple[str, str]:
     found, rest = (blocks[-1]["code"], blocks[-1].end()) if blocks else ("", 0)
     if bare := [array.start() for array in _BARE_ARRAY.finditer(answer, rest)]:
         end = max(answer.rfind("]") + 1, bare[-1]) if "]" in answer[bare[-1] :] else len(answer)
-        found, answer = answer[bare[-1] : end], answer[: bare[-1]] + answer[end:]
+        found = answer[bare[-1] : end]
+        answer = answer[: bare[-1]] + answer[end:]
     for block in reversed(blocks):
         answer = answer[: block.start()] + answer[block.end() :]
     return found, answer.strip()

@@ -114,7 +114,8 @@ def render(
     *brief* has the task's parents, dependencies and work log; *workspace* has
     notes on the state of its working directory. *more* adds or replaces placeholders.
     """
-    fields, used = task["fields"], template.get_identifiers()
+    fields = task["fields"]
+    used = template.get_identifiers()
     heading = f"# Task {task['short']}: {task['title']}"
     details = (fields.get(name) for name in ("description", "design", "notes"))
     own = {

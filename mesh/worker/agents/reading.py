@@ -82,7 +82,8 @@ class ReadingCheckout:
                 failed = prepare(worktree, shell, setup, Use.READER)
             note = f"It has been set up with `{mask(setup)}`." if setup else ""
             if failed is not None:
-                step, output = mask(failed.command), failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()
+                step = mask(failed.command)
+                output = failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()
                 note = f"It is not fully set up, because `{step}` {failed.ending}: {output}"
             services = evolve(settings.services, may_fail=True)
             note = f"{note} {mask(services.briefing)}".strip()

@@ -90,11 +90,13 @@ class Requests:
 
     def begin_turn(self) -> None:
         self._earlier.update(self._turn)
-        self._turn, self.model = {}, None
+        self._turn = {}
+        self.model = None
 
     def read(self, name: str, handle: int) -> None:
         """Read the whole lines that an open file has gained. Raises OSError."""
-        size, offset = os.fstat(handle).st_size, self._offsets.get(name, 0)
+        size = os.fstat(handle).st_size
+        offset = self._offsets.get(name, 0)
         offset = offset if offset <= size else 0
         while offset < size:
             data = os.pread(handle, min(LINE_BYTES_MAX, size - offset), offset)

@@ -50,11 +50,13 @@ def _changes(old: dict[str, str], new: dict[str, str]) -> Iterator[str]:
     for title, text in new.items():
         if text == old.get(title):
             continue
-        before, now = _entries(old.get(title, "")), _entries(text)
+        before = _entries(old.get(title, ""))
+        now = _entries(text)
         if not before or not (title in _LOGS or (title in _LISTS and _is_update(before, now))):
             yield text
             continue
-        unmatched, added = Counter(before), []
+        unmatched = Counter(before)
+        added = []
         for entry in now:
             unmatched[entry] -= 1
             added += [entry] * (unmatched[entry] < 0)

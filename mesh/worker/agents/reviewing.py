@@ -138,7 +138,8 @@ class ReviewWorkspace:
         client = assignment.client
         repository = repository_at(self.folder, client.clock)
         info = client.call("gate_check", {"node": assignment.task["id"]})
-        commit, check = info["commit"], {"node": assignment.task["id"], "commit": info["commit"]}
+        commit = info["commit"]
+        check = {"node": assignment.task["id"], "commit": info["commit"]}
         if not info["gates"]:
             nothing = _judged(check, [], "Nothing is left to check.")
             raise Abort(evolve(nothing, remark=nothing.text))
@@ -160,7 +161,8 @@ class ReviewWorkspace:
             text = f"Not read: the task is on the target already, as commit {landed[:12]}."
             passing = _judged({**check, "reviewed": list(reviews)}, [], text)
             raise Abort(evolve(passing, remark=text))
-        task, brief = client.call("show", {"node": info["id"]}), brief_of(assignment, info["id"])
+        task = client.call("show", {"node": info["id"]})
+        brief = brief_of(assignment, info["id"])
         # The work log has the author's summary, unless the node is too old for one.
         summary = None if "work_log" in brief else brief.get("delivered")
         change = (
@@ -202,13 +204,15 @@ class ReviewWorkspace:
         gates = [gate for gate in info["gates"] if is_measured(gate) or "run" in gate]
         if not gates:
             return []
-        files, bases = info["files"], info["bases"]
+        files = info["files"]
+        bases = info["bases"]
         return run_gates(self.folder, info["commit"], gates, files, bases, stopping=self.stopping)
 
 
 def _landing_in(repository: Repository, info: LandingGateCheck) -> str | None:
     """Return the task's landing, if it has delivered nothing but a commit of the target with it."""
-    commit, target = info["commit"], info.get("target")
+    commit = info["commit"]
+    target = info.get("target")
     if commit is None or target is None or info["bases"] != [commit]:
         return None
     tip = repository.resolve(f"refs/remotes/{target['via']}/{target['branch']}")
@@ -277,7 +281,8 @@ def _obtain(repository: Repository | None, assignment: Assignment, task: str, co
 
 def _change(change: Change | None, info: LandingGateCheck, summary: str | None) -> list[str]:
     """Return the author's summary and the diff. The attached patch is the author's word only."""
-    lines, commit = [item("Its author's summary", summary), ""] if summary else [], info["commit"]
+    lines = [item("Its author's summary", summary), ""] if summary else []
+    commit = info["commit"]
     if commit is None:
         return [*lines, "No commit was delivered."]
     if change is None:

@@ -55,7 +55,8 @@ class _Lines:
         for index, part in enumerate(text.split("\n")):
             if index:
                 lines.append("".join(self._parts))
-                self._parts, self._size = [], 0
+                self._parts = []
+                self._size = 0
             self._size += len(part)
             if self._size > LINE_CHARACTERS_MAX:
                 self._parts.clear()
@@ -115,11 +116,13 @@ class AgentRun:
         if self.session is not None and (last := self.session.record).id is not None:
             self._resumed, task = last.id, self.session.place.parent.name
             self.command = self._turn(resuming(self.job.prompt, last.prompt, task), last.id)
-            self._meter, self._may_start_again = Meter.restore(last.counted), True
+            self._meter = Meter.restore(last.counted)
+            self._may_start_again = True
         self.usage = self._usage(self._bill.with_turn(self.transcript, {}, Meter()))
 
     def feed(self, stream: Stream, text: str) -> None:
-        transcript, reconnections = self.transcript, self.transcript.reconnections
+        transcript = self.transcript
+        reconnections = self.transcript.reconnections
         was_overage = transcript.is_overage
         self._read(stream, text)
         if self.session and transcript.is_overage and not was_overage:
@@ -146,7 +149,8 @@ class AgentRun:
             raise Abort(self._error_report(error if error.fault else guess))
 
     def _read(self, stream: Stream, text: str) -> None:
-        transcript, read_event = self.transcript, self.profile.read_event
+        transcript = self.transcript
+        read_event = self.profile.read_event
         if read_event is None:
             self._other_output.add(stream, text)
             if stream == "stdout":
@@ -170,24 +174,28 @@ class AgentRun:
         self._told.append(text)
         self._first, session = None, self.transcript.session
         if self._probed is not None:
-            command, self._probed = self._turn(self._whole_prompt()), None
+            command = self._turn(self._whole_prompt())
+            self._probed = None
             return command
         if self.profile.resume is None or session is None:
             return self._turn(self._whole_prompt(self.transcript.answer))
         # A turn that was ended before any response may have left no trace in the session.
         prompt = text if self.transcript.has_begun else f"{self._prompt}\n{text}"
-        command, self._may_start_again = self._turn(prompt, session), True
+        command = self._turn(prompt, session)
+        self._may_start_again = True
         return command
 
     def follow_up(self, exit_code: int) -> Command | None:
         """Return the command that replaces a lost session, probes, or asks for what is missing."""
         if self._probed is not None:
             return None
-        first, reading = self.transcript, self._conclude(exit_code)
+        first = self.transcript
+        reading = self._conclude(exit_code)
         if self._may_start_again and self._has_lost_session(exit_code):
             return self._turn(self._whole_prompt())
         if self._count_refusals() >= REFUSED_RUNS_MAX:
-            command, self._probed = self._turn(PROBE), first
+            command = self._turn(PROBE)
+            self._probed = first
             return command
         if self._first or not isinstance(reading, Incomplete) or reading.reminder is None:
             return None
@@ -209,7 +217,8 @@ class AgentRun:
 
     def _blame(self, refusal: AgentError) -> Report:
         """Return the outcome of a run that has ended with a probe."""
-        probe, report = self.transcript, self._error_report(evolve(refusal, is_of_request=True))
+        probe = self.transcript
+        report = self._error_report(evolve(refusal, is_of_request=True))
         if probe.has_begun and probe.error is None:
             reason = f"the model answers, but keeps refusing this task: {report.text}"
             return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])
@@ -217,7 +226,8 @@ class AgentRun:
 
     def _has_lost_session(self, exit_code: int) -> bool:
         """Whether this turn's session is missing, damaged or too long."""
-        transcript, error = self.transcript, self.transcript.error
+        transcript = self.transcript
+        error = self.transcript.error
         if error is not None and (error.is_overflow or error.fault in _PASSING):
             return error.is_overflow
         return exit_code >= 0 and not transcript.has_begun
@@ -241,10 +251,14 @@ class AgentRun:
             is_overage=last.is_overage,
             is_compacted=last.is_compacted,
         )
-        self._other_output, self._retrying_since_s = OutputEnds(), None
-        self._prompt, self._may_start_again = prompt, False
+        self._other_output = OutputEnds()
+        self._retrying_since_s = None
+        self._prompt = prompt
+        self._may_start_again = False
         if session is None:
-            self._meter, self._is_remembered, self._resumed = Meter(), False, None
+            self._meter = Meter()
+            self._is_remembered = False
+            self._resumed = None
         more = self.profile.resume(session) if session and self.profile.resume else ()
         if self.session and self._resumed:
             more = [*self.session.model_option, *more]
@@ -277,14 +291,16 @@ class AgentRun:
         if self.profile.conversation.stored_requests and not self.transcript.requests:
             # OpenCode exits if a reader locks its database at the moment that it opens it.
             return
-        meter, self._metered_s = evolve(self._meter), self.clock()
+        meter = evolve(self._meter)
+        self._metered_s = self.clock()
         if (usage := self._usage(self._with_turn(meter))) != self.usage:
             self.usage = usage
             # The node logs this if the worker is killed, so no later run may charge it.
             self._remember(meter)
 
     def _usage(self, bill: Bill) -> dict[str, Any]:
-        session, model = self.transcript.session, self.transcript.model
+        session = self.transcript.session
+        model = self.transcript.model
         return {
             **self.attempt,
             **bill.arguments,
@@ -302,7 +318,9 @@ class AgentRun:
             self._is_remembered = True
 
     def _leave_session(self) -> None:
-        session, transcript, stall_s = self.session, self.transcript, self.command.stall_s
+        session = self.session
+        transcript = self.transcript
+        stall_s = self.command.stall_s
         if session is None:
             return
         if transcript.session is not None:
@@ -328,11 +346,13 @@ class AgentRun:
         self._read("stderr", "\n")
 
     def finish(self, exit_code: int) -> Report:
-        reading, transcript = self._conclude(exit_code), self.transcript
+        reading = self._conclude(exit_code)
+        transcript = self.transcript
         report = reading.fallback if isinstance(reading, Incomplete) else reading
         has_no_verdict = isinstance(reading, Incomplete) and report.outcome is Outcome.DONE
         if has_no_verdict and transcript.refusals:
-            report, has_no_verdict = self._refused(), False
+            report = self._refused()
+            has_no_verdict = False
         self._charge()
         self._leave_session()
         usage = {
@@ -346,7 +366,9 @@ class AgentRun:
 
     def _conclude(self, exit_code: int) -> Report | Incomplete:
         self._flush()
-        transcript, first, name = self.transcript, self._first, self.profile.name
+        transcript = self.transcript
+        first = self._first
+        name = self.profile.name
         if self._probed is not None and self._probed.error is not None:
             return self._blame(self._probed.error)
         if (failure := self._failure(exit_code)) is not None:
@@ -380,7 +402,8 @@ class AgentRun:
 
     def _failure(self, exit_code: int) -> Report | None:
         """Return the outcome of a turn that did not reach its regular end; else None."""
-        transcript, name = self.transcript, self.profile.name
+        transcript = self.transcript
+        name = self.profile.name
         is_plain = self.profile.read_event is None
         if transcript.error is not None:
             return self._error_report(transcript.error)
@@ -412,7 +435,8 @@ class AgentRun:
         return Report(Outcome.WORKER_FAILED, reason, error.fault, reset_at_s, is_agents_fault=True)
 
     def _refused(self) -> Report:
-        tools, answer = ", ".join(self.transcript.refusals), self.transcript.answer.strip()
+        tools = ", ".join(self.transcript.refusals)
+        answer = self.transcript.answer.strip()
         reason = f"{self.profile.name} had no permission to use {tools}"
         reason += f"; its last message: {answer}" if answer else ""
         return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])

@@ -54,7 +54,8 @@ class Session:
 
     def requests(self, session: str | None) -> Requests:
         """Read what the agent has noted about its requests in *session* since the last call."""
-        conversation, is_shared = self.profile.conversation, not self.record.is_confined
+        conversation = self.profile.conversation
+        is_shared = not self.record.is_confined
         if session and _ID.fullmatch(session):
             with suppress(OSError):
                 if self._home is not None:
@@ -163,7 +164,8 @@ class Sessions:
         model: str | None = None,
     ) -> Session:
         """Return the session for a run in *folder*. It has an id if there is one to resume."""
-        task, client = assignment.task, assignment.client
+        task = assignment.task
+        client = assignment.client
         place = agent_sessions.place_of(
             self.home, purpose.task, role=purpose.role, agent=profile.name
         )
@@ -179,7 +181,8 @@ class Sessions:
             attempt=assignment.attempt if purpose.task == task["id"] else None,
             model=model,
         )
-        last, option = SessionRecord.read(place), tuple[str, ...]()
+        last = SessionRecord.read(place)
+        option = tuple[str, ...]()
         if last is not None and _continues(record, last, has_id=bool(profile.resume)):
             record = evolve(record, id=last.id, take_over=last.take_over, counted=last.counted)
             record = evolve(record, prompt=last.prompt, model=model or last.model)

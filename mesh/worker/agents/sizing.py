@@ -33,7 +33,8 @@ class Item:
     has_tail: bool = False
 
     def format(self, unit_bytes: int) -> str:
-        text, limit = self.text.strip().encode(errors="replace"), unit_bytes * self.weight
+        text = self.text.strip().encode(errors="replace")
+        limit = unit_bytes * self.weight
         if self.weight == WHOLE or len(text) <= limit + len(_GAP):
             return item(self.label, self.text)
         tail = limit // 2 if self.has_tail else 0

@@ -37,7 +37,8 @@ def checked_out(record: SessionRecord) -> Iterator[Path]:
         yield folder
         return
     repository = Repository.open(Path(record.origin))
-    worktree, is_temporary = Worktree(repository, folder), folder.parent.name.startswith(THROWAWAY)
+    worktree = Worktree(repository, folder)
+    is_temporary = folder.parent.name.startswith(THROWAWAY)
     with repository.lock(folder.parent.name if is_temporary else folder.name, wait=False):
         if not worktree.is_usable():
             # The branch of a task that has landed is gone.

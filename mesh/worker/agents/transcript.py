@@ -181,7 +181,9 @@ class Transcript:
 
     def reset_tokens(self) -> None:
         """Clear the token counts summed so far, before the agent's final totals replace them."""
-        self.input_tokens = self.cached_tokens = self.output_tokens = None
+        self.input_tokens = None
+        self.cached_tokens = None
+        self.output_tokens = None
 
 
 @frozen

@@ -221,7 +221,8 @@ def _mentions(prose: str, words: Sequence[str]) -> Iterator[_Mention]:
     last_paragraph = max((gap.end() for gap in re.finditer(r"\n[ \t\r]*\n", prose)), default=0)
     for match in pattern.finditer(prose):
         word = next(word for n, word in enumerate(words) if match[f"w{n}"])
-        is_capitals, separator = match["word"].isupper(), match["separator"]
+        is_capitals = match["word"].isupper()
+        separator = match["separator"]
         is_opening = word != words[0] and match.start() == last_paragraph
         if match["inline"] is not None:
             is_verdict = is_capitals and ":" in (separator or "")

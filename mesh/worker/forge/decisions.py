@@ -281,7 +281,8 @@ def _for_results(seen: Observation, *, merges: bool) -> Leave | None:
     if stopped := [job for job in seen.jobs if job.result is Result.STOPPED]:
         why = next((f": {job.obstacle[:300]}" for job in stopped if job.obstacle), "")
         return Leave(f"waits for someone to run {_names(stopped)}{why}")
-    is_late, rules = seen.head_age_s > MISSING_S, seen.rules
+    is_late = seen.head_age_s > MISSING_S
+    rules = seen.rules
     missing = [name for name in rules.checks if all(name != job.name for job in seen.jobs)]
     # The forge knows best which job meets a rule, so a missing name only explains its refusal.
     if missing and seen.pull.merge_state is MergeState.BLOCKED and not rules.hides_checks:
@@ -318,7 +319,9 @@ def _for_stack(seen: Observation, *, merges: bool) -> Leave | None:
 
 
 def _for_rules(seen: Observation) -> Leave | None:
-    rules, state, base = seen.rules, seen.pull.merge_state, seen.pull.base
+    rules = seen.rules
+    state = seen.pull.merge_state
+    base = seen.pull.base
     approvals = seen.approvals
     if approvals < rules.approvals:
         count = f"{rules.approvals} approval{'s' * (rules.approvals > 1)}"
@@ -335,7 +338,9 @@ def _for_rules(seen: Observation) -> Leave | None:
 
 
 def _towards_merge(seen: Observation, *, squash: bool) -> Leave | Merge | Update:
-    rules, state, base = seen.rules, seen.pull.merge_state, seen.pull.base
+    rules = seen.rules
+    state = seen.pull.merge_state
+    base = seen.pull.base
     if state is MergeState.UNKNOWN:
         message = "waits for the forge to say whether it can be merged"
         return _lasting(message, seen.unknown_s > MISSING_S)

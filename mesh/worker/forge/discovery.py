@@ -147,7 +147,8 @@ def _adapter(location: Location, tokens: Mapping[str, str], clock: Clock) -> Git
             hint=f"restart it with {names[0]} set",
         )
 
-    site, slug = location.site, location.slug
+    site = location.site
+    slug = location.slug
     if location.is_hosted_by_github:
         return GitHub.at(
             f"https://api.{location.host}",

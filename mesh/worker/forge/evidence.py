@@ -66,7 +66,8 @@ class Evidence:
     def observe(
         self, client: Client, record: PullRequestRecord, pull: PullRequest, held: Leave | None
     ) -> Observation:
-        now_s, forge = client.clock.wall(), self.forge
+        now_s = client.clock.wall()
+        forge = self.forge
         age_s = abs(now_s - record["head_at_ms"] / 1_000) if record["head"] == pull.head else 0
         jobs = forge.jobs(pull.head)
         seen = Observation(
@@ -130,7 +131,8 @@ class Evidence:
                 yield from [review] if self.forge.notes(pull.number, review) else ()
 
     def _rules_of(self, client: Client, branch: str) -> Rules:
-        known, now_s = self._rules.get(branch), client.clock.now()
+        known = self._rules.get(branch)
+        now_s = client.clock.now()
         if known is None or now_s >= known[0] + RULES_POLLS * self.poll_s:
             known = self._rules[branch] = now_s, self.forge.rules(branch)
         return known[1]

@@ -24,7 +24,8 @@ _APPROVAL_CHARACTERS_MAX: Final = 15_000
 
 def feedback(evidence: Evidence, pull: PullRequest, action: Return) -> tuple[list[str], list[str]]:
     """Return a headline followed by the findings, and everyone whose text is in them."""
-    forge, authors = evidence.forge, {review.author for review in action.reviews}
+    forge = evidence.forge
+    authors = {review.author for review in action.reviews}
     kinds = {
         "requested changes": action.reviews,
         "failed CI": action.jobs,

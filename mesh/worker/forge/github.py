@@ -92,7 +92,8 @@ class GitHub(Rest):
         return refusal
 
     def _merge(self, pull: PullRequest, method: str) -> MergeRefusal | None:
-        path, document = self.path(f"/pulls/{pull.number}/merge"), {"sha": pull.head}
+        path = self.path(f"/pulls/{pull.number}/merge")
+        document = {"sha": pull.head}
         try:
             with unless(404):
                 with unless(422):
@@ -154,7 +155,8 @@ class GitHub(Rest):
         def parse(found: Any) -> tuple[Comment, Note, object, object]:
             # The current lines are null once the code has changed.
             age = "" if found.get("line") else "original_"
-            line, first = found.get(f"{age}line"), found.get(f"{age}start_line")
+            line = found.get(f"{age}line")
+            first = found.get(f"{age}start_line")
             note = Note(
                 path=text(found["path"]),
                 line=line and int(line),

@@ -64,7 +64,8 @@ class Checks:
             raise TokenRefused(error.message, hint="let the token read actions") from None
 
     def jobs(self, commit: str) -> list[Job]:
-        api, runs = self.api, list[_Run]()
+        api = self.api
+        runs = list[_Run]()
         with unless(404):  # An Enterprise server may have no Actions.
             path = api.listing("/actions/runs", head_sha=commit)
             runs = api.http.pages(path, _run, "workflow_runs")
@@ -93,7 +94,8 @@ class Checks:
         ]
 
     def _of_run(self, run: _Run) -> Iterator[Job]:
-        whole, results = run.whole, set[Result]()
+        whole = run.whole
+        results = set[Result]()
         path = self.api.listing(f"/actions/runs/{run.id}/jobs")
         is_barred = False
         for listed, is_unstarted in self.api.http.pages(path, _listed_job, "jobs"):
@@ -103,7 +105,8 @@ class Checks:
             elif job.result is Result.STOPPED and (why := self._time_out(job)):
                 job = evolve(job, result=Result.FAILED, summary=why)
             elif job.result is Result.FAILED and is_unstarted and (why := self._obstacle(job)):
-                job, is_barred = evolve(job, result=Result.STOPPED, obstacle=why), True
+                job = evolve(job, result=Result.STOPPED, obstacle=why)
+                is_barred = True
             results.add(job.result)
             yield job
         # Jobs are created only once those that they need have ended.
@@ -149,7 +152,8 @@ def _result(found: Any) -> Result:
 
 
 def _run(found: Any) -> _Run:
-    path, result = text(found.get("path")), _result(found)
+    path = text(found.get("path"))
+    result = _result(found)
     whole = Job(
         name=text(found.get("name")) or path,
         workflow=text(found.get("workflow_id")) or path,

@@ -79,7 +79,8 @@ def _summary(branch: Any) -> tuple[Rules | None, bool]:
 
 
 def _of_ruleset(found: Any) -> Rules:
-    kind, given = found["type"], found.get("parameters") or {}
+    kind = found["type"]
+    given = found.get("parameters") or {}
     usual = _LINEAR if kind == "required_linear_history" else _METHODS
     return Rules(
         approvals=int(given.get("required_approving_review_count") or 0),

@@ -118,7 +118,8 @@ class Http:
     def pages(self, path: str, parse: Callable[[Any], _T | None], key: str = "") -> list[_T]:
         """Return the items of all pages that *parse* accepts; *key* names their list in a page."""
         items: list[_T | None] = []
-        numbered, last = f"{path}{'&' if '?' in path else '?'}page=", None
+        numbered = f"{path}{'&' if '?' in path else '?'}page="
+        last = None
         path = path if self.has_all_links else f"{numbered}1"
         for page in range(2, PAGES_MAX + 2):
             answer = self._checked("GET", path)
@@ -130,7 +131,8 @@ class Http:
                 # Behind a proxy, Gitea's links name another origin.
                 path = f"{path.partition('?')[0]}?{urlsplit(link[1]).query}"
             elif is_new and not self.has_all_links and "Link" not in answer.headers:
-                path, last = f"{numbered}{page}", answer.body
+                path = f"{numbered}{page}"
+                last = answer.body
             else:
                 return [item for item in items if item is not None]
         raise ForgeDown(f"{self.host} lists more than {PAGES_MAX} pages at {path:.100}")
@@ -208,7 +210,9 @@ class Http:
         )
 
     def _error(self, answer: Answer, request: str) -> MeshError:
-        status, reason, asked_s = answer.status, answer.reason, _asked_pause_s(answer.headers)
+        status = answer.status
+        reason = answer.reason
+        asked_s = _asked_pause_s(answer.headers)
         for secret in self.headers.get("Authorization", "").split()[1:]:
             reason = reason.replace(secret, "(hidden)")
         message = f"{self.host} answered {request} with {status}{reason and ': '}{reason}"
@@ -239,7 +243,8 @@ class Http:
         is_text: bool = False,
     ) -> Answer:
         """Make one request and follow its redirects. Raises ForgeDown without an answer."""
-        url, data = self.root + path, None if document is None else json.dumps(document).encode()
+        url = self.root + path
+        data = None if document is None else json.dumps(document).encode()
         for _ in range(REDIRECTS_MAX):
             is_home = urlsplit(url)[:2] == urlsplit(self.root)[:2]
             if not is_home and not (is_text and urlsplit(url).scheme in {"https", self.root[:4]}):
@@ -288,7 +293,8 @@ def _is_full_page(answer: Answer) -> bool:
 
 
 def _read(response: Any, keeps_tail: bool) -> bytes:  # noqa: FBT001
-    body, deadline_s = bytearray(), time.monotonic() + ANSWER_S_MAX
+    body = bytearray()
+    deadline_s = time.monotonic() + ANSWER_S_MAX
     while chunk := response.read1(TAIL_BYTES):
         body += chunk
         if keeps_tail:
@@ -308,7 +314,8 @@ def _asked_pause_s(headers: Message) -> float | None:
             return parsedate_to_datetime(headers[name]).timestamp()
         return None
 
-    after, reset = headers.get("Retry-After", ""), headers.get("X-RateLimit-Reset", "")
+    after = headers.get("Retry-After", "")
+    reset = headers.get("X-RateLimit-Reset", "")
     if re.fullmatch("[0-9]{1,9}", after):
         return min(max(1.0, int(after)), _HOUR_S)
     until_s = seconds("Retry-After")

@@ -128,7 +128,8 @@ class Issues:
         marker = _MARKER.match(comments[0].body) if comments else None
         named, event = marker.groups() if marker else (None, None)
         task = task or self._find(client, named, issue)
-        link, status = task and task["issue"], None
+        link = task and task["issue"]
+        status = None
         is_new = labelling is not None and (not link or link["event"] != str(labelling.id))
         if labelling is not None and is_new and self.forge.can_write(labelling.actor):
             if issue.updated_s <= labelling.at_s + _SLACK_S or self.forge.can_write(issue.author):
@@ -190,7 +191,8 @@ class Issues:
 
     def drop(self, client: Client, task: ForgeTask) -> None:
         """Cancel an open task whose issue was not listed, if the forge confirms the reason."""
-        link, record = task["issue"], task["pull_request"]
+        link = task["issue"]
+        record = task["pull_request"]
         assert link is not None
         issue = self.forge.issue(link["number"])
         if issue is not None and issue.is_open and self.label in issue.labels:

@@ -106,7 +106,8 @@ class Proposal:
     def _extend(self, tip: str, vetted: Vetted) -> Vetted | Rejected:
         """Keep what people have pushed to the pull request, and leave out what they removed."""
         repository = self.server.repository
-        record, old = self._brief["pull_request"], self.server.link.known(self._branch)
+        record = self._brief["pull_request"]
+        old = self.server.link.known(self._branch)
         rest = record and old and since_replaced(self.server, record, old, vetted.commit, [tip])
         own = closing_nothing(repository, vetted.commit, tip, *filter(None, [old]))
         head: str | list[str] = own
@@ -118,11 +119,14 @@ class Proposal:
         if isinstance(head, list):
             reason = f"it conflicts with commits added to its pull request: {name_files(head)}"
             return Rejected(reason, "conflict", tuple(head))
-        self._old, self._own, self._head = old, own, head
+        self._old = old
+        self._own = own
+        self._head = head
         return evolve(vetted, commit=head)
 
     def _merged(self, old: str, other: str, message: str) -> str | list[str]:
-        merger, repository = self.judge.merger, self.server.repository
+        merger = self.judge.merger
+        repository = self.server.repository
         for newer, older in ((other, old), (old, other)):
             if repository.contains(newer, older):
                 return newer
@@ -144,21 +148,24 @@ class Proposal:
         """Do nothing: the pre-push hook must see the branch, not its merge."""
 
     def send(self, candidate: Candidate) -> Proposed | Raced:
-        pull, base = self._find(), self._base
+        pull = self._find()
+        base = self._base
         # GitHub reopens no pull request whose branch has been rewritten since.
         is_open = pull is not None and (pull.state is State.OPEN or self._reopen(pull))
         if pull is not None and is_open:
             self._before_push(pull)
         if self._head != self._old and not self._upload(self._branch, self._old, self._head):
             return Raced()
-        check, short = command_of(self.judge.merger.check), self.delivery["short"]
+        check = command_of(self.judge.merger.check)
+        short = self.delivery["short"]
         brief = self._brief
         # A forge may make the description the message of a commit.
         if brief.get("has_output") and not publishes_output(self.server.repository):
             brief = {**brief, "summary": ""}
         sections = text.sections(brief, check, _remarks(candidate))
         if pull is None or not (is_open or self._reopen(pull)):
-            title, is_new = text.title(self.delivery["title"], short), True
+            title = text.title(self.delivery["title"], short)
+            is_new = True
             body = self._description(sections)
             pull = self.forge.create_pull(branch=self._branch, base=base, title=title, body=body)
         else:

@@ -52,7 +52,8 @@ class ForgeRefused(Precondition):
 
     def __init__(self, message: str, *, status: int, reason: str = "", hint: str = "") -> None:
         super().__init__(message, hint=hint)
-        self.status, self.reason = status, reason
+        self.status = status
+        self.reason = reason
 
 
 class State(StrEnum):

@@ -53,7 +53,8 @@ class ForgeSettings:
                 "--pull-request needs a git server, so it cannot be combined with --via mesh",
                 hint="name the git remote of the forge: --via REMOTE",
             )
-        git, clock = server.repository.git, lander.shell.clock
+        git = server.repository.git
+        clock = lander.shell.clock
         location = (
             Location.parse(self.url)
             if self.url

@@ -86,7 +86,9 @@ class StackProposal(Proposal):
     # -- the stack below -------------------------------------------------------------------------
 
     def footing(self, tip: str, delivery: QueuedDelivery) -> str:
-        self._lower, self._tip, self._moves = delivery["below"], tip, []
+        self._lower = delivery["below"]
+        self._tip = tip
+        self._moves = []
         self.delivery, repository = delivery, self._repository
         heads = [self._head_of(lower) for lower in self._lower]
         self._onto = heads[-1] if heads else tip
@@ -136,7 +138,8 @@ class StackProposal(Proposal):
     # -- the pull request's next commit ----------------------------------------------------------
 
     def vet(self, base: str) -> Vetted | Rejected | Unchanged | OnTarget:
-        record, repository = self._brief["pull_request"], self._repository
+        record = self._brief["pull_request"]
+        repository = self._repository
         self._old = self.server.link.known(self._branch)
         # A forge may delete the branch of a pull request that is closed or merged.
         former = record and (
@@ -194,7 +197,9 @@ class StackProposal(Proposal):
         self, commit: str, former: str | None, floors: tuple[str, ...]
     ) -> str | list[str]:
         """Return the head that has a new delivery, whose change rests on `_onto` as *commit*."""
-        repository, record, onto = self._repository, self._brief["pull_request"], self._onto
+        repository = self._repository
+        record = self._brief["pull_request"]
+        onto = self._onto
         own = closing_nothing(repository, commit, self._tip, onto, *filter(None, [former]))
         if isinstance(content := stack.joined(repository, self._merge, onto, own, ()), list):
             return content
@@ -232,7 +237,9 @@ class StackProposal(Proposal):
 
     def _following(self, content: str, former: str, floors: tuple[str, ...], message: str) -> str:
         """Return the successor of *former* that has the files of *content* and rests on `_onto`."""
-        record, onto, like = self._brief["pull_request"], self._onto, self.delivery["commit"] or ""
+        record = self._brief["pull_request"]
+        onto = self._onto
+        like = self.delivery["commit"] or ""
         like = like if self._repository.has(like) else former
         if self._must_replace(floors):
             self._has_strays = False
@@ -284,7 +291,8 @@ class StackProposal(Proposal):
             super()._describe(pull, sections)
 
     def _fields(self) -> dict[str, Any]:
-        record, below = self._brief["pull_request"], self._lower[-1] if self._lower else None
+        record = self._brief["pull_request"]
+        below = self._lower[-1] if self._lower else None
         is_own = record is None or self._old in {None, record["pushed"]}
         return {
             **super()._fields(),

@@ -65,7 +65,8 @@ class StackWatcher:
 
     def branch_of(self, task: ForgeTask) -> str:
         """Return the branch of a task's pull request. An older node knows of no stacks."""
-        record, stacked = task["pull_request"], branch_for(task["key"], is_stacked=True)
+        record = task["pull_request"]
+        stacked = branch_for(task["key"], is_stacked=True)
         is_stacked = record["branch"] == stacked if record else stacked in self._listed
         return stacked if is_stacked and "place" in task else branch_for(task["key"])
 
@@ -74,7 +75,8 @@ class StackWatcher:
         record = task["pull_request"]
         if record is None or not record.get("is_stacked"):
             return None
-        base, below = self._wanted_base(task, record), record["stacked_on"]
+        base = self._wanted_base(task, record)
+        below = record["stacked_on"]
         head = self._listed[base].head if base and base in self._listed else None
         place = task["place"]
         return (
@@ -87,10 +89,8 @@ class StackWatcher:
 
     def close_duplicate(self, task: ForgeTask) -> None:
         """Close a stacked pull request that a released writer has replaced with one of its own."""
-        record, pull = (
-            task["pull_request"],
-            self._listed.get(branch_for(task["key"], is_stacked=True)),
-        )
+        record = task["pull_request"]
+        pull = self._listed.get(branch_for(task["key"], is_stacked=True))
         if record and pull and record["branch"] == branch_for(task["key"]):
             issues.set_status(self.forge, pull.number, f"#{record['number']} replaces this one.")
             self.forge.edit_pull(pull.number, state="closed")
@@ -118,7 +118,8 @@ class StackWatcher:
         return self._placed(client, task, record, pull, base)
 
     def _is_on_target(self, record: PullRequestRecord, pull: PullRequest) -> bool:
-        server, own = self.server, record["own"]
+        server = self.server
+        own = record["own"]
         if record["base"] == server.branch or not (own and pull.head):
             return False
         return self.merged_as(server.known_tip(), pull, own) is not None
@@ -163,7 +164,8 @@ class StackWatcher:
 
     def held(self, task: ForgeTask, pull: PullRequest) -> Leave | None:
         """Return why *pull* may not be merged now, if it is stacked and not at the target."""
-        record, target = task["pull_request"], self.server.branch
+        record = task["pull_request"]
+        target = self.server.branch
         if record is None or not is_stack_branch(pull.branch):
             return None
         place = task["place"]
@@ -185,15 +187,18 @@ class StackWatcher:
         return base if base in branches and base in self._listed else None
 
     def _lacks_fix(self, client: Client, task: ForgeTask, pull: PullRequest) -> bool:
-        server, lower = self.server, self._listed.get(pull.base)
+        server = self.server
+        lower = self._listed.get(pull.base)
         if lower is None:
             return False
         if any(server.link.known(it.branch) != it.head for it in (lower, pull)):
             server.fetch(client)
-        below, head = server.link.known(pull.base), server.link.known(pull.branch)
+        below = server.link.known(pull.base)
+        head = server.link.known(pull.branch)
         if below is None or head is None or server.repository.contains(head, below):
             return False
-        repository, tip = server.repository, server.known_tip()
+        repository = server.repository
+        tip = server.known_tip()
         floors = bases_of(repository, head, [*task["place"]["floors"], below])
         return not stack.holds_all(repository, below, floors) or all(
             stack.has_fix(repository, floor, below, tip) for floor in floors
@@ -203,7 +208,8 @@ class StackWatcher:
         self, client: Client, task: ForgeTask, record: PullRequestRecord, pull: PullRequest
     ) -> PullRequest | None:
         """Return *pull* as merged into the target, once the one that it went into is."""
-        prefix, commit = task_of(pull.base) or "", pull.merge_commit
+        prefix = task_of(pull.base) or ""
+        commit = pull.merge_commit
         carrier = next(
             (it for it in self.find(client, [prefix]) if it["id"].startswith(prefix)), None
         )
@@ -267,7 +273,8 @@ class StackWatcher:
 
     def sweep(self, client: Client, tasks: Sequence[ForgeTask]) -> None:
         """Delete the branches of merged pull requests on which nothing is stacked any more."""
-        link, now_s = self.server.link, client.clock.now()
+        link = self.server.link
+        now_s = client.clock.now()
         waiting = [task for task in tasks if task["stage"] not in _OVER]
         used = {name for pull in self._listed.values() for name in (pull.branch, pull.base)}
         for record in filter(None, (task["pull_request"] for task in waiting)):
@@ -279,7 +286,8 @@ class StackWatcher:
             return
         self._sweeps.pause(now_s, SWEEP_S, SWEEP_S_MAX, left)
         for task in self.find(client, list(left.values())):
-            merged, landing = task["pull_request"], task.get("landing")
+            merged = task["pull_request"]
+            landing = task.get("landing")
             if merged and landing and merged["branch"] in left:
                 self.server.clean_up(task["id"], landing["commit"], delivered=landing["merged"])
 

@@ -135,8 +135,10 @@ class Watcher:
 
     def visit(self, client: Client, task: ForgeTask, listed: Mapping[str, PullRequest]) -> None:
         """Read a task's pull request if it is due, and act. *listed*: the open ones by branch."""
-        record, branch = task["pull_request"], self.stacks.branch_of(task)
-        pull, visit = listed.get(branch), self._visits.setdefault(task["id"], _Repeated())
+        record = task["pull_request"]
+        branch = self.stacks.branch_of(task)
+        pull = listed.get(branch)
+        visit = self._visits.setdefault(task["id"], _Repeated())
         number = pull.number if pull else record and record["number"]
         state = task["stage"], task["is_claimed"], task["is_proposed"], task["commit"]
         changes = pull and (pull.head, pull.updated_s, pull.base_tip)
@@ -209,7 +211,8 @@ class Watcher:
         self, client: Client, task: ForgeTask, pull: PullRequest
     ) -> PullRequest:
         """Return *pull*; as merged if its change is on the target, which a forge may not notice."""
-        server, record = self.server, task["pull_request"]
+        server = self.server
+        record = task["pull_request"]
         own = record and record["own"]
         if pull.state is State.MERGED or pull.base != server.branch or not (own and pull.head):
             return pull
@@ -233,7 +236,9 @@ class Watcher:
         return evolve(pull, state=State.MERGED, merge_commit=commit)
 
     def _complete(self, client: Client, task: ForgeTask, pull: PullRequest) -> None:
-        server, record, commit = self.server, task["pull_request"], pull.merge_commit
+        server = self.server
+        record = task["pull_request"]
+        commit = pull.merge_commit
         if commit is None:
             raise ForgeDown(f"the forge does not say yet as what #{pull.number} was merged")
         server.fetch(client)
@@ -293,7 +298,9 @@ class Watcher:
         return action
 
     def _observe(self, client: Client, task: ForgeTask, pull: PullRequest) -> Observation:
-        record, key, now_s = task["pull_request"], task["id"], client.clock.now()
+        record = task["pull_request"]
+        key = task["id"]
+        now_s = client.clock.now()
         assert record is not None
         seen = self.evidence.observe(client, record, pull, held := self.stacks.held(task, pull))
         is_ready = self.evidence.merges and seen.is_settled and seen.ci in {"none", "passed"}
@@ -307,7 +314,8 @@ class Watcher:
             self._unknown_since_s.pop(key, None)
         else:
             seen = evolve(seen, unknown_s=now_s - self._unknown_since_s.setdefault(key, now_s))
-        earlier, commits = self._disputes.pop(key, None), (pull.head, pull.base_tip)
+        earlier = self._disputes.pop(key, None)
+        commits = (pull.head, pull.base_tip)
         if seen.pull.may_conflict and not (seen.conflicts or held or pull.is_draft):
             self._disputes[key] = earlier if earlier and earlier[0] == commits else (commits, now_s)
             seen = evolve(seen, disputed_s=now_s - self._disputes[key][1])
@@ -325,7 +333,8 @@ class Watcher:
         action: Return,
         fields: dict[str, Any],
     ) -> None:
-        pull, is_round = seen.pull, action.cause == "review"
+        pull = seen.pull
+        is_round = action.cause == "review"
         fields["rounds"] = (0 if action.asks else seen.rounds) + is_round
         items, reviewers = feedback(self.evidence, pull, action)
         question = (
@@ -351,7 +360,8 @@ class Watcher:
         self, client: Client, task: ForgeTask, seen: Observation, action: Merge | Update
     ) -> Leave:
         """Ask for a merge or an update; less and less often, as long as nothing changes."""
-        pull, last = seen.pull, self._requests.setdefault(task["id"], _Repeated())
+        pull = seen.pull
+        last = self._requests.setdefault(task["id"], _Repeated())
         subject = action, pull.head, pull.may_conflict, len(seen.reviews), len(seen.jobs)
         if not last.backoff.is_due(client.clock.now(), subject):
             if last.error is not None:
@@ -362,7 +372,8 @@ class Watcher:
         client.call("landing_sync", {})
         client.call("landing_claim", {"node": task["id"], "commit": task["commit"]})
         last.pause(subject, self.poll_s, MERGE_POLLS_MAX, client.clock.now())
-        last.wait = last.error = None
+        last.wait = None
+        last.error = None
         try:
             last.wait = self._send(client, task, seen, action, last.backoff.tries)
         except (ForgeDown, ForgeRefused) as error:
@@ -376,7 +387,8 @@ class Watcher:
     def _send(
         self, client: Client, task: ForgeTask, seen: Observation, action: Merge | Update, tries: int
     ) -> Leave:
-        pull, is_recent = seen.pull, tries <= _MERGE_TRIES_MAX
+        pull = seen.pull
+        is_recent = tries <= _MERGE_TRIES_MAX
         if isinstance(action, Update):
             self.forge.update_branch(pull)
             self._turn = task["id"]
@@ -402,7 +414,8 @@ class Watcher:
 
 def _has_turn(task: ForgeTask, now_s: float) -> bool:
     """Return whether a pull request was updated in order to merge next, and is on its way."""
-    record, wait = task["pull_request"], task["wait"]
+    record = task["pull_request"]
+    wait = task["wait"]
     return (
         record is not None
         and record["has_turn"]

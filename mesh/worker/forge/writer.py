@@ -101,7 +101,8 @@ class Writer:
         if not self._duties.get(self._pulls):
             raise Conflict("another process has become the writer")
         brief = judge.client.call("pull_request_brief", {"node": delivery["id"]})
-        record, stacked = brief["pull_request"], branch_for(delivery["key"], is_stacked=True)
+        record = brief["pull_request"]
+        stacked = branch_for(delivery["key"], is_stacked=True)
         # A writer may have died between opening a stacked pull request and recording it.
         is_stacked = "stacks" in self.lander.target.selection and (
             is_stack_branch(record["branch"])
@@ -120,7 +121,8 @@ class Writer:
     def _open(self) -> Watcher:
         if self._watcher is None:
             assert self.connect is not None
-            forge, instead_of = self.connect(), self.lander.target.selection.get("instead_of")
+            forge = self.connect()
+            instead_of = self.lander.target.selection.get("instead_of")
             # Its worktree is not one of the jobs', which run at the same time.
             merger = partial(self.lander.open_merger, WINDOW_MAX)
             evidence = Evidence(
@@ -175,7 +177,8 @@ class Writer:
                 with self._reporting(client, "issues"):
                     self._poll_issues(client)
         finally:
-            self.failure, self.take_over = next(iter(self._errors.values()), None), False
+            self.failure = next(iter(self._errors.values()), None)
+            self.take_over = False
             self._poll_at_s = client.clock.now() + (0 if self._visited else self.poll_s)
 
     def _find_merged(self, client: Client) -> None:
@@ -210,7 +213,8 @@ class Writer:
             watcher = self._open()
             listed = {pull.branch: pull for pull in watcher.forge.open_pulls()}
             # A task that was cancelled is not listed, and its pull request may just have merged.
-            named, last = set(filter(None, map(task_of, listed))), self._named
+            named = set(filter(None, map(task_of, listed)))
+            last = self._named
             if last is None:
                 last = self._merged_though_cancelled(client, watcher.forge)
             tasks = self._for_target(self._tasks(client, sorted(named | last)))
@@ -293,6 +297,7 @@ class Writer:
                 forge.identity()
             # A conflict means that the task has changed since it was read.
             if error.code != Conflict.code:
-                earlier, self._errors[subject] = self._earlier_errors.get(subject), error
+                earlier = self._earlier_errors.get(subject)
+                self._errors[subject] = error
                 if earlier is None or earlier.code != error.code:
                     client.echo(waits.line(subject, error))

@@ -53,7 +53,8 @@ def earlier_definition(
     if not candidates:
         return {}
     old, new = (Files.of(repository.git, commit) for commit in (before, after))
-    earlier, found = repository.differences(after, before), {}
+    earlier = repository.differences(after, before)
+    found = {}
     words = _words_of(check, old, candidates)
     lasting = _folders(old) & _folders(new)
     for path in candidates:
@@ -62,7 +63,8 @@ def earlier_definition(
         if PurePosixPath(path).parent not in lasting:
             continue
         if name in manifests.SPLIT and path in new.modes:
-            old_text, new_text = old.read(path) if path in old.modes else "", new.read(path)
+            old_text = old.read(path) if path in old.modes else ""
+            new_text = new.read(path)
             if (text := manifests.with_old_settings(name, old_text, new_text)) != new_text:
                 blob = repository.git("hash-object", "-w", "--stdin", stdin=text)
                 found[path] = Difference("100644", blob)
@@ -98,7 +100,8 @@ def _words_of(check: str, files: Files, paths: list[str]) -> set[str]:
     folders = {folder for path in paths for folder in PurePosixPath(path).parents}
     recipes = {recipe for folder in folders for recipe in _recipes(files, folder)}
     scripts = {path for path in files.modes if posixpath.splitext(path)[1] in {"", ".sh"}}
-    words, texts = set[str](), [check]
+    words = set[str]()
+    texts = [check]
     while texts:
         for word in _WORD.findall(_COMMENT.sub("", "\n".join(texts))):
             # Its start may be a variable, as in $ROOT/scripts/test.sh.
@@ -109,7 +112,8 @@ def _words_of(check: str, files: Files, paths: list[str]) -> set[str]:
         run = {(name, text) for name, text in recipes if name in words or name.startswith(groups)}
         started = {path for path in scripts if _is_named(path, words)}
         texts = [*(text for _, text in run), *map(files.read, started)]
-        recipes, scripts = recipes - run, scripts - started
+        recipes = recipes - run
+        scripts = scripts - started
     return words
 
 

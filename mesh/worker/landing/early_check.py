@@ -43,7 +43,8 @@ _CAUSE_CHARACTERS_MAX: Final = 300
 
 def _moving(queue: list[QueuedDelivery]) -> set[str]:
     """Return the deliveries that wait only for landers, as do all that they are stacked on."""
-    moving, count = set[str](), -1
+    moving = set[str]()
+    count = -1
     while count < len(moving):
         count = len(moving)
         for row in queue:
@@ -86,7 +87,8 @@ class EarlyCheck:
                 outcome, is_fault = self._judge(assignment, merger, change)
         except (MeshError, OSError) as error:
             cause = mask(as_mesh_error(error).message)[:_CAUSE_CHARACTERS_MAX]
-            outcome, is_fault = f"no result, because {cause}", False
+            outcome = f"no result, because {cause}"
+            is_fault = False
         finally:
             self.on_end()
         assignment.client.echo(f"{assignment.task['short']}: check: {outcome.splitlines()[0]}")
@@ -96,7 +98,8 @@ class EarlyCheck:
 
     def old_tests(self, client: Client, change: Change) -> Findings:
         """Run the old tests and check for a delivery's reviewer. Raises MeshError or OSError."""
-        target, check = self.lander.target, self.lander.check or ""
+        target = self.lander.target
+        check = self.lander.check or ""
         if not Edits.between(change.repository, change.base, change.commit, check, target.tests):
             return Findings()
         try:
@@ -141,7 +144,8 @@ class EarlyCheck:
 
     def _judge(self, assignment: Assignment, merger: Merger, change: Change) -> tuple[str, bool]:
         """Return the outcome in words, and whether it is the task's fault."""
-        client, target = assignment.client, self.lander.target
+        client = assignment.client
+        target = self.lander.target
         if merger.check is None or merger.check != self.lander.check:
             raise Unavailable("the project's check has just changed")
         without, merge, place = self._merges(client, merger, change)
@@ -154,7 +158,8 @@ class EarlyCheck:
         run: ShellResult | None = None
         while isinstance(action := judge.step(turn, event), steps.Check):
             result = merger.run_check(without if action.on_target else merge)
-            run, event = run if action.on_target else result, steps.Checked(result.code)
+            run = run if action.on_target else result
+            event = steps.Checked(result.code)
         if run is not None:
             task = assignment.task["id"]
             uploads = evidence.check_uploads(change.repository, client, task, change.commit, run)

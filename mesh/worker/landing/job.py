@@ -91,11 +91,9 @@ class LandingJob:
         lander = self.lander
         with lander.watch.following(connection, lander.target.selection):
             while not host.is_closing():
-                change, decided, turns = (
-                    lander.watch.next_change,
-                    lander.counts.total(),
-                    lander.turns,
-                )
+                change = lander.watch.next_change
+                decided = lander.counts.total()
+                turns = lander.turns
                 has_failed = not self._try_step(connection, host, watch=watch)
                 if lander.counts.total() == decided:
                     if not watch:
@@ -173,8 +171,10 @@ class LandingJob:
         return self._is_expecting(client)
 
     def _is_expecting(self, client: Client) -> bool:
-        reverts, queue = self._reverter.due(client), self.lander.head(client)
-        now_s, waiting = client.clock.now(), [task["id"] for task in (*queue, *reverts)]
+        reverts = self._reverter.due(client)
+        queue = self.lander.head(client)
+        now_s = client.clock.now()
+        waiting = [task["id"] for task in (*queue, *reverts)]
         is_moving = any(delivery["lander"] for delivery in queue)
         if waiting != self._queue or is_moving:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S

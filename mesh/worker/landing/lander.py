@@ -167,7 +167,8 @@ class Lander:
     def _accept_stopped(self, client: Client) -> None:
         """Record the pushes of landers that died, if their tasks have since left the queue."""
         stopped = client.call("landing_queue", {**self.target.selection, "stopped": True})
-        tip, branch = self.remote.fetch(client) if stopped else "", self.remote.branch
+        tip = self.remote.fetch(client) if stopped else ""
+        branch = self.remote.branch
         for delivery in stopped:
             found = find_landing(self.repository, tip, delivery["key"])
             if found is None or found[0] not in delivery["receipts"] or delivery["is_held"]:
@@ -194,7 +195,8 @@ class Lander:
     ) -> None:
         active: dict[str, tuple[Future[bool], Merger]] = {}
         tried: set[str] = set()
-        clock, predictions = self.shell.clock, Predictions(self.remote, self.shell.clock)
+        clock = self.shell.clock
+        predictions = Predictions(self.remote, self.shell.clock)
         upkeep_at_s = clock.now() + POLL_S
         while True:
             change = self.watch.next_change
@@ -226,7 +228,8 @@ class Lander:
         self, client: Client, active: Collection[str], tried: set[str]
     ) -> QueuedDelivery | None:
         """Choose the delivery for a further turn, and read no more of the queue than that takes."""
-        limit, schedule = HEAD, self.target.schedule
+        limit = HEAD
+        schedule = self.target.schedule
         while not self.shell.stopping.is_set():
             page = self._read(client, limit)
             # One at a time, so that each turn finds the claims of those ahead of it.
@@ -286,7 +289,8 @@ class Lander:
 
     def _explain(self, client: Client, queue: list[QueuedDelivery]) -> None:
         """Give a true reason to each delivery that gets no turn now."""
-        obstacles, queued = self.obstacles, {delivery["id"] for delivery in queue}
+        obstacles = self.obstacles
+        queued = {delivery["id"] for delivery in queue}
         pause = None
         if self.target.schedule.is_paused:
             pause = self.target.trouble_error(command_of(self.check) or "")
@@ -319,7 +323,8 @@ class Lander:
 
     def _due_recheck(self, client: Client) -> str | None:
         """Return the target's tip, if the target has failed and is to be checked again."""
-        schedule, now_s = self.target.schedule, self.shell.clock.now()
+        schedule = self.target.schedule
+        now_s = self.shell.clock.now()
         if self.check is None or (self._watch_at_s or 0) > now_s:
             return None
         if self.shell.services:
@@ -340,7 +345,8 @@ class Lander:
 
     def _doubt_older_landers(self, client: Client) -> None:
         """Check each commit that has failed without its services. A pass cancels the repair."""
-        state, schedule = client.call("landing_target", self.target.identity), self.target.schedule
+        state = client.call("landing_target", self.target.identity)
+        schedule = self.target.schedule
         findings = filter(None, (state["failing"], *state["paused"]))
         doubted = {f["commit"] for f in findings if f.get("has_services", True) is None}
         if doubted - self._doubted and schedule.trouble is None:

@@ -99,7 +99,8 @@ def _with_old_lines(name: str, old: str, new: str) -> str:
     """Apply to *old* each edit of *new* that changes only dependencies."""
     if only_dependencies_differ(name, old, new):
         return new
-    lines, wanted = old.splitlines(keepends=True), new.splitlines(keepends=True)
+    lines = old.splitlines(keepends=True)
+    wanted = new.splitlines(keepends=True)
     for _, start, end, first, last in reversed(SequenceMatcher(None, lines, wanted).get_opcodes()):
         tried = [*lines[:start], *wanted[first:last], *lines[end:]]
         if only_dependencies_differ(name, old, "".join(tried)):

@@ -81,7 +81,8 @@ class Merger:
 
     def commit(self, tree: str, parents: list[str], message: str, *, author_of: str | None) -> str:
         """Create the commit that lands, signed if the user signs commits."""
-        repository, git = self.worktree.repository, self.worktree.repository.git
+        repository = self.worktree.repository
+        git = self.worktree.repository.git
         if author_of is not None:
             listed = git("rev-list", "--max-count=1", "--format=%an%n%ae", author_of).split("\n")
             git = git.using(GIT_AUTHOR_NAME=listed[1] or "mesh", GIT_AUTHOR_EMAIL=listed[-1])
@@ -155,7 +156,8 @@ class Merger:
 
     def _switch(self, commit: str, *, is_clean: bool = False) -> None:
         """Check out *commit* without untracked files; if *is_clean*, without ignored ones too."""
-        worktree, git = self.worktree, self.worktree.git
+        worktree = self.worktree
+        git = self.worktree.git
         cleaning = ("clean", "-ffdq", *(["-x"] if is_clean else []))
         if not (
             worktree.is_usable()
@@ -169,7 +171,8 @@ class Merger:
 
     def _needs_new_worktree(self) -> bool:
         """Whether a check gets a new git directory, so that it inherits no flag or setting."""
-        worktree, directory = self.worktree, self.worktree.git_directory()
+        worktree = self.worktree
+        directory = self.worktree.git_directory()
         if not self.keep and spares.is_enabled(worktree.repository):
             return True
         assert directory is not None

@@ -50,7 +50,8 @@ class Finding:
     failure: str = ""
 
     def for_receipt(self) -> OldTests:
-        files, removed = for_receipt(self.files), for_receipt(self.removed)
+        files = for_receipt(self.files)
+        removed = for_receipt(self.removed)
         return OldTests(outcome=self.outcome, files=files, removed=removed, reason=None)
 
 
@@ -64,7 +65,8 @@ class CheckFinding:
     probe: str | None = None
 
     def for_receipt(self) -> OldCheck:
-        files, probe = for_receipt(self.files), self.probe and for_receipt([self.probe])[0]
+        files = for_receipt(self.files)
+        probe = self.probe and for_receipt([self.probe])[0]
         return OldCheck(outcome=self.outcome, files=files, probe=probe, reason=None)
 
 
@@ -135,7 +137,9 @@ class _Comparison:
 
     def run(self) -> Findings:
         of_tests, of_check = self._failures()
-        tests, check, touched = None, None, self.edits.tests
+        tests = None
+        check = None
+        touched = self.edits.tests
         if touched.existing:
             removed = _not_moved(self.repository, self.before, self.after, touched.removed)
             outcome, text = ("failed", of_tests.text) if of_tests else ("passed", "")
@@ -149,7 +153,8 @@ class _Comparison:
 
     def _failures(self) -> tuple[Failure | None, Failure | None]:
         """Return how the old tests fail, and the old check. If both pass, that takes one run."""
-        tests, definition = self.edits.tests, self.edits.definition
+        tests = self.edits.tests
+        definition = self.edits.definition
         both = self._failure_with(self._undone)
         if both is None:
             return None, None
@@ -185,9 +190,11 @@ class _Comparison:
         """Look for a source file whose loss the old check notices, and the new one does not."""
         # On the new code, a file that the change has stopped using raises no false alarm.
         if self._undone and self._failure_with(self._undone) is None:
-            old, states = self.after, self._undone
+            old = self.after
+            states = self._undone
         else:
-            old, states = self.before, {}
+            old = self.before
+            states = {}
         for path, empty in self._probes():
             if self._failure_of(self.after, {path: empty}, is_probe=True):
                 continue
@@ -199,7 +206,8 @@ class _Comparison:
 
     def _probes(self) -> list[tuple[str, Difference]]:
         """Choose among the sources that the old tests know, nearest to the edited files first."""
-        repository, files = self.repository, self.edits.check_files
+        repository = self.repository
+        files = self.edits.check_files
         parts = sources(Files.of(repository.git, self.before))
         others = ([name for name in names if name not in files] for names in parts)
 
@@ -226,7 +234,8 @@ def _not_moved(repository: Repository, before: str, after: str, gone: list[str])
 
 def _failure(judge: TargetJudge, tree: str, parent: str, *, is_probe: bool) -> Failure | None:
     """Return how the check fails on *tree*, twice unless it *is_probe*. Results are reused."""
-    target, schedule = judge.target, judge.target.schedule
+    target = judge.target
+    schedule = judge.target.schedule
     with target.lock:
         if tree in schedule.passes:
             return None

@@ -34,7 +34,8 @@ def remember(repository: Repository, key: str, *, passed: bool) -> None:
     if not repository.is_set_up:
         return
     with suppress(OSError), repository.lock(_FILE):
-        known, draft = read(repository.state / _FILE), repository.state / f"{_FILE}.new"
+        known = read(repository.state / _FILE)
+        draft = repository.state / f"{_FILE}.new"
         before = Outcomes(*known.pop(key, ()))
         known[key] = Outcomes(passed or before.has_passed, not passed)
         draft.write_text(json.dumps(dict(list(known.items())[-_KEPT_MAX:])))

@@ -66,7 +66,9 @@ class Predictions:
     """Any thread may use it. No reference keeps its commits, so it must not be kept for long."""
 
     def __init__(self, remote: Remote, clock: Clock) -> None:
-        self._remote, self._clock, self._lock = remote, clock, clock.lock()
+        self._remote = remote
+        self._clock = clock
+        self._lock = clock.lock()
         #: The merge of a delivery onto a tree, and its tree; None if it cannot be merged.
         self._merges: dict[tuple[str, Key, bool], tuple[str, str] | None] = {}
         self._pushed: dict[Key, Pushed] = {}
@@ -75,13 +77,16 @@ class Predictions:
         self, client: Client, merger: Merger, start: Prediction, queue: Iterable[QueuedDelivery]
     ) -> Prediction:
         """Return *start* with the deliveries of *queue*, except those that cannot be merged."""
-        commit, included, trees = start.commit, set(start.included), dict(start.trees)
+        commit = start.commit
+        included = set(start.included)
+        trees = dict(start.trees)
         tree = next(reversed(trees.values()), None) or merger.tree_of(commit)
         # Turns that start together need the same merges.
         with self._lock:
             merges = self._merges
             for other in queue:
-                step, found = (tree, key_of(other), bool(other["stale"])), None
+                step = (tree, key_of(other), bool(other["stale"]))
+                found = None
                 with suppress(MeshError):
                     if included.issuperset(other["after"]):
                         if step not in merges and self._obtain(client, other):

@@ -54,11 +54,13 @@ class Publisher:
 
     def step(self, client: Client) -> None:
         """Publish what is due. A step waits for the rate only once, since landings wait for it."""
-        repository, pending = self.remote.repository, self._pending.read()
+        repository = self.remote.repository
+        pending = self._pending.read()
         self._retries = {
             commit: self._retries.get(commit, Backoff()) for commit in pending.values()
         }
-        self._has_fetched = self._has_waited = False
+        self._has_fetched = False
+        self._has_waited = False
         for reference, commit in pending.items():
             branch = reference.removeprefix(self._pending.folder)
             task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
@@ -69,7 +71,8 @@ class Publisher:
 
     def _settle(self, client: Client, task: str, branch: str, commit: str) -> bool:
         """Try to publish *commit*, or else say why not; return whether nothing is left to do."""
-        stage, retry = _stage(client, task), self._retries[commit]
+        stage = _stage(client, task)
+        retry = self._retries[commit]
         if stage in _ENDED:
             return True
         if stage == "running":

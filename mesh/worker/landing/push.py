@@ -41,7 +41,9 @@ class Push:
         self._worktree = self.judge.merger.open_for_push(merge)
 
     def send(self, candidate: Candidate) -> Ending | Raced:
-        judge, target, merge = self.judge, self.judge.target, candidate.merge
+        judge = self.judge
+        target = self.judge.target
+        merge = candidate.merge
         try:
             if not target.remote.push(
                 judge.client,

@@ -68,8 +68,10 @@ class Reverter:
             self._backoff = Backoff()
 
     def _prepare(self, client: Client, task: DueRevert) -> None:
-        remote, node = self.lander.remote, {"node": task["id"]}
-        tip, summary = remote.fetch(client), revert.summary_of(task["original"])
+        remote = self.lander.remote
+        node = {"node": task["id"]}
+        tip = remote.fetch(client)
+        summary = revert.summary_of(task["original"])
         try:
             landed = revert.landed_change(remote, tip, task["original"])
         except revert.CannotRevert as error:
@@ -86,7 +88,9 @@ class Reverter:
             raise
 
     def _deliver(self, client: Client, task: DueRevert, change: Change, summary: str) -> None:
-        remote, target, key = self.lander.remote, self.lander.target, task["id"]
+        remote = self.lander.remote
+        target = self.lander.target
+        key = task["id"]
         node = {"node": key, "repository": target.selection["repository"]}
         # Of landers that have claimed it at once, all but one then fail to begin.
         client.call("landing_sync", {})

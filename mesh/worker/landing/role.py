@@ -54,7 +54,8 @@ class RoleHolder:
         Raises:
             Conflict: Another machine has taken over merging into the branch.
         """
-        remote, role = self.remote, role or self.remote.role(client)
+        remote = self.remote
+        role = role or self.remote.role(client)
         if not role["is_mine"]:
             raise Conflict(
                 f"{role['holder']} has taken over merging into {remote.branch} (epoch "
@@ -101,7 +102,8 @@ class RoleHolder:
 
         Return what prevents that, for the user. Tasks land in any case.
         """
-        repository, branch = self.remote.repository, self.remote.branch
+        repository = self.remote.repository
+        branch = self.remote.branch
         if local is None or local == tip or repository.contains(tip, local):
             self._record(client, needs_merge=False)
             return None if local == tip else self._fast_forward(local, tip)
@@ -143,8 +145,10 @@ class RoleHolder:
         return repository.commit_tree(tree, [tip, local], message)
 
     def _fast_forward(self, local: str | None, tip: str) -> str | None:
-        repository, branch = self.remote.repository, self.remote.branch
-        checkout, reference = repository.checkout_of(branch), f"refs/heads/{branch}"
+        repository = self.remote.repository
+        branch = self.remote.branch
+        checkout = repository.checkout_of(branch)
+        reference = f"refs/heads/{branch}"
         if _is_being_rebased(repository, reference):
             return f"the local {branch} is being rebased and was left alone"
         if checkout is None:

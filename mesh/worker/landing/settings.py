@@ -87,7 +87,8 @@ class GitSettings:
         if not self.uses_worktrees or not command:
             return command
         at = 1 if len(command) > 1 and _INTERPRETER.fullmatch(command[0]) else 0
-        script, repository = Path(command[at]), Repository.open(Path.cwd())
+        script = Path(command[at])
+        repository = Repository.open(Path.cwd())
         if (at == 0 and "/" not in command[0]) or not script.is_file():
             return command
         is_committed = repository.git.succeeds("cat-file", "-e", f"HEAD:./{script}")
@@ -124,7 +125,8 @@ class GitSettings:
         *selection* has further arguments for the `landing_queue` operation, which lists those
         tasks.
         """
-        branch, via = self.branch, self.via or DEFAULT_REMOTE
+        branch = self.branch
+        via = self.via or DEFAULT_REMOTE
         if branch is None or not repository.is_branch_name(branch):
             raise UsageError(
                 f"{branch!r:.80} is not a valid branch name",
@@ -133,7 +135,8 @@ class GitSettings:
         remote = open_remote(
             repository, via, branch, shell, self.setup_in(repository), push_rate=self.push_rate
         )
-        check, setup = self.check or None, self.setup_in(repository)
+        check = self.check or None
+        setup = self.setup_in(repository)
         open_merger = mergers(repository, shell, check, setup)
         # In a shallow clone, a lander could miss that a task has already landed.
         selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
@@ -172,9 +175,11 @@ class GitSettings:
         if to_writer is not None:
             to_writer(lander)
             workspace.needs_pull_request = True
-        workspace.remote, workspace.check = lander.remote, self.check
+        workspace.remote = lander.remote
+        workspace.check = self.check
         workspace.stacks = self.stack
-        workspace.protect, workspace.tests = self.protect, self.tests
+        workspace.protect = self.protect
+        workspace.tests = self.tests
         job = LandingJob(lander)
         if agent or self.stack:
             workspace.early_check = EarlyCheck(lander, to_writer is not None, job.restart_expecting)

@@ -44,8 +44,10 @@ class BranchSweeper:
     _looked_at: frozenset[str] = frozenset()
 
     def step(self, client: Client, lander: Lander) -> None:
-        repository, merged = lander.repository, lander.route.merged_elsewhere
-        now_s, moves = client.clock.now(), lander.watch.moves
+        repository = lander.repository
+        merged = lander.route.merged_elsewhere
+        now_s = client.clock.now()
+        moves = lander.watch.moves
         left = {task[:ID_CHARACTERS] for task in lander.watch.take_departures()}
         is_due = merged != self._landed or (
             now_s >= self._swept_s + PAUSE_S and self._backoff.is_due(now_s, moves)
@@ -53,7 +55,8 @@ class BranchSweeper:
         if not (is_due or left):
             return
         if is_due:
-            self._swept_s, self._landed = now_s, merged
+            self._swept_s = now_s
+            self._landed = merged
             self._backoff.pause(now_s, PAUSE_S, PAUSE_S_MAX, moves)
         found = repository.references(f"{WORKED}/", _BRANCHES, f"{UNDELETED}/")
         branches = _worked_branches(found)

@@ -70,7 +70,8 @@ class TargetBranch:
 
     def trouble_error(self, command: str) -> Precondition | None:
         """Return why deliveries wait, while the check fails on the target."""
-        branch, trouble = self.remote.branch, self.schedule.trouble
+        branch = self.remote.branch
+        trouble = self.schedule.trouble
         if trouble is None:
             return None
         if trouble.blame is Blame.ENVIRONMENT:
@@ -121,7 +122,8 @@ class TargetJudge:
 
     def record(self, tip: str, failure: ShellResult | None, waiting: str | None = None) -> None:
         """Record that *tip* has passed, or failed with *failure* while a task is *waiting*."""
-        target, tree = self.target, self.merger.tree_of(tip)
+        target = self.target
+        tree = self.merger.tree_of(tip)
         arguments = {
             **target.identity,
             "commit": tip,

@@ -109,7 +109,8 @@ class TurnRunner:
 
     def run(self) -> str:
         """Return the outcome: `landed`, `unchanged`, `proposed` or `returned`."""
-        delivery, merger = self.delivery, self.judge.merger
+        delivery = self.delivery
+        merger = self.judge.merger
         self._require_means()
         self._client.call("landing_claim", {**self._task, "commit": delivery["commit"]})
         self.watch.notify()
@@ -123,7 +124,8 @@ class TurnRunner:
             outcome = self._perform(steps.Merge(predict=True))
             while not isinstance(outcome, Ending):
                 if isinstance(outcome, steps.Raced):
-                    self._fresh_until_s, self._unlanded = -math.inf, frozenset()
+                    self._fresh_until_s = -math.inf
+                    self._unlanded = frozenset()
                 outcome = self._perform(self.judge.step(turn, outcome))
             return self._settle(outcome)
         except BaseException:
@@ -133,13 +135,16 @@ class TurnRunner:
 
     def _require_means(self) -> None:
         """Raise unless this lander has the check and the commit, before it writes a claim."""
-        delivery, remote, client = self.delivery, self._remote, self._client
+        delivery = self.delivery
+        remote = self._remote
+        client = self._client
         if delivery["needs_check"] and self.judge.merger.check is None:
             raise CheckMissing(
                 "the task must pass a check before it is merged, but this command has none",
                 hint="pass --check COMMAND",
             )
-        tip, commit = self._fetch(self._claimed()), delivery["commit"]
+        tip = self._fetch(self._claimed())
+        commit = delivery["commit"]
         if (
             commit is not None
             and not remote.obtain(client, delivery["id"], commit)
@@ -194,16 +199,21 @@ class TurnRunner:
         else has pushed too, this turn's push is refused. *after* is what it waited for before.
         """
         keys = frozenset(map(key_of, claimed))
-        left, tip, until_s = self._unlanded - keys, self._tip, self._fresh_until_s
+        left = self._unlanded - keys
+        tip = self._tip
+        until_s = self._fresh_until_s
         if pushed := self.predictions.last_of(left):
-            tip, until_s = pushed.commit, pushed.at_s + FRESH_S
+            tip = pushed.commit
+            until_s = pushed.at_s + FRESH_S
         if (
             self._client.clock.now() >= until_s
             or (left and not (pushed and self._remote.repository.contains(tip, self._tip)))
             or set(after).difference(self.delivery["after"], (task for task, _ in left))
         ):
             return self._fetch(claimed)
-        self._tip, self._fresh_until_s, self._unlanded = tip, until_s, keys
+        self._tip = tip
+        self._fresh_until_s = until_s
+        self._unlanded = keys
         self.judge.target.on_fetched(self._client, tip)
         return tip
 
@@ -220,10 +230,13 @@ class TurnRunner:
 
     def _fetch_and_merge(self, *, predict: bool) -> steps.Event | Ending:
         self.watch.forget()
-        claimed, after = self._claimed(), self.delivery["after"]
+        claimed = self._claimed()
+        after = self.delivery["after"]
         self._ahead = self._ahead_in(claimed)
         self.delivery = next(other for other in claimed if other["id"] == self.delivery["id"])
-        delivery, merger, repository = self.delivery, self.judge.merger, self._remote.repository
+        delivery = self.delivery
+        merger = self.judge.merger
+        repository = self._remote.repository
         tip = self._current_tip(claimed, after)
         if (landed := trailers.find_landing(repository, tip, delivery["key"])) is not None:
             return self._found(*landed, before=next(iter(repository.parents_of(landed[0])), None))
@@ -235,7 +248,8 @@ class TurnRunner:
             raise PrerequisitePending
         if ahead.commit != footing:
             own = self.predictions.merge(self._client, merger, ahead, [delivery])
-            self._merge, self._expected = own.commit, ahead.trees
+            self._merge = own.commit
+            self._expected = ahead.trees
             tree = None if own.commit == ahead.commit else own.trees[key_of(delivery)]
             return steps.Merged(merger.tree_of(tip), tree, is_predicted=True)
         vetted = self.destination.vet(footing)
@@ -249,7 +263,9 @@ class TurnRunner:
         merge: str | list[str],
         tree: str | None,
     ) -> steps.Event | Ending:
-        merger, tip, delivered = self.judge.merger, self._footing, self.delivery["commit"]
+        merger = self.judge.merger
+        tip = self._footing
+        delivered = self.delivery["commit"]
         target_tree = merger.tree_of(tip)
         if isinstance(vetted, Rejected):
             return vetted
@@ -326,7 +342,8 @@ class TurnRunner:
         evidence.send(self._client, self._uploads(run))
 
     def _uploads(self, run: ShellResult) -> tuple[Call, ...]:
-        task, commit = self.delivery["id"], self.delivery["commit"] or ""
+        task = self.delivery["id"]
+        commit = self.delivery["commit"] or ""
         return evidence.check_uploads(self._remote.repository, self._client, task, commit, run)
 
     def _target_error(self, *, is_fresh: bool) -> MeshError:
@@ -343,7 +360,9 @@ class TurnRunner:
     # -- ending the turn ------------------------------------------------------------------------
 
     def _push(self, *, is_flaky: bool) -> steps.Event | Ending:
-        merger, delivery, remote = self.judge.merger, self.delivery, self._remote
+        merger = self.judge.merger
+        delivery = self.delivery
+        remote = self._remote
         assert self._vetted is not None
         start = merger.shell.services.start
         commands = filter(None, (merger.check, merger.setup, start) if merger.check else ())
@@ -387,7 +406,8 @@ class TurnRunner:
         return sent
 
     def _old_tests(self, before: str, after: str) -> tuple[OldTests | None, OldCheck | None]:
-        delivery, expected = self.delivery, self.delivery.get("tests", [])
+        delivery = self.delivery
+        expected = self.delivery.get("tests", [])
         patterns = [*self.judge.target.tests, *expected]
         found = run_old_tests(self.judge, before, after, patterns)
         old_check = found.check.for_receipt() if found.check else None
@@ -398,7 +418,8 @@ class TurnRunner:
         return {**found.tests.for_receipt(), "reason": reason}, old_check
 
     def _skip_files(self, before: str, after: str) -> tuple[str, ...]:
-        repository, failed = self._remote.repository, self.delivery.get("failed_commit")
+        repository = self._remote.repository
+        failed = self.delivery.get("failed_commit")
         return tuple(for_receipt(skips.after_failure(repository, before, after, failed)))
 
     def _write_receipt(self, commit: str, **details: Any) -> None:
@@ -459,7 +480,9 @@ class TurnRunner:
 
     def _settle(self, ending: Ending) -> str:
         """Tell the node how the turn has ended. No other step accepts or rejects a delivery."""
-        client, branch, delivered = self._client, self._remote.branch, self.delivery["commit"]
+        client = self._client
+        branch = self._remote.branch
+        delivered = self.delivery["commit"]
         match ending:
             case Landed(commit, merged, note):
                 # First, so that a crash cannot leave the task's branches on the server.

@@ -55,8 +55,12 @@ class QueueWatch:
     """
 
     def __init__(self, clock: Clock) -> None:
-        self.is_live, self.next_change, self.moves = False, clock.event(), 0
-        self._clock, self._reading, self._guard = clock, clock.lock(), threading.Lock()
+        self.is_live = False
+        self.next_change = clock.event()
+        self.moves = 0
+        self._clock = clock
+        self._reading = clock.lock()
+        self._guard = threading.Lock()
         self._answers: dict[object, Any] = {}
         self._listed: set[str] = set()
         self._departures: set[str] = set()
@@ -85,7 +89,8 @@ class QueueWatch:
         """Return a page with at least *limit* unclaimed deliveries, or else the whole queue."""
         # Turns that wake together share one call.
         with self._reading:
-            answers, key = self._answers if self.is_live else {}, tuple(selection.items())
+            answers = self._answers if self.is_live else {}
+            key = tuple(selection.items())
             page: Page | None = answers.get(key)
             if page is None or not (page.is_whole or (limit and limit <= page.unclaimed)):
                 rows = client.call("landing_queue", {**selection, "limit": limit})
@@ -110,7 +115,8 @@ class QueueWatch:
     @contextmanager
     def following(self, connection: Connection, selection: Mapping[str, Any]) -> Iterator[None]:
         """Have the node tell of changes during the block."""
-        ended, arguments = self._clock.event(), {**scope_of(selection), "seconds": STREAM_S}
+        ended = self._clock.event()
+        arguments = {**scope_of(selection), "seconds": STREAM_S}
 
         def is_over() -> bool:
             return ended.is_set() or connection.stopping.is_set()

@@ -122,7 +122,8 @@ def accept(repository: Repository, values: Values, *, commit: str | None = None)
     *commit* is the tip of the target that the person has seen; by default the last fetched one.
     Only later changes of the file are followed. A sandbox that the clone has accepted stays on.
     """
-    target, via = values.get("target"), values.get("via")
+    target = values.get("target")
+    via = values.get("via")
     if commit is None and target is not None:
         commit = target_tip(repository, str(target), str(via) if via else None)
     with repository.lock(LOCK):

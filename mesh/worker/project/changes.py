@@ -61,7 +61,8 @@ def examine(
     does not carry an unapproved one in with it.
     """
     base = accepted.commit if repository.has(accepted.commit) else None
-    blob, setup = _blob(repository, tip), f"in {repository.top}, run: mesh setup"
+    blob = _blob(repository, tip)
+    setup = f"in {repository.top}, run: mesh setup"
     is_old = base is not None and repository.contains(base, tip)
     if not is_old and blob != (base and _blob(repository, base)):
         try:

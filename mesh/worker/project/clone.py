@@ -56,7 +56,8 @@ class CloneSettings:
     def read(cls, folder: Path) -> CloneSettings:
         """Read those of the clone that contains *folder*. Outside one, git's global keys count."""
         configured: dict[str, list[str]] = {}
-        git, common = Git(folder), ""
+        git = Git(folder)
+        common = ""
         with suppress(LocalError, OSError):
             listed = git.run("config", "-z", "--get-regexp", r"^mesh\.").output
             for entry in filter(None, listed.split("\0")):
@@ -69,12 +70,15 @@ class CloneSettings:
 
     def resolve(self, name: str) -> Resolved:
         """Return the setting *name*. Raises UsageError for an invalid value in git."""
-        setting, proposed = SETTINGS[name], (self.project or {}).get(name)
+        setting = SETTINGS[name]
+        proposed = (self.project or {}).get(name)
         texts = self.configured.get(setting.git_key.lower(), ())
         if name in self.typed:
-            own, source = self.typed[name], Source.OPTION
+            own = self.typed[name]
+            source = Source.OPTION
         elif texts:
-            own, source = self._from_git(name, texts), Source.GIT
+            own = self._from_git(name, texts)
+            source = Source.GIT
         elif proposed is not None:
             return Resolved(proposed, (Source.FILE,))
         else:
@@ -132,7 +136,8 @@ class CloneSettings:
         try:
             return setting.from_git(texts)
         except UsageError as error:
-            key, option = setting.git_key, f", or pass {setting.flag}" if setting.flag else ""
+            key = setting.git_key
+            option = f", or pass {setting.flag}" if setting.flag else ""
             raise UsageError(
                 f"the git setting {key} is invalid: {error.message}",
                 hint=f"correct it with `git config {key} VALUE`{option}",

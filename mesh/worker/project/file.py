@@ -263,7 +263,8 @@ def _nearest(key: _Key) -> str:
 
 def _line(text: str, key: _Key) -> int:
     """Return where *key* starts: after the longest valid beginning of *text* that lacks it."""
-    lines, start = text.split("\n"), None
+    lines = text.split("\n")
+    start = None
     for number, line in enumerate(lines, 1):
         if not line.strip() or (start is None and line.lstrip().startswith("#")):
             continue

@@ -67,7 +67,8 @@ class Follower:
         with repository.lock(LOCK):
             if (before := Accepted.read(repository.common)) is None:
                 return
-            after, notice = before, None
+            after = before
+            notice = None
             # Once another target is accepted, this one's file no longer counts.
             if before.values.get("target", self.remote.branch) == self.remote.branch:
                 after, notice = examine(repository, client.call_once, before, tip)

@@ -62,10 +62,12 @@ class _Following:
 
     def apply(self) -> bool:
         """Give the lander the latest settings; return whether it had others."""
-        settings, lander = self.follower.settings, self.job.lander
+        settings = self.follower.settings
+        lander = self.job.lander
         if settings is self.applied:
             return False
-        has_same_services, self.applied = settings.services == self.applied.services, settings
+        has_same_services = settings.services == self.applied.services
+        self.applied = settings
         commands = settings.text("check"), settings.text("setup")
         # What passed or failed under other commands shows nothing.
         is_same = has_same_services and commands == (lander.check, lander.setup)

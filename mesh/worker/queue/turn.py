@@ -172,11 +172,13 @@ class Turn:
         return Merge(predict=self._until_s is None or now_s < self._until_s)
 
     def _check(self, tree: str, *, on_target: bool) -> Check:
-        self._tree, self._is_on_target = tree, on_target
+        self._tree = tree
+        self._is_on_target = on_target
         return Check(on_target)
 
     def _on_merge(self, merged: Merged, now_s: float) -> Action:
-        tree, passes = merged.tree, self.schedule.passes
+        tree = merged.tree
+        passes = self.schedule.passes
         is_open = tree is not None and self.has_check and tree not in passes
         # A second run on a predicted tree would mostly repeat the failure of a delivery ahead.
         is_red = merged.target == self.schedule.red and not self.is_repair
@@ -197,7 +199,8 @@ class Turn:
         return self._check(merged.target, on_target=True)
 
     def _on_check(self, code: int | None, now_s: float) -> Action:
-        tree, passed = self._tree, code == 0
+        tree = self._tree
+        passed = code == 0
         (self._unstarted.add if code in _CANNOT_RUN else self._unstarted.discard)(tree)
         self.schedule.checked(tree, passed=passed, is_flaky=self._failures[tree] > 0)
         self._failures[tree] += not passed

@@ -103,7 +103,9 @@ class Bubblewrap(Sandbox):
         if not is_bare:
             self.surroundings = self.surroundings.current()
         surroundings = self._bare if is_bare else self.surroundings
-        home, private, login = Path.home().resolve(), room.home, room.policy.login
+        home = Path.home().resolve()
+        private = room.home
+        login = room.policy.login
         surroundings.furnish(home=private, cache=room.cache())
         found = [*self._accounts(room), Mount(home, "write", private)]
         found.append(Mount(home / ".cache", "write", room.cache()))
@@ -141,7 +143,8 @@ class Bubblewrap(Sandbox):
         found = self._git_mounts(room, room.layout) if room.layout else self._mounts(room)
         if room.git and subcommand(room.git) != "submodule":
             return _Cell(room, self, found, "")
-        addresses, source = ports.serve(room), room.files / ports.SOCKET
+        addresses = ports.serve(room)
+        source = room.files / ports.SOCKET
         return _Cell(room, self, [*found, Mount(_PORTS, source=source)], addresses)
 
     def _home_inside(self, room: Room) -> Path:  # noqa: ARG002
@@ -174,7 +177,8 @@ class _Cell(RoomCell):
     def command(
         self, argv: Sequence[str], environment: Mapping[str, str]
     ) -> tuple[Sequence[str], Mapping[str, str]]:
-        room, found = self.room, [*self.mounts]
+        room = self.room
+        found = [*self.mounts]
         if room.git and (index := environment.get("GIT_INDEX_FILE")):
             found.append(Mount(Path(index).parent, "write"))
         words = [self.sandbox.program, *_ISOLATION]

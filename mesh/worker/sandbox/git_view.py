@@ -122,7 +122,8 @@ class GitView:
 
     def create(self, config: str) -> list[Mount]:
         """Fill the directory from the clone; return the mounts that put it in place."""
-        layout, path = self.layout, self.path
+        layout = self.layout
+        path = self.path
         for name in ("objects/info", "refs", "hooks"):
             (path / name).mkdir(parents=True)
         (path / "objects/info/alternates").write_text(f"{_OBJECTS}\n")
@@ -182,7 +183,8 @@ class GitView:
         """
         with self._lock:
             # References first: the objects that they need were written before them.
-            references, state = self._references(), self._state_in(self.path)
+            references = self._references()
+            state = self._state_in(self.path)
             head = self._text(Path("HEAD")).strip()
             self._import_objects()
             for name, commit in references.items():
@@ -243,10 +245,8 @@ class GitView:
 
     def _move_branch(self, name: str, commit: str) -> None:
         self._require_complete(commit)
-        update, before = (
-            (*MECHANICAL, "update-ref", "-m", reflog.CONFINED),
-            self._branches.get(name, ""),
-        )
+        update = (*MECHANICAL, "update-ref", "-m", reflog.CONFINED)
+        before = self._branches.get(name, "")
         if not self._git.succeeds(*update, name, commit, before):
             saved = f"mesh/saved-{commit[:12]}"
             self._git(*update, f"refs/heads/{saved}", commit)
@@ -256,7 +256,8 @@ class GitView:
     def _import_objects(self) -> None:
         found = {*_files(self.path, "objects"), *_files(self.path, "lfs/objects")}
         for name in found - self._imported:
-            inner, target = "/".join(name.parts[1:]), self.layout.common / name
+            inner = "/".join(name.parts[1:])
+            target = self.layout.common / name
             with _opened(self.path, name) as file:
                 if file is None or target.exists():
                     continue
@@ -302,7 +303,8 @@ def _files(root: Path, name: str) -> dict[Path, tuple[int, ...]]:
 @contextmanager
 def _opened(root: Path, name: Path) -> Iterator[BinaryIO | None]:
     """Open a regular file below *root* without following any link; None if there is none."""
-    handle, file = os.open(root, os.O_RDONLY), None
+    handle = os.open(root, os.O_RDONLY)
+    file = None
     try:
         with suppress(OSError):
             for part in name.parts:
@@ -344,7 +346,8 @@ def _import_large(file: BinaryIO, target: Path) -> None:
 def _import_loose(file: BinaryIO, target: Path) -> None:
     """Copy a loose object into the clone, unless its content does not have the hash in its name."""
     name = target.parent.name + target.name
-    digest, inflater = hashlib.new("sha1" if len(name) == 40 else "sha256"), zlib.decompressobj()
+    digest = hashlib.new("sha1" if len(name) == 40 else "sha256")
+    inflater = zlib.decompressobj()
     with suppress(zlib.error), _replacing(target, 0o444) as copy:
         while not inflater.eof and (data := file.read(_CHUNK_BYTES)):
             copy.write(data)

@@ -32,7 +32,8 @@ class Host:
         match = _AUTHORITY.fullmatch(text.lower()) if text.isascii() else None
         if match is None or len(match["host"]) > _NAME_CHARACTERS_MAX:
             return None
-        name, port = match["host"].strip("[]"), int(match["port"]) if match["port"] else None
+        name = match["host"].strip("[]")
+        port = int(match["port"]) if match["port"] else None
         if match["host"][0] == "[" and not isinstance(_address(name), IPv6Address):
             return None
         return cls(name, port) if port is None or 0 < port < 2**16 else None

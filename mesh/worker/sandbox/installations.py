@@ -35,7 +35,9 @@ _SINGLE_MAX: Final = 16
 
 def follow(path: Path) -> tuple[Path, dict[Path, Path]]:
     """Return the resolved path, and each link on the way to it with its text."""
-    real, pending, steps = Path("/"), list(reversed(path.absolute().parts)), 0
+    real = Path("/")
+    pending = list(reversed(path.absolute().parts))
+    steps = 0
     links: dict[Path, Path] = {}
     while pending:
         part = pending.pop()

@@ -63,10 +63,12 @@ class Lender:
     @contextmanager
     def lending(self, home: Path) -> Iterator[Document | None]:
         """Keep a valid copy in the new private *home* during the block; yield the first one."""
-        target, ended = home / self.credentials.name, self.clock.event()
+        target = home / self.credentials.name
+        ended = self.clock.event()
         target.parent.mkdir(parents=True, exist_ok=True)
         # Opened now, since the agent could put a link in the folder's place.
-        folder, copied = os.open(target.parent, os.O_RDONLY), None
+        folder = os.open(target.parent, os.O_RDONLY)
+        copied = None
 
         def update() -> None:
             nonlocal copied
@@ -82,7 +84,8 @@ class Lender:
 
         try:
             update()
-            first, thread = copied, self.clock.start(follow)
+            first = copied
+            thread = self.clock.start(follow)
             try:
                 yield first
             finally:
@@ -104,7 +107,8 @@ class Lender:
         renewal = self.credentials.renewal
         if renewal is None or not renewal.version_min or self._expiry_s() is None:
             return None
-        program, needed = renewal.argv[0], renewal.version_min
+        program = renewal.argv[0]
+        needed = renewal.version_min
         try:
             output = subprocess.check_output(  # noqa: S603 - the profile's fixed program
                 (program, "--version"),

@@ -96,7 +96,8 @@ class Proxy:
 
     def _connect(self, request: Request) -> socket.socket:
         """Connect to the target and send the head. Raises PermissionError if it is refused."""
-        target, failure = request.target, None
+        target = request.target
+        failure = None
         self._require_allowed(target)
         try:
             return self._reach(request)
@@ -146,7 +147,8 @@ def _through_outer_proxy(request: Request) -> socket.socket | None:
     """Connect through the proxy in the worker's own environment, if one applies."""
     from urllib.request import getproxies, proxy_bypass  # noqa: PLC0415 - 20 ms to import
 
-    target, proxies = request.target, getproxies()
+    target = request.target
+    proxies = getproxies()
     # ALL_PROXY often names a SOCKS server for a few programs, on a network that needs none.
     general = proxies["all"] if proxies.get("all", "").startswith("http") else None
     url = proxies.get("http" if request.head else "https", general)

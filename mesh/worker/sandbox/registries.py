@@ -89,7 +89,8 @@ def _pypi() -> Registry:
         text = _ask("uv", "pip", "install", "--help").partition("--default-index")[2]
         return Registry((re.findall(r"https://[\w./-]+", text)[0],))
     default, files, index, extra, trusted, certificate = json.loads(answer)
-    index, extra = public(index), list(map(public, extra))
+    index = public(index)
+    extra = list(map(public, extra))
     variables = {
         "PIP_INDEX_URL": "" if index == default else index,
         "PIP_EXTRA_INDEX_URL": " ".join(extra),
@@ -172,7 +173,9 @@ def _maven() -> Registry:
     from xml.sax.saxutils import escape  # noqa: PLC0415
     from zipfile import ZipFile  # noqa: PLC0415
 
-    file, urls, text = Path.home() / ".m2/settings.xml", [], ""
+    file = Path.home() / ".m2/settings.xml"
+    urls = []
+    text = ""
     for mirror in ET.parse(file).findall("{*}mirrors/{*}mirror") if file.is_file() else ():  # noqa: S314 - the user's own
         row = {key: public(mirror.findtext(f"{{*}}{key}", "")) for key in ("id", "mirrorOf", "url")}
         urls.append(row["url"])
@@ -205,7 +208,8 @@ SETS: Final = (*_READERS, _BOTH)
 
 def registries_in(words: Iterable[str]) -> tuple[Registry, ...]:
     """Return the sets among *words*. Raises Precondition if a package manager names no registry."""
-    listed, found = {word.lower() for word in words}, []
+    listed = {word.lower() for word in words}
+    found = []
     for name, (read, remedy) in _READERS.items():
         registry = None
         if name in listed or (_BOTH in listed and name in {"@pypi", "@npm"}):

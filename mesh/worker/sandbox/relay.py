@@ -36,7 +36,8 @@ class Relay:
 
     def serve(self, listener: socket.socket, handle: Callable[[socket.socket], None]) -> None:
         """Call *handle* for each connection to *listener*, in a thread of its own."""
-        slots, (alarm, peer) = threading.Semaphore(CONNECTIONS_MAX), socket.socketpair()
+        slots = threading.Semaphore(CONNECTIONS_MAX)
+        (alarm, peer) = socket.socketpair()
 
         def run(connection: socket.socket) -> None:
             try:

@@ -26,7 +26,8 @@ def excerpt(text: str, keys: list[str]) -> str:
     """Return a TOML document with only the dotted *keys* of *text*. Raises ValueError."""
     import tomllib  # noqa: PLC0415 - few machines have such a file
 
-    document, lines = tomllib.loads(text), []
+    document = tomllib.loads(text)
+    lines = []
     for key in keys:
         value: object = document
         for part in key.split("."):
@@ -49,7 +50,8 @@ def write(root: Path, files: Mapping[str, str]) -> None:
     """Write *files* below *root*, where a command may have left links. None is followed."""
     for name, text in files.items():
         *folders, last = name.split("/")
-        handles, scratch = [os.open(root, os.O_RDONLY)], f".{secrets.token_hex(8)}"
+        handles = [os.open(root, os.O_RDONLY)]
+        scratch = f".{secrets.token_hex(8)}"
         # A command that has damaged its cache goes without these settings.
         with suppress(OSError):
             for folder in folders:

@@ -37,7 +37,8 @@ def open_sandbox(
     other_logins: Mapping[str, Login] | None = None,
 ) -> Sandbox:
     """Return the sandbox for commands in *folder*'s clone. Raises UsageError, Precondition."""
-    git, layout = Git(folder), Layout.of(folder.resolve())
+    git = Git(folder)
+    layout = Layout.of(folder.resolve())
     common = layout.common if layout else None
 
     def setting(key: str) -> list[str]:

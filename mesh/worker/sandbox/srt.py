@@ -96,8 +96,10 @@ class Srt(Wrapper):
         return room.files / "cache" if is_inside else room.cache()
 
     def describe(self, room: Room) -> dict[str, list[str]]:
-        paths, layout = super().describe(room), room.layout
-        read, write = paths["read"], [*paths["write"], str(room.files / "tmp")]
+        paths = super().describe(room)
+        layout = room.layout
+        read = paths["read"]
+        write = [*paths["write"], str(room.files / "tmp")]
         if layout is not None and (layout.is_users or not layout.is_linked):
             # The user's own git obeys files that could be created there.
             read.append(str(layout.directory))
@@ -132,7 +134,8 @@ class Srt(Wrapper):
             (room.home / ".gitconfig").write_bytes(os.fsencode(rule))
         self._link_settings(room)
         self._link_programs(room)
-        home, paths = Path.home().resolve(), self.describe(room)
+        home = Path.home().resolve()
+        paths = self.describe(room)
         for path in sorted(map(Path, (*paths["read"], *paths["write"]))):
             if home in path.parents:
                 link_into(room.home, path.relative_to(home), path.resolve())
@@ -147,7 +150,8 @@ class Srt(Wrapper):
 
     def settings(self, room: Room, port: int, more: Sequence[Path] = ()) -> dict[str, Any]:
         """Return the tool's settings for a command whose proxy is at *port*."""
-        paths, seen = self.describe(room), self.surroundings.visibility(room.top)
+        paths = self.describe(room)
+        seen = self.surroundings.visibility(room.top)
         write = [*map(Path, paths["write"]), *more]
         read = [*map(Path, paths["read"]), *write]
         if not self.is_mac:
@@ -226,8 +230,11 @@ class _Cell(RoomCell):
     def command(
         self, argv: Sequence[str], environment: Mapping[str, str]
     ) -> tuple[Sequence[str], Mapping[str, str]]:
-        room, sandbox, name = self.room, self.sandbox, secrets.token_hex(4)
-        own, success = room.files / "srt", str(room.files / "mesh" / name)
+        room = self.room
+        sandbox = self.sandbox
+        name = secrets.token_hex(4)
+        own = room.files / "srt"
+        success = str(room.files / "mesh" / name)
         index = environment.get("GIT_INDEX_FILE") if room.git else None
         settings = sandbox.settings(room, self.port, [Path(index).parent] if index else [])
         # The tool runs unconfined, and so must find no program that a command can write.

@@ -40,7 +40,8 @@ def run_start_test(sandbox: Sandbox, folder: Path) -> None:
             planted = _plant(sandbox, resources)
             argv = (sys.executable, "-IS", "-c", _PROBE, *planted)
         else:
-            planted, argv = {}, ("/bin/sh", "-c", "echo ended $((6 * 7))")
+            planted = {}
+            argv = ("/bin/sh", "-c", "echo ended $((6 * 7))")
         probe = shell.run(argv, folder, gives_verdict=False)
     if probe.has_failed or "ended 42" not in probe.output:
         raise sandbox.failure(" ".join(probe.output.split())[-300:] or f"it {probe.ending}")

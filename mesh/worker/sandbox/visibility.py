@@ -115,7 +115,8 @@ class Surroundings:
 
         *named* are further paths to read, which this machine's user has named.
         """
-        found, checkouts = self._found, _checkouts(self.top)
+        found = self._found
+        checkouts = _checkouts(self.top)
         rules: dict[Path, Access] = dict.fromkeys(self._system, "read")
         # A command in the checkout may have replaced such a path with a link since the survey.
         shown = (p for p in found.shown if not is_below(p, checkouts) or p.resolve() == p)

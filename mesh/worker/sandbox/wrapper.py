@@ -49,7 +49,8 @@ class Wrapper(Sandbox):
         )
 
     def describe(self, room: Room) -> dict[str, list[str]]:
-        layout, login = room.layout, room.policy.login
+        layout = room.layout
+        login = room.policy.login
         self.surroundings = self.surroundings.current()
         seen = self.surroundings.visibility(room.top, self.policy.scripts if room.seat else ())
         read = seen.names("read")
@@ -120,7 +121,8 @@ class _Cell(RoomCell):
     def command(
         self, argv: Sequence[str], environment: Mapping[str, str]
     ) -> tuple[Sequence[str], Mapping[str, str]]:
-        room, paths = self.room, self.sandbox.describe(self.room)
+        room = self.room
+        paths = self.sandbox.describe(self.room)
         passed = self.sandbox.environment(room, environment)
         # Sorted, a folder precedes what is inside it, which is the order for mounting them.
         modes = {

@@ -112,9 +112,11 @@ def idle_patterns(entries: Sequence[str], files: Files) -> Iterator[str]:
             if any(is_within(path, [pattern]) for path in files.modes):
                 continue
             if "{" in entry:
-                named, remedy = entry, "braces are not expanded, so list each alternative"
+                named = entry
+                remedy = "braces are not expanded, so list each alternative"
             else:
-                named, remedy = pattern, "correct it"
+                named = pattern
+                remedy = "correct it"
             yield f"{named!r} in tests matches no file, and protects none; {remedy} in {PATH}"
             break
 
@@ -134,7 +136,8 @@ def failed_additions(
     additions: Sequence[Addition], merger: Merger, tip: str, note: Callable[[str], None]
 ) -> dict[Addition, Reason]:
     """Run each addition alone after the *merger*'s set-up; return those that fail."""
-    worktree, failed = merger.worktree, dict[Addition, Reason]()
+    worktree = merger.worktree
+    failed = dict[Addition, Reason]()
     if merger.prepare(tip) is not None:
         return failed
     done = merger.setup or ""

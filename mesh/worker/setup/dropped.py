@@ -45,7 +45,8 @@ def restored(values: Values, additions: Sequence[Addition]) -> Values:
     """Return the set-up command and the check of *values*, followed by those of *additions*."""
     setup = [command for addition in additions for command in addition.commands.setup]
     check = [command for addition in additions for command in addition.commands.check]
-    own_setup, own_check = str(values.get("setup", "")), str(values.get("check", ""))
+    own_setup = str(values.get("setup", ""))
+    own_check = str(values.get("check", ""))
     scripts = {
         "setup": _appended(own_setup, (it for it in setup if not has_command(own_setup, it))),
         "check": _appended(own_check, comparisons_last(check)),

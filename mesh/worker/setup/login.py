@@ -49,7 +49,8 @@ def try_agent(
 
     A custom agent could take any prompt for a task, so without a *prompt* it is only looked for.
     """
-    profile, argv = driver.profile, driver.argv(folder)
+    profile = driver.profile
+    argv = driver.argv(folder)
     if profile.read_event is None and prompt == PROBE:
         script = 'command -v "$1" || { echo "$1 is not visible to the agent"; exit 1; } >&2'
         argv = ("/bin/sh", "-c", script, "sh", shutil.which(argv[0]) or argv[0])
@@ -65,7 +66,8 @@ def try_agent(
 
     unset = {*REDIRECTING, *declined(profile, folder)}
     inherited = {name: value for name, value in os.environ.items() if name not in unset}
-    deadline_s, marker = shell.clock.now() + limit_s, seat.session
+    deadline_s = shell.clock.now() + limit_s
+    marker = seat.session
     with closing(Watchdog()) as watchdog, confinement.current().cell(folder, seat) as cell:
         words, variables = cell.command(argv, {**inherited, "MESH_SESSION": seat.session})
         process = SupervisedProcess(

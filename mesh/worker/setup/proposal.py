@@ -116,7 +116,9 @@ def _java(files: Files) -> Proposal | None:
         before = r"<(?:pluginR|r)epository>(?:(?!</\w*epository>)[\s\S])*?<url>\s*"
         text = re.sub(r"(?s)<(distributionManagement)>.*?</\1>", "", files.text("pom.xml"))
         named = hosts_in(evolve(files, read=lambda _: text), before, "pom.xml")
-        tool, check, hosts = "Maven", f"{program} --batch-mode {goal}", [host_set("Maven"), *named]
+        tool = "Maven"
+        check = f"{program} --batch-mode {goal}"
+        hosts = [host_set("Maven"), *named]
     elif scripts := files.matching(r"(build|settings)\.gradle(\.kts)?"):
         settings = "gradle/wrapper/gradle-wrapper.properties"
         jar = settings.replace(".properties", ".jar")
@@ -125,7 +127,8 @@ def _java(files: Files) -> Proposal | None:
         has_repositories = any("repositories" in files.text(path) for path in scripts)
         hosts = [host_set("Gradle")] if has_repositories and shutil.which("mvn") else []
         hosts += hosts_in(files, r"""\bmaven\s*[({]\s*(?:url\W+(?:uri\W+)?|["'])""", *scripts)
-        tool, check = "Gradle", f"{program} --no-daemon test"
+        tool = "Gradle"
+        check = f"{program} --no-daemon test"
     else:
         return None
     if check.startswith(("./", "sh ")):

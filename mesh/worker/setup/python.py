@@ -28,11 +28,14 @@ def propose(files: Files) -> Proposal | None:
     tools = table(project, "tool")
     requirements = _requirements(files)
     if "uv.lock" in files or ("uv" in tools and "poetry.lock" not in files):
-        tool, build = "uv", _uv
+        tool = "uv"
+        build = _uv
     elif "poetry.lock" in files or "poetry" in tools:
-        tool, build = "Poetry", _poetry
+        tool = "Poetry"
+        build = _poetry
     elif requirements or _is_package(files, project) or files.matching(r"(tests?/)?test_\w+\.py"):
-        tool, build = "pip", _pip
+        tool = "pip"
+        build = _pip
     else:
         return None
     setup, check = build(files, project, _runner(files, requirements))
@@ -58,7 +61,8 @@ def _uv(files: Files, project: Mapping[str, Any], runner: str | None) -> _Comman
 
 
 def _poetry(files: Files, project: Mapping[str, Any], runner: str | None) -> _Commands:
-    words, groups = ["poetry", "install"], table(project, "tool", "poetry", "group")
+    words = ["poetry", "install"]
+    groups = table(project, "tool", "poetry", "group")
     group = _for_tests({**groups, **table(project, "dependency-groups")})
     if group and table(groups, group).get("optional"):
         words += ["--with", group]

@@ -75,14 +75,16 @@ def find_target(repository: Repository, via: str, branch: str | None) -> Target:
             f"this clone has no git remote {via!r:.80}",
             hint="name the one to land on: git config mesh.via REMOTE",
         )
-    link, trouble = ServerLink(repository, via), None
+    link = ServerLink(repository, via)
+    trouble = None
     try:
         default = link.default_branch()
         names = (branch or "", default or _current_branch(repository))
         link.fetch(*dict.fromkeys(filter(None, names)))
     except Offline as error:
         head = repository.git.run("symbolic-ref", "-q", link.tracking("HEAD")).output.strip()
-        default, trouble = head.removeprefix(link.tracking("")), error.message
+        default = head.removeprefix(link.tracking(""))
+        trouble = error.message
     default = default or _current_branch(repository)
     if (tip := link.known(branch or default) or link.known(default)) is None:
         raise Precondition(

@@ -28,7 +28,8 @@ class Source:
 def choose_file(repository: Repository, tip: str | None) -> Source:
     """Return the checkout's file if its user has changed it, and else the one of the target."""
     theirs = tip and file_at(repository, tip)
-    own, git = _in_checkout(repository), repository.git
+    own = _in_checkout(repository)
+    git = repository.git
     base = tip and git.run("merge-base", "HEAD", tip).output.strip()
     earlier = file_at(repository, base) if base else None
     if own is None or _plain(own) in {_plain(earlier), _plain(theirs or None)}:

@@ -179,7 +179,8 @@ def own_scripts(files: Files, manager: str | None) -> Iterator[str]:
 
 def expanded(command: str, files: Files) -> str:
     """Return *command*, followed by the package scripts, rules and shell scripts that it names."""
-    scripts, rules = table(files.document("package.json"), "scripts"), _rules(files)
+    scripts = table(files.document("package.json"), "scripts")
+    rules = _rules(files)
     texts = [command]
     for text in texts:
         for line in text.splitlines() if len(texts) < _SCRIPTS_MAX else ():

@@ -234,7 +234,8 @@ class Survey:
             self._usual.add(_key(_ENTRY_POINT))
 
     def _add_required(self, required: _Required) -> None:
-        step, command = required.step, required.command
+        step = required.step
+        command = required.command
         variables = self._variables(step, command)
         script = " ".join((*variables, command.text))
         if self._has(script, command.folder):
@@ -278,7 +279,9 @@ class Survey:
     ) -> Proposal:
         """Return *command* with the set-up that it needs, in which pip installs *packages*."""
         script, folder = command
-        text, needs, before = steps.expanded(script, self.files.below(folder)), [], []
+        text = steps.expanded(script, self.files.below(folder))
+        needs = []
+        before = []
         if _OF_NODE.search(text) and (part := self._part_at(folder, "JavaScript")):
             needs.append(inside(part.folder, evolve(self._parts[part], check=())))
         may_be_python = not (script.startswith(_NOT_PYTHON) or steps.COMPARISON.fullmatch(script))
@@ -286,7 +289,8 @@ class Survey:
             found = evolve(self._parts[part], check=())
             if found.tools == ("pip",) and part.folder == folder:
                 more = (f".venv/bin/pip install {words}" for words in packages)
-                found, before = evolve(found, setup=(*found.setup, *more)), [_ACTIVATE]
+                found = evolve(found, setup=(*found.setup, *more))
+                before = [_ACTIVATE]
             elif not re.match(r"uv |poetry |\w+=", script):
                 script = f"{_IN_ENVIRONMENT.get(''.join(found.tools), '')} {script}".strip()
             needs.append(inside(part.folder, found))

@@ -89,7 +89,8 @@ def encode_fact(kind: Kind, seen: Mapping[bytes, int], about: bytes, data: Json)
 def stored_facts(record: Worknode, order: EntryOrder) -> Iterator[Fact]:
     """Yield the well-formed facts of a task, in any order."""
     for log in LOGS:
-        cell, ns = record.cells.get(log), log[0]
+        cell = record.cells.get(log)
+        ns = log[0]
         for dot, (hlc, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
             match value:
                 case (_, int(kind), bytes(vector), bytes(about), pairs, *_) if (
@@ -98,7 +99,8 @@ def stored_facts(record: Worknode, order: EntryOrder) -> Iterator[Fact]:
                     and isinstance(data := to_json(pairs), dict)
                 ):
                     key = key_of(member(pairs, "document")) if kind == Kind.DELIVERED else about
-                    author, seen = order(dot_entry(dot))[0], dict(_SEEN.iter_unpack(vector))
+                    author = order(dot_entry(dot))[0]
+                    seen = dict(_SEEN.iter_unpack(vector))
                     yield decode_fact(Header(hlc, author, dot, key, seen), ns, Kind(kind), data)
 
 

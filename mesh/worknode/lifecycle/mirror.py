@@ -36,7 +36,9 @@ def mirror_writes(writer: HistoryWriter) -> list[Write]:
 
 
 def _status_writes(writer: HistoryWriter, history: History, released: History) -> list[Write]:
-    task, state, done = writer.task, history.state, history.completion
+    task = writer.task
+    state = history.state
+    done = history.completion
     if isinstance(done, Accepted) and not done.is_legacy and state.result is None:
         return _result_writes(writer, history)
     status = standing_status(history)
@@ -44,7 +46,8 @@ def _status_writes(writer: HistoryWriter, history: History, released: History) -
         is_shown = standing_status(released) == CANCELLED
     elif status == FAILED and state.status in CLOSED:
         # This keeps the count of failures, which `pending` would reset.
-        status, is_shown = "in_progress", False
+        status = "in_progress"
+        is_shown = False
     else:
         is_shown = status in {state.status, FAILED, ""}
     if status != COMPLETED and state.status == COMPLETED and history.register(REASON):
@@ -60,7 +63,8 @@ def _status_writes(writer: HistoryWriter, history: History, released: History) -
 
 def _result_writes(writer: HistoryWriter, history: History) -> list[Write]:
     """Return the next step in giving replay the result that it has lost to a later status."""
-    task, state = writer.task, history.state
+    task = writer.task
+    state = history.state
     if writer.store.worknodes[task].is_exclusive:
         # Only the voters can grant its claim.
         return []
@@ -72,7 +76,8 @@ def _result_writes(writer: HistoryWriter, history: History) -> list[Write]:
 
 
 def _register_writes(task: WorknodeId, history: History, released: History) -> Iterator[Write]:
-    delivery, is_open = history.current, history.completion is None
+    delivery = history.current
+    is_open = history.completion is None
     if history.landing and history.landing != to_json(history.register(LANDED)):
         yield SetRegister(task, NS_PLAIN, LANDED, from_json(history.landing))
     if delivery is None:

@@ -84,7 +84,8 @@ def obstacle(tx: Transaction, task: sqlite3.Row) -> Obstacle | None:
 
 def _inherited(tx: Transaction, task: sqlite3.Row) -> Iterator[Obstacle | None]:
     for ancestor in _ancestors(tx, task):
-        ancestor_id, status = _id(ancestor["id"]), ancestor["status"]
+        ancestor_id = _id(ancestor["id"])
+        status = ancestor["status"]
         not_before = json.loads(ancestor["fields"]).get("not_before")
         yield inherited_obstacle(
             ancestor_id,

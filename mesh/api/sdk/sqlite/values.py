@@ -17,7 +17,8 @@ from mesh.worknode.stage import END_STAGES, Stage
 
 
 def create(tx: Transaction, args: dict[str, Any]) -> Any:
-    created, differs = [], False
+    created = []
+    differs = False
     for title, more in args["tasks"]:
         checked = check(OPERATIONS["create"].arguments, {**more, "title": title})
         created.append(task := worknodes.create(tx, checked))
@@ -37,7 +38,8 @@ def results(tx: Transaction, args: dict[str, Any]) -> Any:
             raise Precondition(
                 f"{row['id'][:8]} is a {row['kind']}, which has no result", hint="name a task"
             )
-        text, is_json = None, False
+        text = None
+        is_json = False
         if found == Stage.DONE:
             stored = tx.scalar("SELECT result FROM claims WHERE number = ?", row["result"])
             text, is_json = restored_result(stored, json.loads(row["fields"]).get(RESULT_MARK))

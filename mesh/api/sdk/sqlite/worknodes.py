@@ -95,7 +95,8 @@ def update(tx: Transaction, args: dict[str, Any]) -> Any:
     """Update an item: set fields, and add or remove members of set-valued fields."""
     row = tx.find(args["node"])
     changes, add, remove = changes_of(args, session_label(tx.session))
-    node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
+    node = id_bytes(row["id"]) or WorknodeId(b"")
+    fields = json.loads(row["fields"])
     for name, expected in args["expect"]:
         current = row["status"] if name == "status" else fields.get(name)
         check_expected(BUILT_IN_KINDS[row["kind"]], name, expected, current, _parse_context(tx))
@@ -119,7 +120,8 @@ def apply(
     """
     row = tx.query("SELECT * FROM worknodes WHERE id = ?", node)[0]
     fields: dict[str, Any] = json.loads(row["fields"])
-    status, names = row["status"], list(emptied)
+    status = row["status"]
+    names = list(emptied)
     for name in names:
         fields.pop(name, None)
         tx.database.execute("DELETE FROM links WHERE node = ? AND name = ?", (node, name))
@@ -143,7 +145,8 @@ def apply(
 
 
 def _change(tx: Transaction, fields: dict[str, Any], write: Write) -> None:
-    name, value = getattr(write, "name", ""), to_json(getattr(write, "value", None))
+    name = getattr(write, "name", "")
+    value = to_json(getattr(write, "value", None))
     match write:
         case AddToSet():
             fields[name] = sorted(
@@ -205,7 +208,8 @@ def _store(
     """Save an item's fields and status, and recompute derived columns such as its urgency."""
     is_task = row["kind"] in CLAIMABLE
     created_ms = _instant(fields.get("created_at")) or row["created"]
-    lifetime_s, wait = fields.get("expires_after"), _instant(fields.get("not_before"))
+    lifetime_s = fields.get("expires_after")
+    wait = _instant(fields.get("not_before"))
     urgency = _urgency(tx, row, fields) if is_task else None
     tx.database.execute(
         "UPDATE worknodes SET fields = ?, status = ?, is_open = ?, urgency = ?, expires = ?,"
@@ -256,7 +260,8 @@ def list_(tx: Transaction, args: dict[str, Any]) -> Any:
     """List the items that match the filters in *args*, in creation order."""
     kinds = {KindRegistry().canonical_name(kind) for kind in any_of(args["kind"]) if kind}
     statuses = any_of(args["status"])
-    query, past = unaccented(args["text"] or ""), 0
+    query = unaccented(args["text"] or "")
+    past = 0
     if args["past"]:
         past = tx.find(args["past"])["number"]
     below = None

@@ -110,7 +110,8 @@ class Mapping:
             if existing.fields[LEGACY]["row"] != legacy["row"] and legacy not in others:
                 others.append(legacy)
             return existing
-        item.id, item.fields[LEGACY] = key, legacy
+        item.id = key
+        item.fields[LEGACY] = legacy
         self.items[key] = item
         self.counts[table] += 1
         return item
@@ -118,7 +119,8 @@ class Mapping:
     # -- types of rows --------------------------------------------------------------------------
 
     def swarm(self, row: Row, record: dict[str, Any]) -> None:
-        ident, status = text(first_value(record, "id", "swarmId")), state(record.get("status"))
+        ident = text(first_value(record, "id", "swarmId"))
+        status = state(record.get("status"))
         goal = text(first_value(record, "objective", "description"))
         title = text(record.get("name")) or _first_line(goal) or ident
         item = Item("", title, "swarm", fields=_times(record))
@@ -128,10 +130,8 @@ class Mapping:
         self._swarms.setdefault((_project(row), ident), added.id)
 
     def agent(self, row: Row, record: dict[str, Any]) -> None:
-        ident, status = (
-            text(first_value(record, "id", "agent_id", "agentId")),
-            state(record.get("status")),
-        )
+        ident = text(first_value(record, "id", "agent_id", "agentId"))
+        status = state(record.get("status"))
         title = text(record.get("name")) or ident
         item = Item("", title, "agent", fields=_times(record))
         item.fields |= {"source_status": status, "status": _AGENT_STATES.get(status, "active")}
@@ -221,10 +221,8 @@ class Mapping:
 
         It is identified by its namespace and id.
         """
-        key, namespace = (
-            text(first_value(record, "key", "title", "id")),
-            text(record.get("namespace")),
-        )
+        key = text(first_value(record, "key", "title", "id"))
+        namespace = text(record.get("namespace"))
         item = Item("", key or _first_line(text(body)) or "note", "document", fields=_times(record))
         item.fields |= {"body": text(unpacked(body) if _is_packed(body) else body)}
         item.fields["type"] = text(first_value(record, "type", "category"))

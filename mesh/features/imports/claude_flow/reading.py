@@ -47,7 +47,10 @@ def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> St
         UsageError: None of the files can be read.
     """
     files = places.stores(path)
-    names, mapping, skipped, read = places.names(files), Mapping(), [], []
+    names = places.names(files)
+    mapping = Mapping()
+    skipped = []
+    read = []
     number = 0
     for file in files:
         file_rows = []
@@ -75,7 +78,8 @@ def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> St
 
 def _add_row(mapping: Mapping, row: Row) -> None:
     """Convert an imported row with the method of *mapping* that handles its table."""
-    columns, table = row.columns, row.table
+    columns = row.columns
+    table = row.table
     if table == "swarms":
         mapping.swarm(row, columns)
     elif table == "agents":
@@ -99,7 +103,8 @@ def _add_row(mapping: Mapping, row: Row) -> None:
 def _memory_row(mapping: Mapping, row: Row) -> None:
     """Convert a row of a Claude Flow key-value memory table, choosing its type by namespace."""
     columns = row.columns
-    namespace, body = text(columns.get("namespace")), first_value(columns, "content", "value")
+    namespace = text(columns.get("namespace"))
+    body = first_value(columns, "content", "value")
     record = fields_of(body)
     ident = text(first_value(record, "id", "taskId"))
     if columns.get("status") == "deleted" or (
@@ -129,7 +134,8 @@ def _hive_memory(mapping: Mapping, row: Row) -> None:
 
     In this file, the `namespace` column is the id of the swarm.
     """
-    columns, swarm = row.columns, text(row.columns.get("namespace"))
+    columns = row.columns
+    swarm = text(row.columns.get("namespace"))
     head, _, ident = text(columns.get("key")).partition("-")
     record = {"swarm_id": swarm, **fields_of(columns.get("value"))}
     if head == "agent" and "id" in record:

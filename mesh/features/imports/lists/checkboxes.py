@@ -43,7 +43,8 @@ def split_box(text: str) -> tuple[Box | None, str]:
         return Box(_BALLOTS[text[0]]), text[1:].lstrip("\ufe0f ")
     if (found := _BOX.match(text)) is None:
         return None, text
-    box, rest = Box((found["mark"] or "")[:1], bool(found["star"])), text[found.end() :]
+    box = Box((found["mark"] or "")[:1], bool(found["star"]))
+    rest = text[found.end() :]
     return (box, rest) if found["gap"] is not None or box.is_plain else (None, text)
 
 

@@ -28,17 +28,22 @@ def is_among_criteria(block: Block) -> bool:
 def criteria_in(lines: list[Line]) -> Iterator[tuple[int, Block]]:
     """Yield each box that is a criterion, after the line number of its label."""
     # A label that is plain text reaches to the end of the list that follows it.
-    label, indent, has_list = 0, 0, False
+    label = 0
+    indent = 0
+    has_list = False
     for number, (line, block, is_start) in enumerate(lines, 1):
         depth = len(line.expandtabs(4)) - len(line.expandtabs(4).lstrip())
         if is_start and block is not None:
             is_step = SPEC_KIT_TASK.match(block.title)
-            label, has_list = 0 if is_step or block.depth < indent else label, True
+            label = 0 if is_step or block.depth < indent else label
+            has_list = True
             above = [it.line for it in block.ancestors() if _CRITERIA.fullmatch(it.title)]
             if block.box and not is_step and (above or label):
                 yield above[-1] if above else label, block
         elif _CRITERIA.fullmatch(line.strip()):
-            label, indent, has_list = number, depth, False
+            label = number
+            indent = depth
+            has_list = False
         elif (
             line
             and depth <= indent

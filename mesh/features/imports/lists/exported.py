@@ -72,7 +72,8 @@ def read_views(views: list[_View]) -> ParsedList:
 
     Each object must also have the key `line`, its line number for error messages.
     """
-    parsed, reasons = ParsedList(), _left_out(views)
+    parsed = ParsedList()
+    reasons = _left_out(views)
     imported = {view["id"] for view in views} - reasons.keys()
     for view in views:
         with _reading_line(view["line"]):
@@ -119,7 +120,8 @@ def _left_out(views: list[_View]) -> dict[str, str]:
 
 
 def _item(view: _View, parent: str) -> Item:
-    fields, status = view["fields"], view["status"]
+    fields = view["fields"]
+    status = view["status"]
     item = item_of(view["id"], view["title"] or view["short"], view["kind"], parent, fields)
     item.line = view["line"]
     # Another kind's default status holds up no dependant, as it would once it is written.

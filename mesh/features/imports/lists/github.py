@@ -35,7 +35,8 @@ def read_github(document: object) -> ParsedList:
         UsageError: The document contains no issue.
     """
     rows = document if isinstance(document, list) else [document]
-    parsed, issues = ParsedList(), []
+    parsed = ParsedList()
+    issues = []
     for number, row in enumerate(rows, 1):
         if isinstance(row, dict) and (row.get("title") or row.get("number")):
             issues.append(row)

@@ -42,7 +42,8 @@ def task_headings(lines: list[Line], blocks: Sequence[Block]) -> dict[Block, lis
             "no heading of this plan has checkboxes, or a title such as `Task 1`",
             hint="add either, or leave out --by-heading",
         )
-    own_steps, own_criteria = _by_ancestor(steps), _by_ancestor(criteria)
+    own_steps = _by_ancestor(steps)
+    own_criteria = _by_ancestor(criteria)
     tasks = {it for it in tasks if not is_among_criteria(it)}
     return {it: own_steps[it] or own_criteria[it] for it in blocks if it in tasks}
 

@@ -89,12 +89,15 @@ def lines_of(text: str, parsed: ParsedList, *, nests_fences: bool = False) -> It
 
 def _block(line: str, number: int) -> Block | None:
     if heading := _HEADING.fullmatch(line):
-        depth, title = len(heading[1]) - 7, re.sub(r"\s#+$", "", heading[2])
+        depth = len(heading[1]) - 7
+        title = re.sub(r"\s#+$", "", heading[2])
         box, title = _plain_box(title) or (None, title)
     elif (loose := _LOOSE.fullmatch(line)) and (boxed := _plain_box(loose[2])):
-        depth, (box, title) = len(loose[1]), boxed
+        depth = len(loose[1])
+        (box, title) = boxed
     elif not RULE.fullmatch(line) and (bullet := _BULLET.fullmatch(line)):
-        depth, (box, title) = len(bullet[1]), split_box(bullet[2])
+        depth = len(bullet[1])
+        (box, title) = split_box(bullet[2])
     else:
         return None
     title = clean(_ESCAPED.sub(r"\1", title))
@@ -117,7 +120,9 @@ def _with_literals(
     """
     front_matter = _FRONT_MATTER.match(text)
     front_lines = front_matter[0].count("\n") + 1 if front_matter else 0
-    closer, opened_at, examples = "", 0, 0
+    closer = ""
+    opened_at = 0
+    examples = 0
     for number, raw in enumerate(text.split("\n"), 1):
         line = raw.rstrip()
         yield number, line, bool(closer) or number <= front_lines
@@ -133,9 +138,11 @@ def _with_literals(
             else:
                 closer = ""
         elif fence := _FENCE.match(line):
-            closer, opened_at = fence[1], number
+            closer = fence[1]
+            opened_at = number
         elif line.lstrip().startswith("<!--") and "-->" not in line:
-            closer, opened_at = "-->", number
+            closer = "-->"
+            opened_at = number
     if closer:
         reason = f"no closing {closer}, so the rest of the file is text and not tasks"
         parsed.warnings.append(Remark(opened_at, reason))

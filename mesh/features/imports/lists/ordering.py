@@ -39,7 +39,8 @@ def put_in_order(items: Sequence[Item]) -> None:
             f"a plan has at most {STEPS_MAX} items, and this file has {len(items)}",
             hint="split it, or leave out --in-order",
         )
-    known, plan = {item.id for item in items}, _Plan()
+    known = {item.id for item in items}
+    plan = _Plan()
     for item in items:
         plan.children[item.parent if item.parent in known else ""].append(item)
         plan.waiting[item.id].add(item.parent)
@@ -57,7 +58,8 @@ class _Plan:
 
     def _link(self, task: Item, before: list[str]) -> list[str]:
         """Make *task* wait; return those of *before* that wait for it instead."""
-        later, pending = _reachable(self.waiting, task.id), list(before)
+        later = _reachable(self.waiting, task.id)
+        pending = list(before)
         self.preceding[task.id] = before
         for other in pending:
             if other in later:
@@ -88,7 +90,8 @@ def _group(item: Item) -> str | None:
 
 
 def _reachable(edges: dict[str, set[str]], start: str) -> set[str]:
-    found, pending = {start}, [start]
+    found = {start}
+    pending = [start]
     while pending:
         pending += (new := edges[pending.pop()] - found)
         found |= new

@@ -51,7 +51,8 @@ def read_outline(text: str, *, is_plan: bool = False, by_heading: bool = False) 
     Raises:
         UsageError: The text contains neither a list nor a table of tasks.
     """
-    parsed, is_by_kiro = ParsedList(), checkboxes.is_kiro(text)
+    parsed = ParsedList()
+    is_by_kiro = checkboxes.is_kiro(text)
     lines = list(lines_of(text, parsed, nests_fences=by_heading))
     blocks = [block for _, block, is_start in lines if block is not None and is_start]
     whole = headings.task_headings(lines, blocks) if by_heading else {}

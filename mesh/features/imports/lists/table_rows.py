@@ -104,7 +104,8 @@ def read_table(text: str) -> ParsedList:
 
 
 def _columns(table: Table) -> list[_Column]:
-    names, roles = list(map(as_choice, table.header)), list(map(role_of, table.header))
+    names = list(map(as_choice, table.header))
+    roles = list(map(role_of, table.header))
     is_jira = "summary" in names and bool({"issue_key", "work_item_key"} & set(names))
     is_linear = bool({"cycle_number", "parent_issue"} & set(names))
     if is_linear:
@@ -193,7 +194,8 @@ class _RowReader:
 
     def _resolve_status(self, item: Item) -> None:
         """Set a task's status from the row's status, resolution, done and cancelled columns."""
-        first, status = self.first, item.fields.get("status")
+        first = self.first
+        status = item.fields.get("status")
         reason = first.get("close_reason", "")
         if status_of(first.get("status", "")) is None:
             # A workflow's own word, such as "Shipped".

@@ -70,7 +70,8 @@ def find_tables(text: str, parsed: ParsedList) -> list[Table]:
     delimiters = _DELIMITERS
     first, _, rest = text.partition("\n")
     if first.lower().startswith("sep=") and len(first.strip()) <= 5:
-        text, delimiters = f"\n{rest}", first[4:5] or "\t"
+        text = f"\n{rest}"
+        delimiters = first[4:5] or "\t"
     scores = {delimiter: _score(text, delimiter) for delimiter in delimiters}
     delimiter = max(scores, key=scores.__getitem__)
     is_markdown = "\n|" in f"\n{text}" or any(map(_RULE.fullmatch, text.split("\n")))
@@ -98,7 +99,8 @@ def _score(text: str, delimiter: str) -> int:
 
 
 def _delimited_rows(text: str, delimiter: str) -> Iterator[Row]:
-    reader, line = csv.reader(StringIO(text), delimiter=delimiter, strict=True), 1
+    reader = csv.reader(StringIO(text), delimiter=delimiter, strict=True)
+    line = 1
     try:
         for raw in reader:
             cells = tuple(map(clean, raw))
@@ -136,7 +138,8 @@ def _markdown_blocks(text: str, parsed: ParsedList) -> list[list[Row]]:
 
 
 def _header_index(rows: list[Row]) -> int | None:
-    candidates, best_count = [], 0
+    candidates = []
+    best_count = 0
     for index, row in enumerate(rows[: ABOVE_MAX + 1]):
         roles = set(map(role_of, row.cells)) - {""}
         # Below a header that lacks a title, a cell such as "Task" is data.

@@ -26,7 +26,8 @@ def read_task_master(document: object) -> ParsedList:
     Raises:
         UsageError: The document has no tasks.
     """
-    parsed, has_tasks = ParsedList(), False
+    parsed = ParsedList()
+    has_tasks = False
     top = {"tasks": document} if isinstance(document, list) else document
     for key, value in top.items() if isinstance(top, dict) else ():
         tag = value if isinstance(value, dict) else {key: value}

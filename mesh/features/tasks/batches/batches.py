@@ -40,7 +40,8 @@ class CancelledBatch(WorknodeSummary):
 
 async def find(context: Context, root: WorknodeId, key: str) -> tuple[WorknodeId, list[WorknodeId]]:
     """Return the parent and the unfinished tasks of the one batch with this key below *root*."""
-    replica, by_parent = context.node.replica, dict[WorknodeId, list[WorknodeId]]()
+    replica = context.node.replica
+    by_parent = dict[WorknodeId, list[WorknodeId]]()
 
     def take(parent: WorknodeId, task: WorknodeId, state: int) -> None:
         tasks = by_parent.setdefault(parent, [])
@@ -65,7 +66,9 @@ async def find(context: Context, root: WorknodeId, key: str) -> tuple[WorknodeId
 async def cancel(
     context: Context, root: WorknodeId, key: str, reason: str | None
 ) -> CancelledBatch:
-    node, slices, count = context.node, TimeSlices(context.node), 0
+    node = context.node
+    slices = TimeSlices(context.node)
+    count = 0
     parent, _ = await find(context, root, key)
     if stored_key(key) not in cancelled_batches(node.replica.store, parent):
         await context.submit([cancellation_write(parent, key)])

@@ -45,7 +45,8 @@ class ItemWatch:
 
     def __init__(self, node: Node) -> None:
         self.items: set[WorknodeId] = set()
-        self._node, self._all = node, node.services.get(_Watches)
+        self._node = node
+        self._all = node.services.get(_Watches)
         self._changed: set[WorknodeId] = set()
         self._sleep = trio.CancelScope()
 

@@ -134,7 +134,8 @@ def _is_too_late(context: Context, arguments: Any) -> bool:
     """Whether these arguments of `create` would add a task to a cancelled batch."""
     match arguments:
         case {"batch": str(batch), "key": str(key), "under": str() | None as under}:
-            store, parent = context.node.replica.store, context.subtree(under)
+            store = context.node.replica.store
+            parent = context.subtree(under)
             is_cancelled = stored_key(batch) in cancelled_batches(store, parent)
             task = worknode_id(parent, CLASS_SHARED, shared_key(key)) if is_cancelled else None
             return task is not None and not store.exists(task)
@@ -158,14 +159,16 @@ async def results(
     context: Context, args: ValuesResultsArgs, explain: Callable[[set[WorknodeId]], Why]
 ) -> Results:
     """Wait until some of the tasks have ended. Cost: O(tasks that are new or have changed)."""
-    node, kept = context.node, context.services.get(_Kept)
+    node = context.node
+    kept = context.services.get(_Kept)
     await refresh_backlog(node, TimeSlices(node))
     added = [resolve(node.replica, name) for name in args["nodes"]]
     watch = kept.by_name.pop(args["watch"], None) if args["watch"] else ItemWatch(node)
     if watch is None:
         return {"ended": [], "watch": None, "why": None}
     deadline_s = trio.current_time() + (args["seconds"] if context.has_listener else 0)
-    name = why = None
+    name = None
+    why = None
     try:
         watch.add(added)
         for task in added:
@@ -209,7 +212,8 @@ def _end_of(context: Context, task: WorknodeId) -> Ended | None:
         )
     if stage not in END_STAGES.values():
         return _end_with_swarm(context, task, stage)
-    text, is_json = None, False
+    text = None
+    is_json = False
     if stage is Stage.DONE:
         text, is_json = whole_result(replica, task)
     elif stage is Stage.FAILED:

@@ -157,7 +157,8 @@ async def claim_best(
     Raises:
         CatchingUp: The node lacks what it has missed, even after a wait if *may_wait*.
     """
-    node, session = context.node, context.session
+    node = context.node
+    session = context.session
     await require_caught_up(node, may_wait=may_wait)
     if not has_anywhere(context, CLAIM) and not node.beats.region:
         raise Denied(
@@ -201,7 +202,8 @@ async def _claim_selected(
     Many jobs may share a session, for which a repeated claim would succeed and name the same
     attempt. So one job at a time claims a task, and never one that this node holds.
     """
-    node, promised = context.node, context.node.tasks.promised
+    node = context.node
+    promised = context.node.tasks.promised
     if task in promised:
         return False
     async with AsyncExitStack() as until_confirmed:
@@ -251,7 +253,8 @@ def _select(
     will_retry: bool,
 ) -> Choice:
     """Choose the task to try to claim next, and the seconds to wait before claiming it."""
-    node, accept = context.node, task_filter.accept or (lambda _: True)
+    node = context.node
+    accept = task_filter.accept or (lambda _: True)
     has_budgets = bool(hard_budgets(node))
 
     def is_due(task: WorknodeId) -> bool:
@@ -278,7 +281,8 @@ def _best(
     will_retry: bool,
     is_stealing: bool,
 ) -> Choice:
-    node, available = context.node, evolve(offers(context, task_filter), head_starts=head_starts)
+    node = context.node
+    available = evolve(offers(context, task_filter), head_starts=head_starts)
     if is_stealing:
         return available.elsewhere()
     waited_ms = node.waiting.waited_ms(context.session, node.now().mono_ms)
@@ -381,7 +385,8 @@ def prepare_claim(
     context: Context, task_id: WorknodeId, offline: str | None, stack: str | None = None
 ) -> ClaimTask:
     """Return the write that claims a free task, or takes over one whose lease has expired."""
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     require_unpruned(replica.store, task_id)
     kind = kind_of(replica.store, task_id)
     if kind not in CLAIMABLE:
@@ -390,7 +395,8 @@ def prepare_claim(
             hint="list the available tasks: mesh ready",
         )
     task_state = replica.store.task_state(task_id)
-    lease, holder = lease_ms(context, offline), task_state.holder
+    lease = lease_ms(context, offline)
+    holder = task_state.holder
     if holder is not None and Caller.of(context).has_made(replica, holder):
         return ClaimTask(task_id, lease)
     if holder is not None and not is_lease_expired(context, task_id):
@@ -413,7 +419,8 @@ def prepare_claim(
 
 
 def _next_step(context: Context, task_id: WorknodeId, obstacle: Obstacle) -> str:
-    replica, row = context.node.replica, context.node.tasks.row(task_id)
+    replica = context.node.replica
+    row = context.node.tasks.row(task_id)
     short = short_id(replica, task_id)
     match obstacle.reason:
         case WaitReason.DEPENDENCIES:
@@ -476,7 +483,8 @@ def already_claimed_error(
     context: Context, task_id: WorknodeId, *, suggest_force: bool = False
 ) -> Conflict:
     replica = context.node.replica
-    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
+    task_state = replica.store.task_state(task_id)
+    short = short_id(replica, task_id)
     if task_state.holder is None:
         return Conflict(
             f"the task cannot be claimed: {short} is {task_state.status}",
@@ -501,8 +509,10 @@ async def submit_as_agent(
 
     If the caller may not write those additions, *writes* are submitted alone.
     """
-    session, node = context.session, context.node
-    process, region = context.process, node.beats.region
+    session = context.session
+    node = context.node
+    process = context.process
+    region = node.beats.region
     registration = agent_writes(node.replica, session, process, node_name=node.name, region=region)
     extra = [*registration, *branch_writes(context, task_id, branch)]
     if any(isinstance(w, FinishTask) and w.ok and w.node == task_id for w in writes):
@@ -521,10 +531,12 @@ async def submit_as_agent(
 
 def _help_writes(context: Context, task_id: WorknodeId) -> list[Write]:
     """Return the write that credits a completed task to the region that did the work."""
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     if not (region := node.tasks.region(task_id)):
         return []
-    delivery, helper = current_delivery(replica, task_id), node.beats.region
+    delivery = current_delivery(replica, task_id)
+    helper = node.beats.region
     if delivery is not None:
         author = replica.author_of(delivery.dot)
         claim = replica.store.task_state(task_id).claims.get((author, delivery.attempt))

@@ -69,7 +69,8 @@ def _controller(node: Node) -> Delegation:
 
 async def set_opt_in(context: Context, name: str, *, allowed: bool) -> OptIn:
     """Set whether idle nodes of other regions can get a temporary grant for a swarm's tasks."""
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     swarm = resolve(replica, name)
     short = short_id(replica, swarm)
     if kind_of(replica.store, swarm) in CLAIMABLE:

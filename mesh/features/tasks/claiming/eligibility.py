@@ -84,7 +84,9 @@ class TaskFilter:
     @classmethod
     def of(cls, args: Mapping[str, object]) -> TaskFilter:
         """Build a task filter from a command's arguments; absent options get their defaults."""
-        under, skills, repository = args.get("under"), args.get("skills"), args.get("repository")
+        under = args.get("under")
+        skills = args.get("skills")
+        repository = args.get("repository")
         return cls(
             under=under if isinstance(under, str) else None,
             skills=skills if isinstance(skills, str) else None,
@@ -160,7 +162,8 @@ class Eligibility:
     _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
-        under, skills = self.task_filter.under, self.task_filter.skills
+        under = self.task_filter.under
+        skills = self.task_filter.skills
         self.under = resolve(self.context.node.replica, under) if under else None
         self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
         names = self.task_filter.trust
@@ -175,7 +178,8 @@ class Eligibility:
             self.refusals = self._known_refusals()
 
     def _known_refusals(self) -> Refusals:
-        node, session = self.context.node, self.context.session
+        node = self.context.node
+        session = self.context.session
         # A named session may have a grant of its own.
         group = None if is_job_session(session) else session
         shared = evolve(self.task_filter, accept=None), group
@@ -203,10 +207,12 @@ class Eligibility:
 
     def accepts(self, task_id: WorknodeId) -> bool:
         """Return whether the caller may be offered an unclaimed or abandoned task."""
-        accept, refusals = self.task_filter.accept, self.refusals
+        accept = self.task_filter.accept
+        refusals = self.refusals
         if refusals is not None and task_id in refusals:
             return False
-        row, reason = self.context.node.tasks.row(task_id), None
+        row = self.context.node.tasks.row(task_id)
+        reason = None
         # Thousands of subtasks may wait for one rate, so spare them the other rules.
         parent = row.parent if row is not None and VALIDATE not in row.skills else None
         if parent is not None and self._rates is not None and self._rates.on(parent):
@@ -226,7 +232,8 @@ class Eligibility:
 
     def selects(self, task_id: WorknodeId) -> bool:
         """Return whether a task is visible to the caller and matches its subtree and skills."""
-        node, skills = self.context.node, self._skills
+        node = self.context.node
+        skills = self._skills
         if skills is not None and (row := node.tasks.row(task_id)) is not None:
             extra = {VALIDATE} if self.task_filter.checks else set()
             if not row.skills <= skills | extra:
@@ -298,7 +305,8 @@ class Eligibility:
         return None
 
     def _role(self, task_id: WorknodeId) -> Obstacle | None:
-        context, only_checks = self.context, self.task_filter.checks
+        context = self.context
+        only_checks = self.task_filter.checks
         checked = checked_task(context.node.replica.store, task_id)
         if checked is None:
             return Obstacle(WaitReason.ROLE, "is not a validation task") if only_checks else None
@@ -317,7 +325,8 @@ class Eligibility:
         return permission_filter(self.context, APPROVE)(task_id)
 
     def _repository(self, task_id: WorknodeId) -> Obstacle | None:
-        replica, own = self.context.node.replica, self.task_filter.repository
+        replica = self.context.node.replica
+        own = self.task_filter.repository
         if own is None:
             return None
         lineage = (task_id, *ancestors_of(replica.store, task_id))

@@ -105,7 +105,8 @@ def hard_obstacle(context: Context, task: WorknodeId, budgets: list[Spending]) -
 
 
 def _has_review(context: Context, subtree: WorknodeId) -> bool:
-    node, store = context.node, context.node.replica.store
+    node = context.node
+    store = context.node.replica.store
     for task in node.tasks.parked(Stage.REVIEW):
         delivery = current_delivery(node.replica, task) if is_within(store, task, subtree) else None
         if delivery and ATTESTED in delivery.missing and review_gates(context, task):

@@ -18,7 +18,8 @@ _LOOKED_AT_MAX: Final = 2_000
 
 def warn_of_outsiders(context: Context, project: WorknodeId | None) -> None:
     """If *project* is linked, name the open tasks outside it that no other repository has."""
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
 
     def link(item: WorknodeId) -> object:
         return read_fields(replica, item).register(NS_PLAIN, REPOSITORY)

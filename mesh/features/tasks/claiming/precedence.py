@@ -44,7 +44,8 @@ _OFFERED_MAX: Final = 4_096
 
 def work_ahead(node: Node, task: WorknodeId) -> WorknodeId | None:
     """Return a task under way for which *task* waits; None unless it is costly."""
-    store, budgets = node.replica.store, costly_for(node, task)
+    store = node.replica.store
+    budgets = costly_for(node, task)
     # No other work can land before a repair.
     if not budgets or read_fields(node.replica, task).register(NS_PLAIN, REPAIR):
         return None
@@ -116,7 +117,8 @@ def awaits_its_machine(context: Context, task: WorknodeId) -> bool:
     is_busy = not beat.idle and beat.wall_ms > runs[run].at_ms
     if is_busy or over_budget(context, task):
         return False
-    offered, now_ms = context.services.get(_Offered).since_ms, node.now().mono_ms
+    offered = context.services.get(_Offered).since_ms
+    now_ms = node.now().mono_ms
     if len(offered) > _OFFERED_MAX:
         del offered[next(iter(offered))]
     return now_ms < offered.setdefault((task, last), now_ms) + HANDOVER_MS

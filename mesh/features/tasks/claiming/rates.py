@@ -26,7 +26,8 @@ from mesh.worknode.obstacles import Obstacle, WaitReason
 
 def unwritten_claims(node: Node, subtree: WorknodeId) -> int:
     """Count the claims in *subtree* that this node has allowed, but not yet applied."""
-    replica, count = node.replica, 0
+    replica = node.replica
+    count = 0
     for task in set(node.tasks.claiming):
         holder = replica.store.task_state(task).holder
         is_applied = holder is not None and replica.author_of(holder.at) == node.node_key
@@ -89,7 +90,8 @@ async def paced(node: Node, task: WorknodeId) -> AsyncIterator[None]:
 
     The block writes and confirms that claim. It must first check that the rates still have room.
     """
-    rates, unconfirmed = rates_on(node.replica.store, task), node.services.get(_Unconfirmed)
+    rates = rates_on(node.replica.store, task)
+    unconfirmed = node.services.get(_Unconfirmed)
     while any(unconfirmed.fills_part_of(node, rate) for rate in rates):
         await unconfirmed.waiters.park()
         await node.settled()

@@ -60,7 +60,8 @@ class BacklogCounts(TypedDict):
 
 def offers(context: Context, task_filter: TaskFilter) -> Offers:
     """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
-    node, eligibility = context.node, Eligibility(context, task_filter)
+    node = context.node
+    eligibility = Eligibility(context, task_filter)
     wanted = eligibility.accepts, node.distances(), eligibility.under
     refused = eligibility.refusals.sets if eligibility.refusals else ()
     shares = partial(node.services.get(Claimants).shares, node.replica, node.beats, node.now())
@@ -93,7 +94,8 @@ async def list_ready(
 
 def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
     """Reports count such tasks as ready, so an empty list needs its reason."""
-    node, eligibility = context.node, Eligibility(context, task_filter)
+    node = context.node
+    eligibility = Eligibility(context, task_filter)
     ready = node.tasks.ready(node.now().wall_ms, under=eligibility.under)
     task = next(filter(eligibility.selects, ready), None)
     if task is None:
@@ -107,7 +109,8 @@ def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
 
 async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list[ExplainedTask]:
     """List the tasks that the caller can claim, then the other open ones and what blocks each."""
-    backlog, eligibility = context.node.tasks, Eligibility(context, task_filter)
+    backlog = context.node.tasks
+    eligibility = Eligibility(context, task_filter)
     warn_of_outsiders(context, eligibility.under)
     free = list(offered(context, task_filter))
     rest = sorted(
@@ -164,9 +167,11 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
     waits only for a rate or for an absent member is counted as `later`.
     """
-    backlog, now_ms = context.node.tasks, context.node.now().wall_ms
+    backlog = context.node.tasks
+    now_ms = context.node.now().wall_ms
     eligibility = Eligibility(context, evolve(task_filter or ALL_TASKS, includes_later=True))
-    rates, away = ReachedRates(context), absences(context.node)
+    rates = ReachedRates(context)
+    away = absences(context.node)
     free = set(backlog.ready(now_ms))
     counts = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
     for task_id in filter(eligibility.selects, backlog.open()):

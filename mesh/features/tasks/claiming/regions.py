@@ -32,7 +32,8 @@ class RegionView(TypedDict):
 async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
     """List the nodes, agents and ready tasks of each region that has any."""
     done_for = cross_region_counts(context.node.replica)
-    node, backlog = context.node, context.node.tasks
+    node = context.node
+    backlog = context.node.tasks
     now = node.now()
     surveyed = survey(node.beats, backlog, now)
     ready = Counter(

@@ -75,7 +75,8 @@ def may_stack(context: Context, task_id: WorknodeId, target: str | None) -> bool
 
 def _are_sound(context: Context, tasks: Collection[WorknodeId], target: str | None) -> bool:
     """Whether *tasks* wait to land, and none of those that they are stacked on was returned."""
-    todo, seen = list(tasks), set(tasks)
+    todo = list(tasks)
+    seen = set(tasks)
     while todo:
         task = todo.pop()
         if stackable_commit(context, task, target) is None:
@@ -125,7 +126,8 @@ def stackable(context: Context, task_filter: TaskFilter) -> Iterator[WorknodeId]
     """
     if task_filter.stack is None:
         return
-    backlog, candidates = context.node.tasks, set[WorknodeId]()
+    backlog = context.node.tasks
+    candidates = set[WorknodeId]()
     for delivered in context.services.get(_Awaited).read(backlog):
         candidates.update(filter(None, [backlog.parent(delivered)]))
         for dependant in backlog.needed_by(delivered):

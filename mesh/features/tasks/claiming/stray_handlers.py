@@ -44,7 +44,8 @@ def linked_project(replica: Replica, item: WorknodeId) -> WorknodeId | None:
 
 async def note_taken(context: Context, loop: Hashable, tasks: Sequence[WorknodeId]) -> None:
     """Note the *tasks* that a `serve` without `under` has just claimed; warn each *loop* once."""
-    replica, warned = context.node.replica, context.services.get(_Warned).loops
+    replica = context.node.replica
+    warned = context.services.get(_Warned).loops
     writes: list[Write] = []
     for task in tasks:
         claim = replica.store.task_state(task).holder

@@ -183,7 +183,8 @@ async def _waiting_writes(context: Context, task_id: WorknodeId, result: str | N
 
     There are none if it has no such subtasks, or has waited too often, which is recorded.
     """
-    replica, subtasks = context.node.replica, _open_subtasks(context, task_id)
+    replica = context.node.replica
+    subtasks = _open_subtasks(context, task_id)
     claim = subtasks and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
     if not claim:
         return []
@@ -269,7 +270,9 @@ async def _deliver(
 
 async def _end_run_on_goal(context: Context, goal: WorknodeId, args: DoneArgs) -> None:
     """Record a planner's or judge's answer: subtasks, or that the goal is met."""
-    subtasks, text, commit = args["subtasks"], args["result"], args["commit"]
+    subtasks = args["subtasks"]
+    text = args["result"]
+    commit = args["commit"]
     if subtasks is None:
         await judgement.record_met(context, goal, args["met"] or "", text, commit)
         return
@@ -296,7 +299,8 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     used for a delivery, or predates a reopening. Raises Precondition or Conflict if there is none.
     """
     replica = context.node.replica
-    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
+    task_state = replica.store.task_state(task_id)
+    short = short_id(replica, task_id)
     claim = Caller.of(context).last_claim(replica, task_state)
     delivery = current_delivery(replica, task_id)
     if delivery is not None and (claim is None or claim is not task_state.holder):
@@ -326,7 +330,8 @@ def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
     It can if it has or once had a claim, and has not yet reported a result for its latest one.
     """
     replica = context.node.replica
-    task_state, caller = replica.store.task_state(task_id), Caller.of(context)
+    task_state = replica.store.task_state(task_id)
+    caller = Caller.of(context)
     own = caller.last_claim(replica, task_state)
     results = [
         result for result in (task_state.result, *task_state.alternates) if result is not None

@@ -104,7 +104,8 @@ def _affected_parents(store: Store, changed: set[WorknodeId]) -> set[WorknodeId]
     """
     parents = set()
     for item in changed:
-        record, parent = store.worknodes.unpacked(item), store.parent(item)
+        record = store.worknodes.unpacked(item)
+        parent = store.parent(item)
         is_output = record is not None and is_plain_output(record)
         if parent is not None and not (is_output and parent in store.worknodes.finished):
             parents.add(parent)
@@ -163,7 +164,8 @@ def _mirror_writes(context: Context, item: WorknodeId, row: Row) -> list[Write]:
 
 def due(context: Context, task: WorknodeId) -> list[Write]:
     """Return the next writes that an item lacks."""
-    store, row = context.node.replica.store, context.node.tasks.row(task)
+    store = context.node.replica.store
+    row = context.node.tasks.row(task)
     if row is None:
         return []
     if (writes := _mirror_writes(context, task, row)) or not row.is_task:

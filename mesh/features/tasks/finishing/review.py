@@ -216,7 +216,8 @@ def _delivery_writes(
 
 def check_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Write]:
     """Return the writes that offer validators the check of a delivery, again if it has ended."""
-    replica, check = context.node.replica, check_id(task_id, attempt)
+    replica = context.node.replica
+    check = check_id(task_id, attempt)
     if replica.store.exists(check):
         is_ended = replica.store.task_state(check).is_ended
         return writer_for(context, check).queued() if is_ended else []
@@ -269,7 +270,8 @@ async def reject_delivery(context: Context, task_id: WorknodeId, reason: str, *m
 
 async def finish_as_reviewer(context: Context, finish: FinishTask, more: Sequence[Write]) -> None:
     """Claim a task that is not offered, end that claim and close its checks, in one entry."""
-    claim, closing = _claim(context, finish.node), closing_checks(context, finish.node)
+    claim = _claim(context, finish.node)
+    closing = closing_checks(context, finish.node)
     await submit_claim(context, claim, *more, finish, *closing)
 
 
@@ -280,7 +282,8 @@ def closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
     They are obsolete once it has been accepted or rejected, and as open subtasks they would keep
     the task from being offered to agents again.
     """
-    store, backlog = context.node.replica.store, context.node.tasks
+    store = context.node.replica.store
+    backlog = context.node.tasks
     for child in store.tree.family(task_id):
         row = backlog.row(child)
         is_idle = row is not None and row.status in {"", "pending", "failed"} and row.holder is None
@@ -464,7 +467,8 @@ def _require_commit(context: Context, task_id: WorknodeId, seen: str | None, com
 
 async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkView | DecidedGoal:
     """List the tasks in review, or approve or reject one."""
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     task_id = resolve(replica, args["node"]) if args["node"] else None
     rejection = args["reject"]
     if not args["approve"] and rejection is None:
@@ -510,7 +514,8 @@ def subject_of(context: Context, task_id: WorknodeId) -> str:
 
 
 def _awaiting(context: Context, root: WorknodeId | None) -> Iterator[WorknodeId]:
-    backlog, store = context.node.tasks, context.node.replica.store
+    backlog = context.node.tasks
+    store = context.node.replica.store
     asking = (t for t in backlog.parked(Stage.NEEDS_ANSWER) if file_requests.requested(context, t))
     tasks = list(filter(context.can_see, (*backlog.parked(Stage.REVIEW), *asking)))
     for task in tasks:
@@ -532,7 +537,8 @@ async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequ
 
 def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
     replica = context.node.replica
-    delivery, task_state = current_delivery(replica, task_id), replica.store.task_state(task_id)
+    delivery = current_delivery(replica, task_id)
+    task_state = replica.store.task_state(task_id)
     document = delivery.document if delivery else {}
     result = history_of(replica.store, task_id).result_of(delivery)
     if task_state.result is not None and isinstance(task_state.result.value, tuple):
@@ -545,7 +551,8 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
         result = stops.last_question(context.node.tasks.stops(task_id))
     elif about == "follow_up":
         result = read_fields(replica, task_id).register(NS_PLAIN, "description")
-    long_result, hold = node_of(result), delivery and delivery.hold
+    long_result = node_of(result)
+    hold = delivery and delivery.hold
     return {
         **reference(replica, task_id),
         "stage": context.node.tasks.stage(task_id, context.node.now().wall_ms),
@@ -567,7 +574,8 @@ def _verdict(context: Context, task_id: WorknodeId, delivery: Delivery) -> Check
     if (approval := delivery.approvals.get(ATTESTED)) is None:
         return None
     replica = context.node.replica
-    check, text = check_id(task_id, delivery.attempt), None
+    check = check_id(task_id, delivery.attempt)
+    text = None
     result = replica.store.task_state(check).result
     # Rival deliveries share a check, whose result may be of the other one.
     if result and replica.author_of(result.at) == approval.author:

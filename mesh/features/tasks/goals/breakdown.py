@@ -97,7 +97,8 @@ def proposed(context: Context, goal: WorknodeId) -> tuple[WorknodeId, ...]:
 
 def pending_views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSubtask]:
     """Describe the proposed *subtasks* that a person has not cancelled."""
-    node, now_ms = context.node, context.node.now().wall_ms
+    node = context.node
+    now_ms = context.node.now().wall_ms
     kept = [task for task in subtasks if node.tasks.stage(task, now_ms) is not Stage.CANCELLED]
     return _views(context, kept)
 
@@ -116,7 +117,8 @@ def _views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSub
     replica = context.node.replica
     views: list[ProposedSubtask] = []
     for task in filter(replica.store.exists, subtasks):
-        fields, plan = context.view(task)["fields"], plan_at(replica, task)
+        fields = context.view(task)["fields"]
+        plan = plan_at(replica, task)
         planned = [name for scope in plan.phases for name in scope.files] if plan else None
         views.append(
             {
@@ -239,12 +241,14 @@ async def decide(context: Context, goal: WorknodeId, rejection: str | None) -> N
 def _decision_writes(
     context: Context, goal: WorknodeId, by: str, rejection: str | None
 ) -> Iterator[Write]:
-    replica, subtasks = context.node.replica, proposed(context, goal)
+    replica = context.node.replica
+    subtasks = proposed(context, goal)
     decision = {"subtasks": list(map(id_text, subtasks)), "by": by, "rejection": rejection}
     yield from writer_for(context, goal).planned(decision)
     gates = replaced_gates(context, goal)
     for task in replica.store.siblings(goal):
-        row, files = context.node.tasks.row(task), proposed_files(replica, task)
+        row = context.node.tasks.row(task)
+        files = proposed_files(replica, task)
         if row is None or files is None or row.status in CLOSED:
             continue
         if rejection is None and task in subtasks:
@@ -338,7 +342,8 @@ def completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
     reopened, or all of whose subtasks were cancelled, is broken down again instead. A
     judged goal is completed by its verdict.
     """
-    replica, backlog = node.replica, node.tasks
+    replica = node.replica
+    backlog = node.tasks
     history = history_of(replica.store, goal)
     if not history.plans or is_judged(replica.store, goal) or history.has_ended_last_plan:
         return []

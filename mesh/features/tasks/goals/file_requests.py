@@ -81,7 +81,8 @@ def _obstacle(replica: Replica, task: WorknodeId, files: list[str]) -> str | Non
 
 def is_routine(context: Context, task: WorknodeId) -> bool:
     """Return whether a task waits for files that a node with PLAN decides on without a person."""
-    replica, files = context.node.replica, requested(context, task)
+    replica = context.node.replica
+    files = requested(context, task)
     if not files or proposed_files(replica, task) is None or needs_approval(replica, task):
         return False
     questions = questions_of(context, task)
@@ -123,7 +124,8 @@ async def decide(context: Context, task: WorknodeId, rejection: str | None) -> N
 
 
 async def _grant(context: Context, task: WorknodeId) -> None:
-    replica, files = context.node.replica, requested(context, task)
+    replica = context.node.replica
+    files = requested(context, task)
     plan = plan_at(replica, task)
     assert plan is not None, "only a task with a plan requests files"
     rules = to_json(read_fields(replica, plan.id).register(NS_PLAN, "rules"))

@@ -50,7 +50,8 @@ def _goal_of(replica: Replica, task: WorknodeId) -> WorknodeId | None:
 
 def needs_person(replica: Replica, task: WorknodeId) -> bool:
     """Where approval is off, only the first follow-ups of a goal's own subtasks need nobody."""
-    store, folder = replica.store, replica.store.parent(task)
+    store = replica.store
+    folder = replica.store.parent(task)
     finders = finders_of(replica, task)
     return (
         folder is None

@@ -117,7 +117,8 @@ def _subtasks(replica: Replica, goal: WorknodeId) -> Iterator[WorknodeId]:
 def basis_of(replica: Replica, goal: WorknodeId) -> str:
     work = []
     for task in _subtasks(replica, goal):
-        state, landed = replica.store.task_state(task), _mapping(replica, task, LANDED)
+        state = replica.store.task_state(task)
+        landed = _mapping(replica, task, LANDED)
         is_approved = stops.Proposed() not in stops.standing(replica.store, task)
         if state.status != "cancelled" and (state.claims or is_approved):
             version = landed.get("commit") or (state.result and state.result.hlc)
@@ -135,7 +136,8 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
     if record is None or not is_goal(record):
         return None
     history = history_of(replica.store, task)
-    latest, is_done = history.judgement, history.completion is not None
+    latest = history.judgement
+    is_done = history.completion is not None
     is_met = isinstance(latest, Met)
     if not is_done and (latest is None or is_met):
         return None
@@ -220,7 +222,8 @@ def judging_of(context: Context, goal: WorknodeId) -> Judging | None:
 
 
 def _ended(replica: Replica, task: WorknodeId) -> EndedSubtask:
-    state, landed = replica.store.task_state(task), history_of(replica.store, task).landing
+    state = replica.store.task_state(task)
+    landed = history_of(replica.store, task).landing
     summary = _text(read_fields(replica, task).register(NS_PLAIN, "close_reason"))
     commit = None
     if state.result is not None and isinstance(state.result.value, tuple):
@@ -272,7 +275,8 @@ async def record_met(
     context: Context, goal: WorknodeId, basis: str, evidence: str | None, commit: str | None
 ) -> None:
     """Complete a goal on its judge's verdict; if the work has changed meanwhile, release it."""
-    replica, short = context.node.replica, short_id(context.node.replica, goal)
+    replica = context.node.replica
+    short = short_id(context.node.replica, goal)
     if isinstance(context.token, AttemptToken) or not permission_filter(context, WRITE)(goal):
         raise Denied(
             f"you may not record a verdict on {short}",
@@ -321,7 +325,8 @@ async def _complete(context: Context, goal: WorknodeId, verdict: list[Write], re
 
 def takes_verdict(context: Context, task: WorknodeId) -> bool:
     """Return whether `mesh review` on *task* decides if a goal is met."""
-    replica, row = context.node.replica, context.node.tasks.row(task)
+    replica = context.node.replica
+    row = context.node.tasks.row(task)
     if row is None or not row.is_goal or row.status == "cancelled":
         return False
     if replanning.open_subtasks(context.node, task) or not has_results(replica, task):

@@ -58,7 +58,8 @@ class InvalidProposal(UsageError):
 
 def parse_proposal(text: str, *, may_nest: bool) -> list[Subtask]:
     """Parse and validate a breakdown. Raises InvalidProposal, with the errors of every subtask."""
-    subtasks, errors = [], []
+    subtasks = []
+    errors = []
     for number, item in enumerate(_items(text), 1):
         try:
             subtasks.append(_subtask(item, str(number), may_nest=may_nest))
@@ -110,7 +111,8 @@ def _subtask(item: Json, number: str, *, may_nest: bool) -> Subtask:
     required = ("title", "acceptance_criteria", *(() if is_goal else ("files",)))
     if missing := [key for key in required if not texts[key]]:
         raise _wrong(f"it lacks {' and '.join(missing)}")
-    files, criteria = ",".join(texts["files"]), texts["acceptance_criteria"]
+    files = ",".join(texts["files"])
+    criteria = texts["acceptance_criteria"]
     if "{" in files or "\\" in files:
         raise _wrong("`files` takes neither braces nor backslashes; list each pattern, with /")
     return Subtask(
@@ -139,7 +141,8 @@ def _wrong(message: str) -> UsageError:
 
 
 def _graph_errors(subtasks: Sequence[Subtask]) -> Iterator[str]:
-    refs, titles = [task.ref for task in subtasks], [task.title for task in subtasks]
+    refs = [task.ref for task in subtasks]
+    titles = [task.title for task in subtasks]
     for key, names in (("ref", refs), ("title", titles)):
         for name in dict.fromkeys(name for name in names if names.count(name) > 1):
             yield f"several subtasks have the {key} {name!r:.60}"

@@ -41,7 +41,9 @@ def was_replanned(replica: Replica, goal: WorknodeId) -> bool:
 
 def _doomed(node: Node, goal: WorknodeId) -> dict[WorknodeId, str]:
     """Return the subtasks to cancel, with the reasons; none if a person must decide on them."""
-    replica, backlog, store = node.replica, node.tasks, node.replica.store
+    replica = node.replica
+    backlog = node.tasks
+    store = node.replica.store
     backlog.refresh()
     subtasks = open_subtasks(node, goal)
     todo = [task for task in subtasks if (row := backlog.row(task)) and row.status == FAILED]
@@ -87,7 +89,8 @@ def replanning_writes(context: Context, goal: WorknodeId) -> list[Write]:
 
 def replaced_gates(context: Context, goal: WorknodeId) -> list[Gate]:
     """Return the own gates of the subtasks that went back to the planner, for their successors."""
-    replica, found = context.node.replica, list[Gate]()
+    replica = context.node.replica
+    found = list[Gate]()
     for task in replica.store.siblings(goal) if was_replanned(replica, goal) else ():
         cancellation = history_of(replica.store, task).cancellation
         if cancellation is None or (isinstance(cancellation, Dropped) and cancellation.is_stray):

@@ -73,7 +73,8 @@ def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
     """Yield the writes that cancel the unstarted subtasks of the breakdowns that do not run."""
     store = context.node.replica.store
     history = history_of(store, goal)
-    done, proposal = history.completion, history.current
+    done = history.completion
+    proposal = history.current
     if history.is_partial or history.cancellation:
         return
     approved = [plan for rivals in history.plans for plan in rivals]

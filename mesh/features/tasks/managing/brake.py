@@ -44,7 +44,8 @@ class Braking(TypedDict, total=False):
 
 async def braking(context: Context, claimed: Sequence[WorknodeId]) -> Braking:
     """Wait briefly for the peers to confirm the brake, and say what it does to *claimed* tasks."""
-    node, replica = context.node, context.node.replica
+    node = context.node
+    replica = context.node.replica
     claims = {task: claim for task in claimed if (claim := replica.store.task_state(task).holder)}
     authors = {task: replica.author_of(claim.at) for task, claim in claims.items()}
     reasons = {task: _reason(node, task, claim) for task, claim in claims.items()}
@@ -76,7 +77,8 @@ async def braking(context: Context, claimed: Sequence[WorknodeId]) -> Braking:
 
 
 def _reason(node: Node, task: WorknodeId, claim: Step) -> Reason | None:
-    replica, author = node.replica, node.replica.author_of(claim.at)
+    replica = node.replica
+    author = node.replica.author_of(claim.at)
     if current_delivery(replica, task):
         return None
     if replica.store.worknodes[task].is_exclusive:

@@ -126,7 +126,8 @@ def _require_dependency(context: Context, task_id: WorknodeId, other: WorknodeId
 
 async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
     """List a task's dependencies depth first. One that appears twice is expanded only once."""
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     backlog.refresh()
     stack = [(0, resolve(replica, args["node"]), False)]
     seen: set[WorknodeId] = set()

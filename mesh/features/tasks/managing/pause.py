@@ -27,7 +27,8 @@ class Paused(WorknodeSummary, Braking):
 async def pause(context: Context, args: PauseArgs) -> Paused:
     """Stop offering the tasks at and below an item to agents."""
     replica = context.node.replica
-    store, target = replica.store, resolve(replica, args["node"])
+    store = replica.store
+    target = resolve(replica, args["node"])
     kind = kind_of(store, target)
     if kind == "trigger":
         short = short_id(replica, target)
@@ -42,7 +43,8 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
         )
     stop = stops.Braked() if args["now"] else stops.Paused()
     await context.submit(stops.put(writer_for(context, target), stop))
-    store, claimed = context.node.replica.store, context.node.tasks.claimed()
+    store = context.node.replica.store
+    claimed = context.node.tasks.claimed()
     running = [task for task in claimed if target == task or target in ancestors_of(store, task)]
     more: Braking = await braking(context, running) if args["now"] else {}
     return {**context.response(target), "running": len(running), **more}
@@ -52,7 +54,8 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     """Offer the tasks of a paused subtree again, restoring its status and its claim limit."""
     replica = context.node.replica
     target = resolve(replica, args["node"])
-    backlog, is_person = context.node.tasks, speaks_for_person(context, target)
+    backlog = context.node.tasks
+    is_person = speaks_for_person(context, target)
     own = [type(stop) for stop in backlog.stops(target)]
     lifted = [kind for kind in own if stops.RULES[kind].lifted_by == "resume"]
     if not lifted:

@@ -85,7 +85,8 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
             f"{short_id(replica, task_id)} is claimed by another agent",
             hint="see who is working on what: mesh agents",
         )
-    short, note = short_id(replica, task_id), args["note"] or ""
+    short = short_id(replica, task_id)
+    note = args["note"] or ""
     title = context.view(task_id)["title"]
     text = f"{short} was handed over to you: {title}\nmesh claim {short}\n{note}"
     await send(context, *await address_of(context, args["to"]), text.strip())
@@ -103,7 +104,8 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
 
 async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     """Requeue the failed or expired tasks at and below an item."""
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     root = context.subtree(args["node"])
     batch = None if args["batch"] is None else await batches.find(context, root, args["batch"])
     now_ms = context.node.now().wall_ms
@@ -176,7 +178,8 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
 
     Raises Precondition if the item has ended with another status, and so will not reach it.
     """
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     status = context.view(worknode_id)["status"]
     now_ms = context.node.now().wall_ms
     if backlog.stage(worknode_id, now_ms) is Stage.REVIEW and status == "completed":

@@ -38,7 +38,8 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
 
 
 async def _written_by(context: Context, members: set[bytes]) -> list[WorknodeId]:
-    backlog, found = context.node.tasks, []
+    backlog = context.node.tasks
+    found = []
     backlog.refresh()
     for number, task in enumerate(list(backlog.open()) if members else (), 1):
         replica = context.node.replica

@@ -92,7 +92,8 @@ def _decision_writes(
 async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
     """Close an item: finish a task as `mesh done` does, or set another item's final status."""
     replica = context.node.replica
-    item, reason = resolve(replica, args["node"]), args["reason"]
+    item = resolve(replica, args["node"])
+    reason = args["reason"]
     holder = replica.store.task_state(item).holder
     is_held = holder is not None and Caller.of(context).has_made(replica, holder)
     if is_stub(replica.store, item) and not is_held:
@@ -133,7 +134,8 @@ async def _close_duplicate(
 
 
 async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSummary:
-    replica, backlog = context.node.replica, context.node.tasks
+    replica = context.node.replica
+    backlog = context.node.tasks
     item = resolve(replica, name)
     short = short_id(replica, item)
     if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
@@ -162,7 +164,8 @@ async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSum
 async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
     replica = context.node.replica
     item = resolve(replica, args["node"])
-    fields, short = read_fields(replica, item), short_id(replica, item)
+    fields = read_fields(replica, item)
+    short = short_id(replica, item)
     writes = reopen_writes(context, item, args["reason"])
     is_cancelled = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.CANCELLED
     is_cancelled |= stops.CancelledSwarm() in context.node.tasks.stops(item)
@@ -185,7 +188,8 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
 
 def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> list[Write]:
     """Return the writes that reopen an item. Raises Precondition if it is archived."""
-    replica, short = context.node.replica, short_id(context.node.replica, item)
+    replica = context.node.replica
+    short = short_id(context.node.replica, item)
     if is_archived(replica.store, item):
         raise Precondition(f"{short} is archived", hint=f"restore it first: mesh unarchive {short}")
     writes = [*_decision_writes(context, item, _OPEN), *note_writes(context, item, reason)]
@@ -200,7 +204,8 @@ def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> lis
 
 
 async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
-    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    replica = context.node.replica
+    now_ms = context.node.now().wall_ms
     item = resolve(replica, args["node"])
     is_now = args["until"].strip().lower() == "now"
     until_ms = (
@@ -222,7 +227,8 @@ async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
 
 async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
     replica = context.node.replica
-    store, item = replica.store, resolve(replica, args["node"])
+    store = replica.store
+    item = resolve(replica, args["node"])
     short = short_id(replica, item)
     if not is_archived(store, item):
         context.warn(f"{short} is not archived")
@@ -259,11 +265,14 @@ async def why(context: Context, args: WhyArgs) -> list[Cause]:
 
 
 def _causes(eligibility: Eligibility, start: WorknodeId) -> Iterator[Cause]:
-    context, node = eligibility.context, eligibility.context.node
-    stack, seen = [(0, start)], {start}
+    context = eligibility.context
+    node = eligibility.context.node
+    stack = [(0, start)]
+    seen = {start}
     while stack:
         depth, task = stack.pop()
-        obstacle, holder = eligibility.obstacle(task), node.replica.store.task_state(task).holder
+        obstacle = eligibility.obstacle(task)
+        holder = node.replica.store.task_state(task).holder
         text = None if obstacle is None else describe_obstacle(node.replica, obstacle)
         if obstacle and holder and obstacle.reason is WaitReason.CLAIMED:
             text = f"is claimed by {holder_name(context, holder)}"

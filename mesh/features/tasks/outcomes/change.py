@@ -46,8 +46,11 @@ class Submitted:
 
 async def submitted(context: Context, task_id: WorknodeId, args: DoneArgs) -> Submitted:
     """Return the change that *args* name, or else measure it in the caller's folder."""
-    commit, files, folder = args["commit"], list(args["files"]), args["folder"]
-    recorded, bases = _mapping(context, task_id, CHANGE), []
+    commit = args["commit"]
+    files = list(args["files"])
+    folder = args["folder"]
+    recorded = _mapping(context, task_id, CHANGE)
+    bases = []
     if commit is not None and recorded.get("commit") == commit:
         bases = _texts(recorded.get("bases") or [recorded.get("base")])
         if folder and not files:
@@ -55,7 +58,8 @@ async def submitted(context: Context, task_id: WorknodeId, args: DoneArgs) -> Su
             files = await commits.changed_files(folder, str(recorded.get("base")), commit)
     elif folder and not files:
         branch = read_fields(context.node.replica, task_id).register(NS_PLAIN, "branch")
-        name, spans = branch if isinstance(branch, str) else None, _spans(context, task_id)
+        name = branch if isinstance(branch, str) else None
+        spans = _spans(context, task_id)
         if commit is None and early_result.is_commit_expected(context, task_id):
             # The worker has merged other tasks' work here, and will measure the whole change.
             tip, files = await commits.measure(folder, name, spans[-1:], (), with_merged=False)
@@ -72,8 +76,10 @@ async def submitted(context: Context, task_id: WorknodeId, args: DoneArgs) -> Su
 
 def _spans(context: Context, task_id: WorknodeId) -> list[commits.Span]:
     """Return when this node's agents held the task; without a claim, its whole life."""
-    replica, caller = context.node.replica, Caller.of(context)
-    state, creation = replica.store.task_state(task_id), replica.store.creation(task_id)
+    replica = context.node.replica
+    caller = Caller.of(context)
+    state = replica.store.task_state(task_id)
+    creation = replica.store.creation(task_id)
     assert creation is not None, "it was looked up"
     since = max(creation[1].hlc, reopened_hlc(state))
     claims = (claim for (author, _), claim in state.claims.items() if author == caller.author)

@@ -35,7 +35,8 @@ from mesh.worknode.text import id_text
 
 def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
     """Return whether the caller's claim on a task for *attempt* is active, or how it ended."""
-    replica, caller = context.node.replica, Caller.of(context)
+    replica = context.node.replica
+    caller = Caller.of(context)
     state = replica.store.task_state(task)
     claim = state.claims.get((caller.author, attempt))
     if claim is None or claim.session != caller.session:
@@ -63,7 +64,8 @@ def is_called_off(node: Node, task: WorknodeId) -> bool:
 
 
 def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
-    replica, caller = context.node.replica, Caller.of(context)
+    replica = context.node.replica
+    caller = Caller.of(context)
     state = replica.store.task_state(task)
     own_steps = [
         step
@@ -112,7 +114,8 @@ def deadline_ms(node: Node, task: WorknodeId, claim: Step) -> int | None:
 
 def release_count(replica: Replica, task: WorknodeId) -> int:
     """Count a task's claims that were released since a user last set its status directly."""
-    state, steps = replica.store.task_state(task), replica.store.worknodes[task].steps
+    state = replica.store.task_state(task)
+    steps = replica.store.worknodes[task].steps
     since = max((step.hlc for step in steps if task_state.is_status_change(step)), default=0)
     stopped = {run for run, usage in reports_of(replica, task).items() if usage.stopped}
     return sum(
@@ -132,10 +135,8 @@ async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
             hint="see who is working on what: mesh agents",
         )
     if args["stopped"]:
-        note, as_validator = (
-            {"stopped": args["stopped"]},
-            not permission_filter(context, WRITE)(task),
-        )
+        note = {"stopped": args["stopped"]}
+        as_validator = not permission_filter(context, WRITE)(task)
         # A member that may only claim must still be able to release.
         with suppress(Denied):
             await context.submit(

@@ -82,7 +82,8 @@ async def mark_result(
 
 def _imported_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool]:
     """A task from `mesh migrate` has no attempts, and its result is a document."""
-    mark, text = register(replica, task_id, NS_PLAIN, RESULT_MARK), None
+    mark = register(replica, task_id, NS_PLAIN, RESULT_MARK)
+    text = None
     for child in replica.store.siblings(task_id):
         found = Views(replica).brief(child)
         is_imported = register(replica, child, NS_PLAIN, "source_id") is not None
@@ -98,7 +99,8 @@ def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, boo
     value = stored_result(replica, task_id, result)
     if (document := node_of(value)) is not None:
         value = joined_text(replica, document, BODY)
-    claim, mark = claim_for_result(replica, task_id, result), None
+    claim = claim_for_result(replica, task_id, result)
+    mark = None
     for _, author, record in log(replica, task_id, NS_WORK, _MARKS):
         attempt, rest = str(record).partition(" ")[::2]
         if (author, attempt) == (replica.author_of(claim.at), str(claim.attempt)):

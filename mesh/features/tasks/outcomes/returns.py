@@ -88,7 +88,8 @@ def return_write(
     files: list[str],
 ) -> Write:
     """Return the write that records a return. Cost of a conflict: O(open tasks)."""
-    free, files = is_free(context.node.replica, task_id, cause), files[:_FILES_MAX]
+    free = is_free(context.node.replica, task_id, cause)
+    files = files[:_FILES_MAX]
     stored = {
         "attempt": attempt,
         "cause": cause,

@@ -41,7 +41,8 @@ async def record_answer(
     A *text* of None closes them unanswered. Once none is left, the task goes on, and the alerts
     that announced them end.
     """
-    threads, writer = open_threads(context.node.replica, task), writer_for(context, task)
+    threads = open_threads(context.node.replica, task)
+    writer = writer_for(context, task)
     answered = [thread.key for thread in threads if only is None or thread.key == only.key]
     left = _texts_left(context, task, answered)
     writes: list[Write] = [

@@ -111,7 +111,8 @@ def _messages(replica: Replica, task: WorknodeId) -> Iterator[Correction]:
     inherited = set(inherited_messages(replica, task))
     for message in inherited.union(task_messages(replica.store, task)):
         fields = read_fields(replica, message)
-        body, by = fields.cells.get((NS_PLAIN, "body", REGISTER)), fields.register(NS_PLAIN, SENDER)
+        body = fields.cells.get((NS_PLAIN, "body", REGISTER))
+        by = fields.register(NS_PLAIN, SENDER)
         stored = to_json(fields.register(NS_PLAIN, CORRECTION))
         mark = stored if isinstance(stored, dict) else {"is_person": is_persons_name(by)}
         if isinstance(body, RegisterCell) and body.value and mark.get("is_person") is True:
@@ -134,8 +135,10 @@ def _comments(replica: Replica, record: Worknode) -> Iterator[Correction]:
         mark = marks.get(dot_entry(at))
         if comment.get("text") and (is_persons_comment(comment) if mark is None else "by" in mark):
             by = str((mark or {}).get("by") or comment.get("author"))
-            signer, text = replica.author_of(at), str(comment["text"])
-            is_rejection, is_in_time = _says(mark, REJECTION), _says(mark, IN_TIME)
+            signer = replica.author_of(at)
+            text = str(comment["text"])
+            is_rejection = _says(mark, REJECTION)
+            is_in_time = _says(mark, IN_TIME)
             yield Correction(
                 hlc, signer, "comment", by, text, is_in_time=is_in_time, is_rejection=is_rejection
             )
@@ -143,7 +146,9 @@ def _comments(replica: Replica, record: Worknode) -> Iterator[Correction]:
 
 def _files(replica: Replica, record: Worknode) -> Iterator[Correction]:
     for at, hlc, mark in _mappings(record, NS_COMMENT, ADDED):
-        signer, by, name = replica.author_of(at), str(mark.get("by")), str(mark.get("name"))
+        signer = replica.author_of(at)
+        by = str(mark.get("by"))
+        name = str(mark.get("name"))
         yield Correction(hlc, signer, "file", by, name, is_in_time=_says(mark, IN_TIME))
 
 
@@ -153,7 +158,8 @@ def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:
     for at, hlc, mark in _mappings(record, NS_PLAIN, MARKS):
         explained.add(dot_entry(at))
         if fields := tuple(name for name in TEXTS if name in _texts(mark.get("fields"))):
-            signer, by = replica.author_of(at), str(mark.get("by"))
+            signer = replica.author_of(at)
+            by = str(mark.get("by"))
             yield Correction(
                 hlc, signer, "edit", by, "", fields, was_open=True, is_in_time=_says(mark, IN_TIME)
             )
@@ -187,14 +193,16 @@ def conflicting_fields(replica: Replica, task: WorknodeId) -> list[str]:
 
 def version_of(replica: Replica, task: WorknodeId, claim: Step) -> Version | None:
     """Return what the run of *claim* has been given; None if its worker has recorded nothing."""
-    version, author = None, replica.author_of(claim.at)
+    version = None
+    author = replica.author_of(claim.at)
     for _, signer, value in log(replica, task, NS_WORK, SEEN):
         stored = to_json(value)
         if isinstance(stored, dict) and (signer, stored.get("attempt")) == (author, claim.attempt):
             version = version or Version()
             version.seen.update(_texts(stored.get("seen")))
             version.left_out.update(_texts(stored.get("left_out")))
-            turns, commit = stored.get("turns_left"), stored.get("commit")
+            turns = stored.get("turns_left")
+            commit = stored.get("commit")
             version.turns_left = turns if type(turns) is int else 0
             version.commit = commit if isinstance(commit, str) else version.commit
     return version

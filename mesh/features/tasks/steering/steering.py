@@ -58,18 +58,22 @@ class Instructions(TypedDict):
 
 
 async def instructions(context: Context, args: WorkerInstructionsArgs) -> Instructions:
-    replica, label = context.node.replica, context.labels()
-    task, names = resolve(replica, args["node"]), args["trust"]
+    replica = context.node.replica
+    label = context.labels()
+    task = resolve(replica, args["node"])
+    names = args["trust"]
     doubted = Trust.of(context, names).doubted(task) if names else []
     fields = [name for name in TEXTS if all(text.what != name for text in doubted)]
-    trusts, comments = Trust.signers(context, names), {(t.hlc, t.signer) for t in doubted}
+    trusts = Trust.signers(context, names)
+    comments = {(t.hlc, t.signer) for t in doubted}
 
     def is_trusted(one: Correction) -> bool:
         if one.kind == "edit":
             return set(fields).issuperset(one.fields)
         return one[:2] not in comments if one.kind == "comment" else trusts(one.signer)
 
-    corrections, reader = corrections_of(replica, task), read_fields(replica, task)
+    corrections = corrections_of(replica, task)
+    reader = read_fields(replica, task)
     return {
         "corrections": [
             {
@@ -92,7 +96,8 @@ async def instructions(context: Context, args: WorkerInstructionsArgs) -> Instru
 
 async def seen(context: Context, args: WorkerSeenArgs) -> None:
     """Add to the version of one of this node's runs. A repetition writes nothing."""
-    replica, attempt = context.node.replica, args["attempt"]
+    replica = context.node.replica
+    attempt = args["attempt"]
     task = resolve(replica, args["node"])
     claim = replica.store.task_state(task).claims.get((replica.author, attempt))
     if claim is None:

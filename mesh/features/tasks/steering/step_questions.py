@@ -170,7 +170,8 @@ class _Deadlines:
 
 async def close_overdue(node: Node) -> float:
     """Close the questions whose deadline has passed; return the seconds until the next one."""
-    deadlines, known = node.services.get(_Deadlines), {}
+    deadlines = node.services.get(_Deadlines)
+    known = {}
     for task in node.tasks.parked(Stage.NEEDS_ANSWER):
         cell = node.replica.store.cell(task, (NS_COMMENT, COMMENTS, LOG))
         comments = len(cell.dots) if isinstance(cell, DotCell) else 0

@@ -54,7 +54,8 @@ class Trust:
     @classmethod
     def of(cls, context: Context, names: Sequence[str], owner: NodeKey | None = None) -> Trust:
         """Resolve the names. Raises NotFound, or Conflict if two members share one."""
-        members, authors = {owner or context.node.node_key}, set()
+        members = {owner or context.node.node_key}
+        authors = set()
         for name in (name.strip() for value in names for name in value.split(",")):
             if name.startswith(_AUTHOR):
                 authors.add(name.removeprefix(_AUTHOR).lower())
@@ -79,7 +80,8 @@ class Trust:
 
     def obstacle(self, task: WorknodeId) -> Obstacle | None:
         """Return why the task is not trusted; None if it is."""
-        pending, seen = [(task, False)], {(task, False)}
+        pending = [(task, False)]
+        seen = {(task, False)}
         while pending:
             if (why := self._objection(task, visit := pending.pop())) is not None:
                 return Obstacle(WaitReason.UNTRUSTED, why)
@@ -95,7 +97,8 @@ class Trust:
     def doubted(self, task: WorknodeId) -> list[Text]:
         """Return the task's own texts that are neither trusted nor vouched for."""
         texts = texts_of(self.context.node.replica, task, is_context=False)
-        vouched, groups = self._vouched(task), self._untrusted(texts).values()
+        vouched = self._vouched(task)
+        groups = self._untrusted(texts).values()
         return [text for group in groups if _digest(task, group) not in vouched for text in group]
 
     def _inputs(self, visit: _Visit) -> Iterator[_Visit]:
@@ -121,7 +124,8 @@ class Trust:
             for writer, written in self._untrusted(texts).items():
                 if (digest := _digest(holder, written)) in self._vouched(holder):
                     continue
-                short, what = short_id(replica, holder), sorted({text.what for text in written})
+                short = short_id(replica, holder)
+                what = sorted({text.what for text in written})
                 return (
                     f"is not taken with --trust: {writer} wrote "
                     f"{'its' if holder == task else f'{short}, with its'} {', '.join(what)}. To "

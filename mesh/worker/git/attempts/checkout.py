@@ -97,7 +97,8 @@ class GitCheckout:
             if self.remote is None or self._is_finished:
                 return
             try:
-                client, remote = self.assignment.client, self.remote
+                client = self.assignment.client
+                remote = self.remote
                 if commit := self._checkpoints.publish(
                     remote, client, self._task, self.branch, self.base
                 ):
@@ -121,9 +122,11 @@ class GitCheckout:
                 return evolve(report, outcome=outcome, text=text)
 
     def _finish(self, report: Report) -> Report:
-        branch, repository = self.branch, self.branch.repository
+        branch = self.branch
+        repository = self.branch.repository
         change = self._commit()
-        commit, files = change.commit, change.files()
+        commit = change.commit
+        files = change.files()
         if report.outcome is Outcome.DONE:
             if problems := self._problems(change):
                 report = evolve(report, outcome=Outcome.TASK_FAILED, text="\n".join(problems))
@@ -168,7 +171,8 @@ class GitCheckout:
 
     def _change(self, commit: str) -> Change:
         """Measure *commit*, into which the command may have merged newer work of others."""
-        repository, start = self.branch.repository, self.start
+        repository = self.branch.repository
+        start = self.start
         if self.remote is None:
             foreign = list(filter(None, map(repository.resolve, ("HEAD", "@{upstream}"))))
         else:
@@ -183,7 +187,8 @@ class GitCheckout:
 
     def _problems(self, change: Change) -> list[str]:
         """Return why the work is not finished, although the command says so."""
-        branch, worktree = self.branch, self.branch.worktree
+        branch = self.branch
+        worktree = self.branch.worktree
         if branch.stranded:
             return [branch.stranded]
         problems = []

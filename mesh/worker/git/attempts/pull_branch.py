@@ -21,7 +21,8 @@ def since_replaced(
 
     Replayed on *head*, that change brings nothing back. None if *commit* has no such work.
     """
-    repository, own = remote.repository, record["own"]
+    repository = remote.repository
+    own = record["own"]
     if own is None or head == commit:
         return None
     is_replaced = not repository.contains(head, own)

@@ -32,7 +32,9 @@ class CannotRevert(Precondition):
 
 def landed_change(remote: Remote, tip: str, original: Original) -> Change:
     """Return what a landing added to the history of *tip*, by whatever method it was merged."""
-    repository, commit, head = remote.repository, original["commit"], original["merged"]
+    repository = remote.repository
+    commit = original["commit"]
+    head = original["merged"]
     if not (repository.has(commit) and repository.contains(tip, commit)):
         # A commit that was rewritten may have kept its trailer.
         if (found := find_landing(repository, tip, original["key"])) is None:
@@ -85,7 +87,8 @@ def _copies(repository: Repository, tip: str, original: Original) -> tuple[str, 
 
 def _fast_forwarded(repository: Repository, original: Original) -> Change:
     """Return the change of commits that are on the target themselves, with no merge of theirs."""
-    head, foreign = original["merged"], list(original["bases"])
+    head = original["merged"]
+    foreign = list(original["bases"])
     if not repository.has(head):
         raise CannotRevert(f"commit {head[:12]} is no longer on the target")
     if foreign and head != original["delivered"]:
@@ -102,7 +105,8 @@ def _fast_forwarded(repository: Repository, original: Original) -> Change:
 
 def reverse(landed: Change, title: str, summary: str) -> Change:
     """Return the change that undoes *landed*, as one commit on top of it."""
-    repository, message = landed.repository, f"{one_line(title)}\n\n{summary}\n"
+    repository = landed.repository
+    message = f"{one_line(title)}\n\n{summary}\n"
     commit = repository.commit_tree(
         f"{landed.base}^{{tree}}", [landed.commit], message, must_sign=True
     )

@@ -60,7 +60,8 @@ def joined(
 
 def has_fix(repository: Repository, old: str, new: str, tip: str) -> bool:
     """Return whether a branch that went from *old* to *new* has done more than follow *tip*."""
-    git, walk = repository.git, ("--first-parent", f"--max-count={_SEARCHED_MAX}")
+    git = repository.git
+    walk = ("--first-parent", f"--max-count={_SEARCHED_MAX}")
     listed = git(
         "log", *walk, "--no-show-signature", "-z", "--format=%H %P%n%B", new, "--not", old, tip
     )
@@ -90,7 +91,8 @@ def heads_in(
 
 def head_of(remote: Remote, lower: Lower) -> str | None:
     """Return the latest commit of the work below a task that this clone has."""
-    repository, branch = remote.repository, lower["branch"]
+    repository = remote.repository
+    branch = lower["branch"]
     is_open = lower["number"] and repository.is_branch_name(branch)
     head = repository.resolve(f"refs/remotes/{remote.via}/{branch}") if is_open else None
     return head or (lower["commit"] if repository.has(lower["commit"]) else None)
@@ -98,7 +100,8 @@ def head_of(remote: Remote, lower: Lower) -> str | None:
 
 def foundation(remote: Remote, tip: str, lower: Sequence[Lower]) -> str:
     """Return a commit with *tip* and the work in *lower*, for a task to start on."""
-    repository, heads = remote.repository, []
+    repository = remote.repository
+    heads = []
     for work in lower:
         if (head := head_of(remote, work)) is None:
             raise Unavailable(f"the work of {work['short']}, which it builds on, has not arrived")

@@ -51,7 +51,9 @@ def plan_start(
 
     Raises Unavailable if the commit of one of its dependencies is missing.
     """
-    repository, client, task = worktree.repository, assignment.client, assignment.task
+    repository = worktree.repository
+    client = assignment.client
+    task = assignment.task
     if awaited := starting_point["waits_for"]:
         raise Unavailable(f"it builds on {awaited}, which is neither done nor about to land")
     prerequisites = starting_point["prerequisites"]
@@ -60,7 +62,8 @@ def plan_start(
         origin = repository.head()
     else:
         try:
-            origin, fetched = remote.fetch(client), remote
+            origin = remote.fetch(client)
+            fetched = remote
         except Unavailable:
             origin = remote.known_tip()
         else:
@@ -97,7 +100,8 @@ def _local(
     branch: TaskBranch, task: str, origin: str, earlier: str | None, starting_point: StartingPoint
 ) -> Start:
     """Plan the start of a task whose commits stay in this clone, whose HEAD is *origin*."""
-    recorded, prerequisites = starting_point["change"], starting_point["prerequisites"]
+    recorded = starting_point["change"]
+    prerequisites = starting_point["prerequisites"]
     foreign = [origin, *(other["commit"] for other in prerequisites)]
     if recorded is not None:
         foreign += recorded["bases"]
@@ -108,7 +112,8 @@ def _local(
 
 def _is_undone(starting_point: StartingPoint) -> bool:
     """Whether all of the task's work so far has been reverted, so that none may be continued."""
-    reverted, change = starting_point.get("reverted"), starting_point["change"]
+    reverted = starting_point.get("reverted")
+    change = starting_point["change"]
     return bool(reverted and change and change["commit"] == reverted["delivered"])
 
 
@@ -154,7 +159,8 @@ def _on_target(
     branch: TaskBranch, remote: Remote, tip: str, earlier: str | None, starting_point: StartingPoint
 ) -> Start:
     """Plan the start of a task that is to land on the target, which is at *tip*."""
-    repository, prerequisites = branch.repository, starting_point["prerequisites"]
+    repository = branch.repository
+    prerequisites = starting_point["prerequisites"]
     bases = [
         other
         for other in prerequisites
@@ -198,14 +204,18 @@ def _in_stack(
     branch: TaskBranch, remote: Remote, tip: str, earlier: str | None, point: StartingPoint
 ) -> Start:
     """Plan the start of a task that builds on a stacked pull request, or has one."""
-    repository, record, place = branch.repository, point["pull_request"], point["place"]
+    repository = branch.repository
+    record = point["pull_request"]
+    place = point["place"]
     assert place is not None
-    base, head = stack.foundation(remote, tip, place["lower"]), _pull_request_head(remote, record)
+    base = stack.foundation(remote, tip, place["lower"])
+    head = _pull_request_head(remote, record)
     if record is None or head is None or not record["is_stacked"]:
         # The foundation has their pull requests, which may be ahead of their deliveries.
         others = [other for other in point["prerequisites"] if not other["is_stacked"]]
         return _on_target(branch, remote, base, earlier, {**point, "prerequisites": others})
-    floors, title = bases_of(repository, head, [*place["floors"], base]), one_line(branch.title)
+    floors = bases_of(repository, head, [*place["floors"], base])
+    title = one_line(branch.title)
     if earlier is not None:
         repository.set_reference(f"{CONTINUED}/{branch.name}", earlier)
     former = [*(point["change"]["bases"] if point["change"] else ()), *point["former_bases"]]
@@ -280,7 +290,8 @@ def _earlier_work(
     named: str | None,
 ) -> str | None:
     """Return the most advanced commit of the task's earlier attempts that this clone can get."""
-    repository, task = branch.repository, assignment.task["id"]
+    repository = branch.repository
+    task = assignment.task["id"]
     candidates = [branch.tip()]
     if named is not None:
         # Anyone who can edit the task can name a branch, so only a published one may be landed.

@@ -125,7 +125,8 @@ class GitWorkspace:
         return Report(Outcome.DEFERRED, text, retry_after_s=0, skip_s=pause_s)
 
     def _open(self, assignment: Assignment) -> GitCheckout:
-        task, client = assignment.task, assignment.client
+        task = assignment.task
+        client = assignment.client
         starting_point = assignment.start or client.call(
             "change_begin", {"node": task["id"], **self.begin_arguments}
         )
@@ -138,7 +139,8 @@ class GitWorkspace:
         start = plan_start(worktree, self.remote, assignment, starting_point)
         self.on_fetched(client)
         self._end_if_landed(task["id"], starting_point)
-        branch, is_reused = start.branch, worktree.is_usable()
+        branch = start.branch
+        is_reused = worktree.is_usable()
         if self.remote is not None:
             # An attempt that ends before its first record must not leave its branch behind.
             worked = f"{WORKED}/{task['id'][:ID_CHARACTERS]}"

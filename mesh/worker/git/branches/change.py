@@ -146,7 +146,8 @@ def tips_of(repository: Repository, reference: str) -> list[str]:
 
 def below(repository: Repository, commits: Iterable[str], own: Collection[str]) -> list[str]:
     """Return *commits*, with each one in *own* replaced by its nearest ancestors that are not."""
-    todo, seen = list(commits), set[str]()
+    todo = list(commits)
+    seen = set[str]()
     while todo:
         commit = todo.pop()
         if commit in own and commit not in seen:

@@ -154,7 +154,8 @@ def _is_published(worktree: Worktree, path: str, url: str, commit: str) -> bool:
 
 
 def _missing_lfs_content(worktree: Worktree, change: Change) -> Iterator[str]:
-    repository, files = worktree.repository, change.files()
+    repository = worktree.repository
+    files = change.files()
     asked = "".join(f"{path}\0" for path in files)
     answers = worktree.git("check-attr", "-z", "--stdin", "filter", stdin=asked).split("\0")
     tracked = [path for path, value in zip(files, answers[2::3], strict=True) if value == "lfs"]

@@ -26,7 +26,8 @@ _MARKER: Final = "^>{7,} [[:print:]]*"
 _GENERATED: Final = re.compile(r">+ ([0-9a-f]{40}|(parent of )?[0-9a-f]{7,} \(|Stashed changes)")
 #: Git takes a file for binary if it has a zero byte this early.
 _PROBE_BYTES: Final = 8_000
-_OURS, _THEIRS = "2", "3"
+_OURS = "2"
+_THEIRS = "3"
 
 
 class Side(NamedTuple):

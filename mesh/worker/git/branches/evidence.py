@@ -42,7 +42,8 @@ def patch_uploads(
         patch = file.read(PATCH_BYTES_MAX + 1)
     meta = {"base": base, "commit": commit}
     if len(patch) > PATCH_BYTES_MAX:
-        patch, meta["truncated"] = patch[: patch.rfind(b"\n", 0, PATCH_BYTES_MAX) + 1], "yes"
+        patch = patch[: patch.rfind(b"\n", 0, PATCH_BYTES_MAX) + 1]
+        meta["truncated"] = "yes"
     text = mask(patch.decode(errors="replace"))
     return _uploads(client, task, "change.patch", text, meta=meta), hashlib.sha256(
         text.encode()
@@ -64,7 +65,8 @@ def _uploads(
 ) -> tuple[Call, ...]:
     """Return the call that attaches *text*, or attach it now if it is too long for that."""
     role = "patch" if name.endswith(".patch") else "check"
-    content, pairs = base64.b64encode(text.encode()).decode(), as_pairs(meta)
+    content = base64.b64encode(text.encode()).decode()
+    pairs = as_pairs(meta)
     file = {"node": task, "name": name, "role": role, "media_type": "text/plain", "meta": pairs}
     calls = (Call("file_upload", {**file, "content": content}),)
     if len(content) <= uploads.CONTENT_CHARACTERS_MAX:

@@ -144,7 +144,8 @@ def _shown(client: Client, short: str) -> Any:
 
 
 def _is_landers(repository: Repository, folder: Path) -> bool:
-    checks, own = folder.parent.parent, outside.recorded(repository.common)
+    checks = folder.parent.parent
+    own = outside.recorded(repository.common)
     return checks.name == "checks" and (
         checks.parent.name == "worknode-mesh" or checks.parent == own
     )

@@ -63,7 +63,8 @@ class Opening:
         tips = repository.references("refs/heads/")
         if not (users := unpublished(*(tips[name] for name in self.branches if name in tips))):
             return []
-        made, authored = worktree.commits_made(), set(unpublished(commit).values())
+        made = worktree.commits_made()
+        authored = set(unpublished(commit).values())
         return [
             found for found, author in users.items() if author in authored and found not in made
         ][:_COMMITS_MAX]

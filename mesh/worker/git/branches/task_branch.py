@@ -97,7 +97,8 @@ class TaskBranch:
         registered = listed.get(worktree.folder, {})
         if worktree.folder.exists():
             self.notes.append(f"Moved a stale folder to {worktree.set_aside()}.")
-        head, tip = registered.get("HEAD", ""), self.tip()
+        head = registered.get("HEAD", "")
+        tip = self.tip()
         if self.repository.has(head) and not (tip and self.repository.contains(tip, head)):
             self._save(head)
         if registered:
@@ -124,7 +125,8 @@ class TaskBranch:
         self._carried = conflicts.recorded(self.repository, earlier) if earlier else {}
         found: list[str] = []
         for addition in additions:
-            work, message = addition.work, addition.message
+            work = addition.work
+            message = addition.message
             if isinstance(work, str) and self.repository.contains(self.worktree.head(), work):
                 continue
             if found:
@@ -138,7 +140,8 @@ class TaskBranch:
             elif not found:
                 self.worktree.git("reset", "--quiet")
         conflicts.restore(self.worktree, self._carried)
-        found, self._carried = sorted({*found, *self._carried}), {}
+        found = sorted({*found, *self._carried})
+        self._carried = {}
         branches = self.repository.references("refs/heads/")
         users = [name for name in branches if not name.startswith("refs/heads/mesh/")]
         self.stashes = self._stashes(branches)
@@ -168,7 +171,8 @@ class TaskBranch:
         Work on a detached HEAD or another branch is merged in; if it conflicts, see `stranded`.
         Repositories that were created since *base* are committed as files.
         """
-        tip, self._status = self.tip(), None
+        tip = self.tip()
+        self._status = None
         if not self.worktree.is_usable() and tip is not None:
             self.notes.append(
                 f"The command removed or damaged its worktree {self.worktree.folder}."
@@ -295,7 +299,8 @@ class TaskBranch:
         """
         git = self.repository.git.using(**local_files.environment(self.worktree))
         worktree = evolve(self.worktree, repository=evolve(self.repository, git=git))
-        head, tree = worktree.head(), worktree.write_tree()
+        head = worktree.head()
+        tree = worktree.write_tree()
         merging = worktree.merging()
         files = self.repository.changed_files(head, tree)
         unresolved = {**self._carried, **conflicts.unresolved(worktree, tree)}

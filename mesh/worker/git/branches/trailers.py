@@ -113,7 +113,8 @@ def other_side(
     found = repository.git.run("rev-list", *search, "--not", own, *bases, "--", *paths).output
     names = []
     for header, message in pairwise(found.split("\0") if files else ()):
-        subject, keys = one_line(message.partition("\n")[0]), _values(message, _TASK)
+        subject = one_line(message.partition("\n")[0])
+        keys = _values(message, _TASK)
         name = f"task {keys[-1][:8]}" if keys else f"commit {header.split()[-1][:12]}"
         names.append(f'{name} "{valid_unicode(subject).removeprefix("Merge: ")[:80]}"')
     return f"The other side is {', '.join(names)}." if names else ""

@@ -28,12 +28,14 @@ def probes(
 
     A syntax error would show less about a check, since a linter finds that without any test.
     """
-    sizes, modes = {}, {}
+    sizes = {}
+    modes = {}
     for entry in repository.git.paths("ls-tree", "-r", "--long", commit):
         head, _, path = entry.partition("\t")
         mode, _, _, size = head.split()
         if mode.startswith("100") and int(size):
-            sizes[path], modes[path] = int(size), mode
+            sizes[path] = int(size)
+            modes[path] = mode
     empty = repository.git("hash-object", "-w", "--stdin")
     largest = (max(names, key=lambda name: sizes.get(name, 0)) for names in parts if names)
     return {path: Difference(modes[path], empty) for path in largest if path in sizes}

@@ -86,7 +86,8 @@ def install(repository: Repository, mesh: str, check: Sequence[str]) -> Path:
 
 def remove(repository: Repository) -> Path:
     """Remove our git hooks and restore the previous ones; return the hooks directory."""
-    git, overlay = repository.git, repository.common / "mesh" / "hooks"
+    git = repository.git
+    overlay = repository.common / "mesh" / "hooks"
     if _is_redirected(repository):
         if local := repository.setting(_PREVIOUS)[-1]:
             git("config", "--local", "--", "core.hooksPath", local)
@@ -146,9 +147,11 @@ def _script(event: str, mesh: str, check: Sequence[str], previous: str | None) -
         return f"{if_installed} {mesh} git-hook post-commit; fi\n{forward}"
     if event != "pre-commit":
         return forward
-    first, command = forward, shlex.join(check)
+    first = forward
+    command = shlex.join(check)
     if not check:
-        first, command = f"[ -x {previous} ] || exit 0\n", str(previous)
+        first = f"[ -x {previous} ] || exit 0\n"
+        command = str(previous)
     return (
         f"{first}{if_installed} exec {mesh} git-hook pre-commit -- {command}; fi\nexec {command}\n"
     )

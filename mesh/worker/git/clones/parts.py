@@ -74,7 +74,8 @@ def is_aside(folder: str) -> bool:
 
 def sources(files: Files) -> Iterator[list[str]]:
     """Yield the handwritten source files of each part and of the main language, most first."""
-    parts, is_test = parts_of(files), re.compile("|".join(map(_expression, _TESTS))).search
+    parts = parts_of(files)
+    is_test = re.compile("|".join(map(_expression, _TESTS))).search
     found: dict[Part, list[str]] = {}
     for language, (_, endings) in _LANGUAGES.items():
         own = [part for part in reversed(parts) if part.language == language]
@@ -90,7 +91,8 @@ def sources(files: Files) -> Iterator[list[str]]:
 
 def patterns_of_tests(files: Files) -> tuple[str, ...]:
     """Return the patterns that cover the test files, fixtures and snapshots."""
-    rest, patterns = set(files.modes), []
+    rest = set(files.modes)
+    patterns = []
     for name in _TESTS:
         found = set(filter(re.compile(_expression(name)).search, rest))
         rest -= found

@@ -243,7 +243,8 @@ def _exchange(
     """
     assert process.stdin is not None and process.stdout is not None and process.stderr is not None
     received = {process.stdout.fileno(): bytearray(), process.stderr.fileno(): bytearray()}
-    rest, deadline_s = memoryview(stdin), time.monotonic() + timeout_s
+    rest = memoryview(stdin)
+    deadline_s = time.monotonic() + timeout_s
     with selectors.PollSelector() as selector:
         selector.register(process.stdin, selectors.EVENT_WRITE)
         for descriptor in received:

@@ -23,7 +23,8 @@ class ReferenceListing:
     def read(self) -> dict[str, str]:
         # The stamp first, so that a change during the listing is seen the next time.
         if (stamp := self._take_stamp()) != self._stamp:
-            self._listed, self._stamp = self.repository.references(self.folder), stamp
+            self._listed = self.repository.references(self.folder)
+            self._stamp = stamp
         return dict(self._listed)
 
     def _take_stamp(self) -> dict[Path, object]:

@@ -312,7 +312,8 @@ class Repository:
 
     def worktree_folder(self, name: str) -> Path:
         """Return the path of the worktree *name*, after making git ignore `.worktrees`."""
-        link, folder = self.top / WORKTREES, outside.opened(self.common)
+        link = self.top / WORKTREES
+        folder = outside.opened(self.common)
         # For git, a link is no folder.
         line = f"/{WORKTREES}{'' if folder else '/'}".encode()
         exclude = self.common / "info" / "exclude"

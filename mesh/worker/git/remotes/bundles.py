@@ -137,7 +137,8 @@ class BundleRemote:
             self.fetch(client)
         # This is the one place where a user's own branch is published.
         known = map(self.repository.resolve, (self.mirror, f"refs/heads/{self.branch}"))
-        tip, file = next(filter(None, known), None) or self.repository.head(), None
+        tip = next(filter(None, known), None) or self.repository.head()
+        file = None
         try:
             file = self._attach(client, role["folder"], tip, None, pin=True)
         except MeshError as error:
@@ -245,7 +246,8 @@ class BundleRemote:
         meta: Mapping[str, str] | None = None,
     ) -> str:
         """Attach a git bundle of *base*..*commit* to the item *node*; return the file's id."""
-        git, reference = self.repository.git, _reference(commit)
+        git = self.repository.git
+        reference = _reference(commit)
         with tempfile.TemporaryDirectory(dir=self.repository.state) as folder:
             path = Path(folder) / f"{commit[:12]}.bundle"
             with self.repository.lock("bundle"):

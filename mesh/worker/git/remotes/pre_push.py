@@ -66,7 +66,8 @@ class PrePush:
         folder = Path(hooks.previous_folder(self.repository))
         if (commit, branch) in self._passed or not has_hook(self.repository):
             return None
-        shell, is_stopping = self.shell, worktree is None and self.shell.stopping.is_set()
+        shell = self.shell
+        is_stopping = worktree is None and self.shell.stopping.is_set()
         if is_stopping:
             # The work of an interrupted attempt should still reach the next worker.
             shell = evolve(shell, timeout_s=SHUTDOWN_S_MAX, stopping=shell.clock.event())

@@ -51,8 +51,10 @@ def check_worker(repository: Repository, remote: Remote | None, client: Client, 
 
 def wait_for_lander(check: Callable[[], None], connection: Connection, *, is_patient: bool) -> None:
     """Repeat *check* while it raises `NoLander`: for `LANDER_WAIT_S`, or until stopped."""
-    note, stopping = connection.note, connection.stopping
-    deadline_s, is_noted = connection.clock.now() + LANDER_WAIT_S, False
+    note = connection.note
+    stopping = connection.stopping
+    deadline_s = connection.clock.now() + LANDER_WAIT_S
+    is_noted = False
     while not stopping.is_set():
         try:
             return check()
@@ -92,7 +94,8 @@ def _prefix_taken(where: str, command: str) -> Precondition:
 
 
 def _check_server(remote: ServerRemote, client: Client) -> None:
-    link, via = remote.link, remote.via
+    link = remote.link
+    via = remote.via
     if link.has_branch("mesh"):
         raise _prefix_taken(
             f"the git remote {via}", f"git push {via} {via}/mesh:refs/heads/NEW :mesh"

@@ -123,7 +123,8 @@ class PushRate:
             self._reserved.discard(thread)
 
     def _wait(self, unless: Callable[[], bool]) -> bool:
-        thread, has_waited = threading.get_ident(), False
+        thread = threading.get_ident()
+        has_waited = False
         tell = self._listeners.get(thread, lambda _: None)
         with self._mutex:
             self._queue.append(thread)
@@ -163,7 +164,9 @@ class PushRate:
         if not self.per_minute:
             yield lambda: None
             return
-        clock, earlier, is_sent = self.repository.clock, self._recent(), True
+        clock = self.repository.clock
+        earlier = self._recent()
+        is_sent = True
 
         def take_back() -> None:
             nonlocal is_sent

@@ -122,7 +122,8 @@ class Pusher:
         self, *, may_wait: bool = True, unless: Callable[[], bool] = lambda: False
     ) -> Iterator[None]:
         """Hold the clone's lock for the server, at a time when the rate allows a push."""
-        link, rate = self.link, self.link.rate
+        link = self.link
+        rate = self.link.rate
         link.require_rested()
         if not may_wait:
             with link.repository.lock("remote"):
@@ -137,7 +138,8 @@ class Pusher:
                     return
 
     def _send(self, updates: Sequence[_Update], *options: str) -> Result:
-        link, repository = self.link, self.link.repository
+        link = self.link
+        repository = self.link.repository
         flags = [option for update in updates for option in update.options]
         refspecs = [f"{update.commit}:refs/heads/{update.branch}" for update in updates]
         link.require_rested()

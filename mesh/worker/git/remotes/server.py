@@ -84,7 +84,8 @@ class ServerRemote:
         if old is not None and not self.repository.contains(commit, old):
             continued = self.repository.resolve(f"{CONTINUED}/{branch}")
             if continued is None or not self.repository.contains(continued, old):
-                branch, old = saved_branch(branch, commit), None
+                branch = saved_branch(branch, commit)
+                old = None
         if self._publish(commit, branch, old) is None:
             return
         self._raise_if_refused_without_change(branch, old)
@@ -96,7 +97,8 @@ class ServerRemote:
     def _publish(self, commit: str, branch: str, old: str | None) -> str | None:
         if refusal := self.hook.refusal(commit, branch, old):
             return refusal
-        link, options = self.link, () if old is None else (lease(branch, old),)
+        link = self.link
+        options = () if old is None else (lease(branch, old),)
         result = link.upload_lfs(commit, branch) or link.pusher.move_with_others(
             commit, branch, *options
         )
@@ -118,7 +120,8 @@ class ServerRemote:
 
     def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:  # noqa: ARG002
         # Released workers fetch only branches, so a checkpoint cannot hide outside refs/heads.
-        name, head = f"{branch}{_CHECKPOINT}", self._without_ci(commit)
+        name = f"{branch}{_CHECKPOINT}"
+        head = self._without_ci(commit)
         link = self.link
         if (refusal := self.hook.for_checkpoints().refusal(head, name, link.known(name))) is None:
             failure = link.upload_lfs(head, name)
@@ -140,7 +143,8 @@ class ServerRemote:
 
         Each comes with the commit at which it must still be, or with None if any will do.
         """
-        repository, folder = self.repository, self.link.tracking("")
+        repository = self.repository
+        folder = self.link.tracking("")
         holders = [holder for holder in (delivered, tip) if holder and repository.has(holder)]
         obsolete: dict[str, str | None] = {}
         for reference, commit in repository.references(f"{folder}{prefix_of(task)}*").items():
@@ -240,7 +244,8 @@ class ServerRemote:
     ) -> Result | None:
         """Push the target, if possible with the deletion of *obsolete*; None if it has moved."""
         # Without a lease, the push would also succeed if the branch had been deleted or rewound.
-        link, old = self.link, None if self._target.start == onto else onto
+        link = self.link
+        old = None if self._target.start == onto else onto
         if failure := link.upload_lfs(commit, self.branch):
             return failure
         has_landed = link.pusher.move_and_delete(commit, self.branch, old, obsolete)
@@ -265,7 +270,8 @@ class ServerRemote:
             raise _change_refused(refusal)
 
     def _is_published(self, task: str) -> bool:
-        references, prefix = self.repository.references, prefix_of(task)
+        references = self.repository.references
+        prefix = prefix_of(task)
         pushed = references(f"{self.link.tracking(prefix)}*")
         is_pending = references(f"{UNPUBLISHED}/{self.via}/{prefix}*")
         return not is_pending and not all(name.endswith((_CHECKPOINT, _PROBE)) for name in pushed)

@@ -76,7 +76,8 @@ class ServerLink:
         """
         patterns = [f"+refs/heads/{name}*:{self.tracking(name)}*" for name in prefixes]
         options = ["--quiet", "--prune", "--no-tags", "--no-write-fetch-head"]
-        written, too_early = [glob.escape(self.tracking(name)) for name in prefixes], self._fetches
+        written = [glob.escape(self.tracking(name)) for name in prefixes]
+        too_early = self._fetches
         with self.repository.lock("remote"):
             if self._fetched.get(prefixes, 0) > too_early:
                 return
@@ -153,7 +154,8 @@ class ServerLink:
         if result.code == 0:
             return result
         self.repository.git.require_intact(result)
-        pause_s, reason = max(RETRY_S, RETRY_FACTOR * cost_s), mask(result.reason)
+        pause_s = max(RETRY_S, RETRY_FACTOR * cost_s)
+        reason = mask(result.reason)
         if failures.is_about_credentials(result):
             pause_s = max(pause_s, LOGIN_FACTOR * RETRY_S)
             self._failure = CredentialsRefused(
@@ -185,7 +187,8 @@ class ServerLink:
     ) -> Result:
         """Run a command that reaches the server. The caller holds the clone's lock `remote`."""
         self.require_rested()
-        began_s, git = self.repository.clock.now(), self.repository.git.using(**self.secrets)
+        began_s = self.repository.clock.now()
+        git = self.repository.git.using(**self.secrets)
         try:
             result = git.run(*arguments, stdin=stdin, timeout_s=timeout_s)
         except MachineTrouble:

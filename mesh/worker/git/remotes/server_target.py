@@ -68,7 +68,8 @@ class ServerTarget:
         return tip
 
     def _find_start(self, client: Client) -> str:
-        link, branch = self.link, self.branch
+        link = self.link
+        branch = self.branch
         default = link.default_branch()
         if default is not None:
             link.fetch(default)

@@ -44,7 +44,8 @@ def fetch_delivery(repository: Repository, client: Client, task: str, commit: st
     It comes from wherever that agent uploaded it: a git remote, or a git bundle stored in the mesh.
     """
     change = client.call("diff", {"node": task})
-    via, target = change["via"], change["target"]
+    via = change["via"]
+    target = change["target"]
     if target is None or not repository.is_branch_name(target):
         return False
     # Remotes can have other names in this clone, and only its own settings say where they are.

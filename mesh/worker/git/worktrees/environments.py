@@ -106,7 +106,8 @@ class Environment:
     def restore(self) -> bool:
         """Give the worktree a kept environment, if one fits; return whether that is complete."""
         assert not self.use.gives_verdict
-        repository, folder = self.worktree.repository, self.worktree.folder
+        repository = self.worktree.repository
+        folder = self.worktree.folder
         if (found := self._nearest()) is None:
             return False
         tree, kept, changed = found
@@ -147,7 +148,8 @@ class Environment:
 
     def keep(self, copies: list[str]) -> None:
         """Note that the set-up has succeeded, and save a check's environment."""
-        worktree, repository = self.worktree, self.worktree.repository
+        worktree = self.worktree
+        repository = self.worktree.repository
         with suppress(OSError):
             if self.use is Use.TASK and self.restored:
                 self._warm.touch()
@@ -166,7 +168,8 @@ class Environment:
                     self._save(path, tops)
 
     def _save(self, path: Path, tops: list[str]) -> None:
-        folder, entries = self.worktree.folder, self._files.save(tops)
+        folder = self.worktree.folder
+        entries = self._files.save(tops)
         has_own = any(name.endswith("/pyvenv.cfg") for name in entries)
         is_movable = is_plain(folder) and (has_own or not _BY_PATH.search(self.setup))
         is_movable = is_movable and all(entry.is_movable for entry in entries.values())
@@ -183,7 +186,8 @@ class Environment:
             yield from repository.git.run(*listing, f"refs/remotes/{via}/{target}").output.split()
 
     def _fits(self, kept: dict[str, Any], changed: list[str]) -> bool:
-        folder, tops = self.worktree.folder, tuple(f"{top}/" for top in kept["tops"])
+        folder = self.worktree.folder
+        tops = tuple(f"{top}/" for top in kept["tops"])
         return (
             0 <= time.time() - kept["born_s"] < AGE_S_MAX
             and (kept["folder"] == str(folder) or (kept["is_movable"] and is_plain(folder)))

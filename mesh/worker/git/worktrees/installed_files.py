@@ -66,9 +66,11 @@ class InstalledFiles:
 
     def restore(self, tops: list[str], entries: Mapping[str, Entry]) -> None:
         """Make *tops* hold exactly *entries*, with the help of a removed worktree's files."""
-        known, present = self._take_used(tops), set()
+        known = self._take_used(tops)
+        present = set()
         for name, status in self._walk(tops):
-            path, wanted = f"{self.folder}/{name}", entries.get(name, Entry(0))
+            path = f"{self.folder}/{name}"
+            wanted = entries.get(name, Entry(0))
             inode, entry = known.get(name, (None, None))
             if stat.S_ISDIR(status.st_mode):
                 if status.st_mode == wanted.mode:
@@ -123,7 +125,8 @@ class InstalledFiles:
                     todo += (f"{name}/{child}" for child in os.listdir(path))  # noqa: PTH208
 
     def _save(self, name: str, status: os.stat_result, stored: set[str]) -> Entry:
-        path, mode = self.folder / name, status.st_mode
+        path = self.folder / name
+        mode = status.st_mode
         if stat.S_ISDIR(mode):
             return Entry(mode | stat.S_IRWXU)
         if stat.S_ISLNK(mode):

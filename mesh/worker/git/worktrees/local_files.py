@@ -56,7 +56,8 @@ _ORIGINALS: Final = "mesh-originals"
 
 def copy_in(worktree: Worktree) -> None:
     """Copy the user's uncommitted agent settings and `mesh.copy` files into a task's worktree."""
-    top, directory = worktree.repository.top, worktree.git_directory()
+    top = worktree.repository.top
+    directory = worktree.git_directory()
     assert directory is not None
     repository = worktree.repository
     further = listed(repository) if repository.is_set_up else repository.setting("mesh.copy")
@@ -148,7 +149,8 @@ def copy_for_hooks(worktree: Worktree, hooks: Path) -> None:
     learn_secrets(repository, repository.setting("mesh.copy"))
     literal = [f":(literal){name}" for name in named if _is_inside(worktree.folder, name)]
     for name in repository.git.paths("ls-files", "--others", "--", *_HOOK_FILES, *literal):
-        source, copy = repository.top / name, worktree.folder / name
+        source = repository.top / name
+        copy = worktree.folder / name
         # The commit decides what is in the worktree, and its own files count.
         if source.is_file() and _is_inside(worktree.folder, name) and not os.path.lexists(copy):
             with suppress(FileExistsError, NotADirectoryError):
@@ -186,9 +188,11 @@ def remove_copies(worktree: Worktree) -> list[Path]:
     if directory is None or not (directory / _MANIFEST).exists():
         return []
     copies: dict[str, list[str]] = json.loads((directory / _MANIFEST).read_text() or "{}")
-    tracked, edited = copies.get("tracked", []), []
+    tracked = copies.get("tracked", [])
+    edited = []
     for name in (*copies.get("untracked", []), *tracked):
-        copy, original = worktree.folder / name, directory / _ORIGINALS / name
+        copy = worktree.folder / name
+        original = directory / _ORIGINALS / name
         if not copy.is_file() or not original.exists() or not _is_inside(worktree.folder, name):
             continue
         if filecmp.cmp(copy, original, shallow=False):

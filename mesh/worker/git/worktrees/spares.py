@@ -159,7 +159,8 @@ def _delete_untracked(top: Path, tracked: set[str]) -> None:
         while name not in folders:
             folders.add(name)
             name = name.rpartition("/")[0]  # noqa: PLW2901
-    usual_mode, todo = top.stat().st_mode, [""]
+    usual_mode = top.stat().st_mode
+    todo = [""]
     while todo:
         prefix = todo.pop()
         for child in list(os.scandir(top / prefix)):

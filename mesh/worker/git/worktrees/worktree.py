@@ -115,7 +115,9 @@ class Worktree:
         """
         settings = (*MECHANICAL, *spares.STRICT, *_FULL_CHECKOUT)
         head = ("--detach",) if branch is None else ("-B", branch)
-        repository, git, is_lfs = self.repository, self.repository.git, False
+        repository = self.repository
+        git = self.repository.git
+        is_lfs = False
         # The checkout runs the filters, so then it is a step of its own, which is confined.
         is_filtered = is_confined() and (
             (is_lfs := filters.uses_lfs(git, commit))

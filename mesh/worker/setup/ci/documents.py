@@ -25,7 +25,8 @@ def load(text: str) -> Mapping[str, Any]:
     """
     import yaml  # noqa: PLC0415 - slow to import
 
-    values = characters = 0
+    values = 0
+    characters = 0
 
     def build(node: yaml.Node, depth: int) -> object:
         nonlocal values, characters

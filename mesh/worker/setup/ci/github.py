@@ -93,7 +93,8 @@ class _Reader:
                 self._read_job(path, name, table(job))
 
     def _read_job(self, path: str, name: str, job: _Entry) -> None:
-        workflow, file = self.workflows[path], posixpath.basename(path)
+        workflow = self.workflows[path]
+        file = posixpath.basename(path)
         defaults = {**table(workflow, "defaults", "run"), **table(job, "defaults", "run")}
         inherited = model.assignments({**table(workflow, "env"), **table(job, "env")})
         shared = list(self._job_omissions(path, job))

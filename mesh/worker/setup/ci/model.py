@@ -121,7 +121,8 @@ def prerequisites(
     conditions_of: Callable[[Mapping[str, Any]], Iterator[Omission]],
 ) -> Iterator[Omission]:
     """Yield an omission if *job* needs one that may be skipped, since it is then skipped too."""
-    waiting, seen = items(job.get("needs")), set[str]()
+    waiting = items(job.get("needs"))
+    seen = set[str]()
     while waiting:
         need = waiting.pop()
         name = str(table(need).get("job", need))
