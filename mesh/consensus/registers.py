@@ -24,6 +24,7 @@ from crdt.errors import CodecError
 from mesh.consensus.codec import read, write
 from mesh.consensus.holdings import Ended
 from mesh.consensus.messages import ChangeRequest
+from mesh.core.bounded import drop_oldest
 
 #: Fields whose values a group keeps: the most recently changed, and those not yet in the mesh's
 #: log. They fit one snapshot together with `CLAIMS_MAX` tasks and `EVICTED_MAX` other fields.
@@ -108,8 +109,7 @@ class Registers:
             if item.lot in self.known and self.known[item.lot].index == item.index:
                 del self.known[item.lot]
                 self.evicted[item.lot] = item.index
-        while len(self.evicted) > EVICTED_MAX:
-            del self.evicted[next(iter(self.evicted))]
+        drop_oldest(self.evicted, EVICTED_MAX)
         key = key_of(change.ask)
         change_id = change.digest
         request = change.ask

@@ -41,6 +41,7 @@ from mesh.consensus.messages import (
     VoterMessage,
 )
 from mesh.consensus.persistence import GroupStorage, Meta
+from mesh.core.bounded import put_newest
 from mesh.core.effects import Disconnect, Effect, Reply, Send
 from mesh.core.errors import Conflict, MeshError, ProtocolViolation, Unavailable, Unknown
 from mesh.core.inputs import Decide, DecideValue, Now, PassOn, Stands
@@ -128,10 +129,7 @@ class Router:
             return None
         if not isinstance(message, Request | Response):
             return None
-        self.routes.pop(forwarded.origin, None)
-        self.routes[forwarded.origin] = sender
-        if len(self.routes) > ROUTES_MAX:
-            del self.routes[next(iter(self.routes))]
+        put_newest(self.routes, forwarded.origin, sender, ROUTES_MAX)
         return message
 
 
@@ -381,10 +379,7 @@ class Voting:
 
     def _record_leader(self, leader: NodeKey, voters: tuple[NodeKey, ...]) -> None:
         if leader:
-            self.leaders.pop(voters, None)
-            self.leaders[voters] = leader
-            if len(self.leaders) > GROUPS_MAX:
-                del self.leaders[next(iter(self.leaders))]
+            put_newest(self.leaders, voters, leader, GROUPS_MAX)
 
     def _redirect(self, leader: NodeKey, request: _Request, now: Now) -> list[Effect | Outgoing]:
         """Resend a request to the Raft leader a response named, or schedule a retry if none."""

@@ -16,6 +16,7 @@ from capability.ids import NodeKey
 from capability.lane import LaneKey
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.core.bounded import put_newest
 from mesh.core.effects import Disconnect, Effect, Log, Send
 from mesh.core.inputs import Address, Now
 from mesh.core.limits import REPAIR_INTERVAL_MS
@@ -31,7 +32,6 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Goodbye, GoodbyeCode, Message, PeerAddresses, Peers, Push
-from mesh.gossip.tree import put
 from mesh.replica.replica import Replica
 
 #: Entries of the revoker's log sent to a revoked peer, which may lack those before the revocation.
@@ -102,7 +102,7 @@ class PeerExchange:
         state = self.links[link]
         for item in message.peers:
             if item.node != self.replica.author:
-                put(state.deferred, item.node, item.addresses, PEERS_ANNOUNCED_MAX)
+                put_newest(state.deferred, item.node, item.addresses, PEERS_ANNOUNCED_MAX)
         return self._learn(state, now)
 
     def tick(self, now: Now) -> list[Effect]:

@@ -43,6 +43,7 @@ from typing import Protocol, TypeAlias
 from capability.entry import LANE_DATA, Entry
 from capability.ids import NodeKey
 from crdt.classes import frozen
+from mesh.core.bounded import put_newest
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.ports import ReplicaPort
@@ -63,7 +64,7 @@ from mesh.gossip.limits import (
     UNANSWERED_MAX,
 )
 from mesh.gossip.messages import Graft, GraftItem, Have, Message, Prune, Push
-from mesh.gossip.tree import Lane, Link, LinkPush, haves, put
+from mesh.gossip.tree import Lane, Link, LinkPush, haves
 
 __all__ = ["Broadcast", "LinkPush", "TreeMessage"]
 
@@ -255,7 +256,7 @@ class Broadcast:
             nearest = self._awaited.arrived((author, lane), seq)
             if hops is None:
                 continue
-            put(self._origins, author, _Origin(source, hops), TREES_MAX)
+            put_newest(self._origins, author, _Origin(source, hops), TREES_MAX)
             if nearest is not None and hops - nearest[0] >= OPTIMIZE_HOPS_MIN:
                 nearer[author] = GraftRequest(nearest[1], (author, lane), seq, nearest[0])
         # A peer with unanswered grafts might attract the tree and then starve it.
@@ -306,7 +307,7 @@ class Broadcast:
             if redundant == link:
                 to_prune.append(author)
                 continue
-            put(self._origins, author, _Origin(link, hops), TREES_MAX)
+            put_newest(self._origins, author, _Origin(link, hops), TREES_MAX)
             if redundant is not None:
                 effects += self._prune(redundant, [author])
         return effects + self._prune(
@@ -344,7 +345,7 @@ class Broadcast:
             author, lane = request.lane
             missed.setdefault(request.link, []).append(GraftItem(author, lane, request.after))
             self._links[request.link].graft(author)
-            put(self._origins, author, _Origin(request.link, request.hops), TREES_MAX)
+            put_newest(self._origins, author, _Origin(request.link, request.hops), TREES_MAX)
         return [Send(link, self._encode(Graft(tuple(missed[link])))) for link in sorted(missed)]
 
     # Messages
@@ -405,7 +406,7 @@ class Broadcast:
             after = item.after
             state.set_eager(author, to=True)
             # Anything sent beyond its reported position was lost.
-            put(state.known, (author, lane), after, KNOWN_LANES_MAX)
+            put_newest(state.known, (author, lane), after, KNOWN_LANES_MAX)
             seq = self._replica.row(author, lane).seq
             entries: Sequence[bytes] = ()
             hops = self._hops_of(author)

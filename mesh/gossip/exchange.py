@@ -10,18 +10,17 @@ stored the other's list.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from capability.frontier import FrontierRow
 from capability.ids import NodeKey, digest
 from crdt.classes import define, frozen
+from mesh.core.bounded import put_newest
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.limits import COMMON_ROOTS_MAX, ROWS_MAX
 from mesh.gossip.messages import Rows
 from mesh.gossip.ranges import LaneKey
 
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 _DOMAIN_COMMON: Final = b"worknode-mesh/v1/common\0"
 
 
@@ -155,8 +154,8 @@ class CommonRoots:
     def remember(self, peer: NodeKey, roots: tuple[bytes, bytes], version: int) -> None:
         """Record that *peer* has the logs that this node had at change counter *version*."""
         base = digest(_DOMAIN_COMMON, roots[0] + roots[1])
-        _put(self._versions, base, version)
-        _put(self._by_peer, peer, base)
+        put_newest(self._versions, base, version, COMMON_ROOTS_MAX)
+        put_newest(self._by_peer, peer, base, COMMON_ROOTS_MAX)
 
     def of_peer(self, peer: NodeKey) -> tuple[bytes, int] | None:
         """Return the root and local version from when *peer* was last in sync, or None."""
@@ -167,10 +166,3 @@ class CommonRoots:
     def version(self, base: bytes) -> int | None:
         """Return the replica's change counter at which its logs had the hash *base*, or None."""
         return self._versions.get(base)
-
-
-def _put(table: dict[_K, _V], key: _K, value: _V) -> None:
-    table.pop(key, None)
-    table[key] = value
-    if len(table) > COMMON_ROOTS_MAX:
-        del table[next(iter(table))]

@@ -24,6 +24,7 @@ from random import Random
 
 from capability.ids import NodeKey
 from crdt.classes import frozen
+from mesh.core.bounded import drop_oldest
 from mesh.core.effects import Connect, Disconnect, Effect, Persist, Reply
 from mesh.core.inputs import (
     MDNS,
@@ -314,8 +315,7 @@ class Membership:
 
     def _add_own_address(self, address: Address) -> None:
         self._own_addresses[address] = None
-        if len(self._own_addresses) > OWN_ADDRESSES_MAX:
-            del self._own_addresses[next(iter(self._own_addresses))]
+        drop_oldest(self._own_addresses, OWN_ADDRESSES_MAX)
         for key in list(self.targets):
             self.targets[key].drop(address)
             self._discard_if_unused(key)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import drop_oldest, put_newest
 from mesh.core.limits import CONGESTED_MS_MAX, REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
 from mesh.gossip.bisect import Bisection
 from mesh.gossip.branch import BranchFetch
@@ -146,14 +147,10 @@ class Session:
         """Record a download's timeout: other branches go first, then it gets twice the time."""
         # This many doublings already exceed the maximum.
         self.branch_timeouts[key] = min(self.branch_timeouts.pop(key, 0) + 1, 16)
-        if len(self.branch_timeouts) > BISECTIONS_MAX:
-            del self.branch_timeouts[next(iter(self.branch_timeouts))]
+        drop_oldest(self.branch_timeouts, BISECTIONS_MAX)
 
     def mark_proof_known(self, key: LaneKey, proof: bytes) -> None:
-        self.proofs.pop(key, None)
-        self.proofs[key] = proof
-        if len(self.proofs) > PROOFS_KNOWN_MAX:
-            del self.proofs[next(iter(self.proofs))]
+        put_newest(self.proofs, key, proof, PROOFS_KNOWN_MAX)
 
     @property
     def has_work(self) -> bool:

@@ -9,10 +9,10 @@ announce missing entries.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import put_newest
 from mesh.gossip.limits import (
     ANNOUNCED_MAX,
     HAVE_AUTHORS_MAX,
@@ -23,18 +23,8 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.messages import Have, HaveItem
 
-K = TypeVar("K")
-V = TypeVar("V")
 #: (author, lane)
 Lane = tuple[NodeKey, int]
-
-
-def put(table: dict[K, V], key: K, value: V, size_max: int) -> None:
-    """Set *key* in a size-limited dict, evicting the least recently set key beyond *size_max*."""
-    table.pop(key, None)
-    table[key] = value
-    if len(table) > size_max:
-        del table[next(iter(table))]
 
 
 @frozen
@@ -68,7 +58,7 @@ class Announcements:
     _numbers: dict[NodeKey, int] = field(factory=dict)
 
     def add(self, lane: Lane, seq: int, hops: int) -> None:
-        put(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
+        put_newest(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
 
     def forget_numbers(self) -> None:
         """Renumber the authors: a message that assigned a number may have been dropped."""
@@ -121,18 +111,18 @@ class Link:
     def learn(self, author: NodeKey, lane: int, seq: int) -> None:
         """Record that the peer has a lane up to at least seq *seq*."""
         key = (author, lane)
-        put(self.known, key, max(seq, self.known.get(key, 0)), KNOWN_LANES_MAX)
+        put_newest(self.known, key, max(seq, self.known.get(key, 0)), KNOWN_LANES_MAX)
 
     def lacks(self, author: NodeKey, lane: int, seq: int) -> bool:
         """Whether the peer may lack entry *seq* of a lane; it never lacks its own."""
         return author != self.peer and self.known.get((author, lane), 0) < seq
 
     def set_eager(self, author: NodeKey, *, to: bool) -> None:
-        put(self.eager, author, to, TREES_MAX)
+        put_newest(self.eager, author, to, TREES_MAX)
 
     def prune(self, author: NodeKey) -> None:
         """Only announce an author's entries on this link."""
-        put(self.refused, author, None, TREES_MAX)
+        put_newest(self.refused, author, None, TREES_MAX)
         self.set_eager(author, to=False)
         self.pruned += 1
 

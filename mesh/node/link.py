@@ -29,6 +29,7 @@ from mesh.channel import (
     Message,
     Pong,
 )
+from mesh.core.bounded import drop_oldest
 from mesh.core.errors import LocalError
 from mesh.core.inputs import Input, Measured, OutboxDrained, Received
 from mesh.core.limits import HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX
@@ -340,8 +341,7 @@ class Link:
             self._pings_sent += 1
             token = self._pings_sent.to_bytes(8, "big")
             self._pings[token] = trio.current_time(), self._congestion.written
-            if len(self._pings) > PINGS_MAX:
-                del self._pings[next(iter(self._pings))]
+            drop_oldest(self._pings, PINGS_MAX)
             self._channel.ping(token)
         # After the peer has closed, its earlier messages may still be waiting for the engine.
         while self._outbox and self._channel.can_send and self._channel.output_bytes < WRITE_BYTES:

@@ -21,6 +21,7 @@ from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from crdt.classes import define, field, frozen
 from crdt.codec import encode
+from mesh.core.bounded import put_newest
 from mesh.core.effects import Effect, Send
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import Now
@@ -171,10 +172,8 @@ class Inquiries:
             if inquiry.number <= known.number or is_too_soon:
                 return []
         self._verify(inquiry)
-        self._paths.pop(inquiry.author, None)
-        self._paths[inquiry.author] = _Path(inquiry.number, link, now.mono_ms, {*inquiry.members})
-        if len(self._paths) > PEERS_MAX:
-            del self._paths[next(iter(self._paths))]
+        path = _Path(inquiry.number, link, now.mono_ms, {*inquiry.members})
+        put_newest(self._paths, inquiry.author, path, PEERS_MAX)
         effects = self._flood(inquiry, source=link)
         if own in inquiry.members:
             heads = self.replica.port.heads_of(inquiry.author)

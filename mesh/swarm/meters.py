@@ -18,6 +18,7 @@ from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from crdt.classes import define, field, frozen
 from crdt.codec import encode_trusted
+from mesh.core.bounded import put_newest
 from mesh.core.effects import Effect, Send
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import Metered, Now, RunTotal
@@ -117,10 +118,7 @@ class Meters:
             return []
         if not beats.verify(author, message.signed_bytes(beats.mesh_id), message.signature):
             raise ProtocolViolation("the peer sent running totals with an invalid signature")
-        self.heard.pop(author, None)
-        self.heard[author] = message
-        if len(self.heard) > PEERS_MAX:
-            del self.heard[next(iter(self.heard))]
+        put_newest(self.heard, author, message, PEERS_MAX)
         return self._send(message, source=link)
 
     def _send(self, totals: Totals, *, source: int | None) -> list[Effect]:

@@ -17,6 +17,7 @@ from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import drop_oldest
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import MISSED_MIN, Beat, Beats
 from mesh.swarm.selection import competitors
@@ -199,9 +200,8 @@ class IdleAgents:
     def found_none(self, session: str, now_ms: int) -> None:
         """Record that the agent *session* asked for a task and found none."""
         since_ms, _ = self._sessions.pop(session, (now_ms, now_ms))
-        if len(self._sessions) >= WAITING_MAX:
-            del self._sessions[next(iter(self._sessions))]
         self._sessions[session] = since_ms, now_ms
+        drop_oldest(self._sessions, WAITING_MAX)
 
     def found(self, session: str) -> None:
         """Record that the agent *session* has got a task and is no longer waiting."""

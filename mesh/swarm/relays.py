@@ -25,6 +25,7 @@ from capability.form import Value, array, ascending, fixed, record
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import drop_oldest
 from mesh.core.limits import ALL_PAIRS_MAX, PEERS_MAX
 
 #: Duplicates are collected for this long, in ms, so that one message prunes many. An estimate.
@@ -128,8 +129,7 @@ class Relays:
             return missed
         for author in relay.authors:
             pruned[author] = None
-            if len(pruned) > PEERS_MAX:
-                del pruned[next(iter(pruned))]
+            drop_oldest(pruned, PEERS_MAX)
         return []
 
     def is_pruned(self, link: int, author: NodeKey) -> bool:

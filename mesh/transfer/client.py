@@ -16,6 +16,7 @@ from typing import Final
 
 from capability.ids import NodeKey
 from crdt.classes import define, field
+from mesh.core.bounded import drop_oldest
 from mesh.core.effects import Effect, Log, Reply, StoreRange
 from mesh.core.errors import BackPressure, MeshError, StorageError, Unavailable
 from mesh.core.inputs import FetchFile, Now, RangeStored, ReadRemote
@@ -161,8 +162,7 @@ class Client:
             return self._fail_over(transfer, now)
         if isinstance(spec, ReadRemote):
             self.routes[spec.subject] = transfer.route
-            if len(self.routes) > ROUTES_MAX:
-                del self.routes[next(iter(self.routes))]
+            drop_oldest(self.routes, ROUTES_MAX)
             return self._finish(transfer, value=(message.size, message.data[: spec.length]))
         if (message.size, len(message.data)) != (spec.size, _length(transfer)):
             return self._reject(transfer, message.route[-1]) + self._fail_over(transfer, now)

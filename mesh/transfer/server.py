@@ -8,6 +8,7 @@ from attrs import evolve
 
 from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import drop_oldest
 from mesh.core.effects import Effect, ReadRange
 from mesh.core.inputs import Now, RangeRead
 from mesh.transfer.messages import Chunk, Locate, Read, Route
@@ -43,8 +44,7 @@ class Server:
         if flood in self.seen:
             return []
         self.seen[flood] = None
-        if len(self.seen) > SEEN_MAX:
-            del self.seen[next(iter(self.seen))]
+        drop_oldest(self.seen, SEEN_MAX)
         route = (*message.route, self.neighbours.own)
         effects = self._ask_disk(_Pending(route, message.query, True), message.subject, 0, 0, now)
         if len(route) <= message.hops:

@@ -9,6 +9,7 @@ from typing import Final
 import trio
 
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import drop_oldest
 from mesh.core.inputs import Address
 from mesh.core.limits import PEERS_MAX
 from mesh.transport.tcp import DialError, Obstacle
@@ -48,8 +49,7 @@ class Pauses:
             if isinstance(error, Obstacle) and error.is_refusal:
                 length_s = PAUSE_S_MAX
             self._pauses[address] = _Pause(length_s, trio.current_time() + length_s, error)
-            if len(self._pauses) > PEERS_MAX:
-                del self._pauses[next(iter(self._pauses))]
+            drop_oldest(self._pauses, PEERS_MAX)
             raise
         self._pauses.pop(address, None)
 

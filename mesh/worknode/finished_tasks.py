@@ -16,6 +16,7 @@ from capability.ids import ID_BYTES, WORKNODE_BYTES, WorknodeId
 from crdt.classes import define, field
 from crdt.codec import Value, encode_trusted, unpack
 from crdt.errors import CodecError
+from mesh.core.bounded import drop_oldest
 from mesh.core.errors import DamagedRecord
 from mesh.worknode.page_store import PageStore
 from mesh.worknode.pages import Page
@@ -185,9 +186,8 @@ class FinishedTasks:
     def _page(self, number: int) -> Page:
         page = self._cache.get(number)
         if page is None:
-            if len(self._cache) >= _CACHED_PAGES_MAX:
-                del self._cache[next(iter(self._cache))]
             page = self._cache[number] = _decode(self.pages.get(number))
+            drop_oldest(self._cache, _CACHED_PAGES_MAX)
         return page
 
 

@@ -15,6 +15,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define
 from crdt.codec import encode_trusted, unpack
 from crdt.errors import CodecError
+from mesh.core.bounded import drop_oldest
 from mesh.core.compression import compress, decompress
 from mesh.core.errors import DamagedRecord
 from mesh.worknode.origins import Origin
@@ -139,9 +140,8 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
     def _columns(self, page: OriginPage) -> Columns:
         columns = self._decoded.get(page)
         if columns is None:
-            if len(self._decoded) >= _DECODED_PAGES_MAX:
-                del self._decoded[next(iter(self._decoded))]
             columns = self._decoded[page] = page.columns(self._pages)
+            drop_oldest(self._decoded, _DECODED_PAGES_MAX)
         return columns
 
     def parents(self) -> set[WorknodeId]:

@@ -16,6 +16,7 @@ from typing import Final, Generic, TypeVar
 
 from capability.ids import WorknodeId
 from crdt.errors import CrdtError
+from mesh.core.bounded import drop_oldest
 from mesh.core.errors import DamagedRecord
 from mesh.worknode.finished_tasks import FinishedTasks
 from mesh.worknode.pages import PAGE_RECORDS, Page, paged
@@ -74,9 +75,8 @@ class RecordCache(Generic[Record]):
         if record is None and node not in self._recent:
             packed = self.packed(node)
             record = None if packed is None else self._open(node, packed)
-            if len(self._recent) >= _RECENT_MAX:
-                self._recent.pop(next(iter(self._recent)))
             self._recent[node] = record
+            drop_oldest(self._recent, _RECENT_MAX)
         return record
 
     def unpacked(self, node: WorknodeId) -> Record | None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 from attrs import define, field
 
 from capability.ids import NodeKey
+from mesh.core.bounded import drop_oldest
 from simulations.checkers.checker import Checker
 from simulations.pruned_history import generation_of
 
@@ -70,8 +71,7 @@ class Agreement(Checker):
             )
             return
         self._states[entry_set] = (state, host.name)
-        if len(self._states) > STATES_MAX:
-            del self._states[next(iter(self._states))]
+        drop_oldest(self._states, STATES_MAX)
 
     def quiesced(self) -> None:
         hosts = self.world.honest

@@ -16,6 +16,7 @@ from attrs import evolve
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core import sessions
+from mesh.core.bounded import drop_oldest
 from mesh.core.errors import PlanViolation
 from mesh.core.writes import ReleaseTask
 from mesh.features.agents.claim_views import Caller, claim_outcome, holder_name
@@ -181,8 +182,7 @@ def _session_state(node: Node, session: str) -> _SessionState:
     states = node.services.get(_Sessions)
     # Reinsert the session to mark it as the most recently used.
     states[session] = state = states.pop(session, None) or _SessionState()
-    if len(states) > SESSIONS_MAX:
-        del states[next(iter(states))]
+    drop_oldest(states, SESSIONS_MAX)
     return state
 
 

@@ -15,6 +15,7 @@ from attrs import evolve
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.core.bounded import drop_oldest, put_newest
 from mesh.core.errors import MeshError
 from mesh.core.workers import is_job_session
 from mesh.features.policy.running_totals import RunningTotals
@@ -51,10 +52,7 @@ class Jobs:
     wanted_ms: dict[tuple[WorknodeId, int], int] = field(factory=dict)
 
     def note(self, session: str, task_filter: TaskFilter) -> None:
-        self.by_session.pop(session, None)
-        self.by_session[session] = task_filter
-        if len(self.by_session) > _JOBS_MAX:
-            del self.by_session[next(iter(self.by_session))]
+        put_newest(self.by_session, session, task_filter, _JOBS_MAX)
 
 
 def stop_reason(
@@ -157,8 +155,7 @@ def _is_in_the_way(context: Context, task: WorknodeId) -> bool:
     if rival is None:
         jobs.wanted_ms.pop(claim, None)
         return False
-    if len(jobs.wanted_ms) > _JOBS_MAX:
-        del jobs.wanted_ms[next(iter(jobs.wanted_ms))]
+    drop_oldest(jobs.wanted_ms, _JOBS_MAX)
     return now_ms >= jobs.wanted_ms.setdefault(claim, now_ms) + MAKE_WAY_MS
 
 

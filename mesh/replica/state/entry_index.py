@@ -19,6 +19,7 @@ from capability.ids import ID_BYTES, ZERO_ID, NodeKey
 from capability.verdict import Reason, Verdict
 from crdt.cells import DOT_INDEX_BITS, DOT_INDEX_MASK, Dot
 from crdt.classes import define, field
+from mesh.core.bounded import drop_oldest
 from mesh.replica.state.index_page import TablePage, TableRow
 from mesh.replica.state.paged_index import PagedEntries, PageDirectory, numbers_of
 
@@ -84,10 +85,9 @@ class Numbers(dict[bytes, int]):
 
     def _numbers_in(self, page: int) -> dict[bytes, int]:
         if page not in self._open:
-            if len(self._open) >= _OPEN_PAGES_MAX:
-                del self._open[next(iter(self._open))]
             ids = (one for (one,) in iter_unpack(f"{ID_BYTES}s", self._past.page(page).ids))
             self._open[page] = dict(zip(ids, numbers_of(page), strict=False))
+            drop_oldest(self._open, _OPEN_PAGES_MAX)
         return self._open[page]
 
 

@@ -30,6 +30,7 @@ from capability.verdict import Verdict
 from capability.verifier import data_of
 from crdt.classes import define, field
 from crdt.hlc import Clock, milliseconds
+from mesh.core.bounded import drop_oldest
 from mesh.core.errors import NotHereYet, Replaced
 from mesh.core.inputs import Now
 from mesh.core.limits import EXPECTED_MAX, SKEW_MS_MAX
@@ -198,8 +199,7 @@ class EntryStore:
         for entry_id in ids:
             self.expected.pop(entry_id, None)
             self.expected[entry_id] = None
-        while len(self.expected) > EXPECTED_MAX:
-            del self.expected[next(iter(self.expected))]
+        drop_oldest(self.expected, EXPECTED_MAX)
 
     # -- holding --------------------------------------------------------------------------------
 

@@ -37,6 +37,7 @@ from capability.verdict import Verdict
 from crdt import tree
 from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot, dot_entry
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import drop_oldest
 from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.dots import Dots, is_status_echo
 from mesh.replica.state.entry_index import EntryTable
@@ -223,9 +224,8 @@ class Fold:
     def _body(self, n: int) -> Data | None:
         """Return the decoded body of entry *n*, cached for retries of its operations."""
         if n not in self._bodies:
-            if len(self._bodies) >= _BODIES_MAX:
-                self._bodies.pop(next(iter(self._bodies)))
             self._bodies[n] = self.data_at(n)
+            drop_oldest(self._bodies, _BODIES_MAX)
         return self._bodies[n]
 
     def fold(

@@ -16,6 +16,7 @@ from capability.entry import LANE_DATA
 from capability.ids import NodeKey
 from crdt.classes import define, field
 from crdt.errors import CodecError
+from mesh.core.bounded import drop_oldest
 from mesh.core.errors import DamagedRecord
 from mesh.replica.state.index_page import TablePage
 
@@ -97,9 +98,8 @@ class PagedEntries:
                 raise DamagedRecord.of(
                     "the log index", f"index page {number} is missing or has a wrong checksum"
                 )
-            if len(self.opened) >= _OPENED_MAX:
-                del self.opened[next(iter(self.opened))]
             page = self.opened[number] = self.decode(number, data)
+            drop_oldest(self.opened, _OPENED_MAX)
         return page
 
     def is_stored(self, number: int) -> bool:

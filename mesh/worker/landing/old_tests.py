@@ -16,6 +16,7 @@ from typing import Final
 
 from attrs import frozen
 
+from mesh.core.bounded import drop_oldest
 from mesh.core.checks import OldCheck, OldTests
 from mesh.worker.git.branches.touched_tests import TouchedTests, touched_tests
 from mesh.worker.git.clones.committed_files import Files
@@ -253,6 +254,5 @@ def _failure(judge: TargetJudge, tree: str, parent: str, *, is_probe: bool) -> F
         failure = Failure(f"`{command_of(run.command)}` {run.ending}:\n{quoted(run)}", has_run)
     with target.lock:
         schedule.old_tests[tree] = failure
-        if len(schedule.old_tests) > PASSES_MAX:
-            del schedule.old_tests[next(iter(schedule.old_tests))]
+        drop_oldest(schedule.old_tests, PASSES_MAX)
     return failure

@@ -8,6 +8,7 @@ from typing import Final
 
 from attrs import define, field, frozen
 
+from mesh.core.bounded import drop_oldest
 from mesh.core.errors import MeshError, Precondition
 from mesh.core.workers import TARGET_FAILING
 from mesh.runs.backoff import Backoff
@@ -195,8 +196,7 @@ class Schedule:
         self.passes[tree] = is_flaky
         if tree == self.red:
             self.red = None
-        if len(self.passes) > PASSES_MAX:
-            del self.passes[next(iter(self.passes))]
+        drop_oldest(self.passes, PASSES_MAX)
         self._widen(1)
 
     def narrow(self) -> None:

@@ -20,6 +20,7 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.core.bounded import drop_oldest
 from mesh.features.agents.usage import reports_of
 from mesh.features.policy.budget_shares import is_near
 from mesh.features.policy.running_totals import RunningTotals
@@ -119,6 +120,5 @@ def awaits_its_machine(context: Context, task: WorknodeId) -> bool:
         return False
     offered = context.services.get(_Offered).since_ms
     now_ms = node.now().mono_ms
-    if len(offered) > _OFFERED_MAX:
-        del offered[next(iter(offered))]
+    drop_oldest(offered, _OFFERED_MAX)
     return now_ms < offered.setdefault((task, last), now_ms) + HANDOVER_MS
