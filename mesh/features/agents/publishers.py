@@ -11,12 +11,13 @@ from crdt.classes import define, field
 from mesh.features.agents.registry import profile_field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.node_profile import profile_id
 
 
 @define(eq=False)
 class _Publishers:
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     _members: tuple[NodeKey, ...] = ()
     _by_profile: dict[WorknodeId, NodeKey] = field(factory=dict)
     _by_field: dict[str, set[NodeKey]] = field(factory=dict)
@@ -34,11 +35,12 @@ class _Publishers:
         """Return the members that are new since the last call, or whose profile has changed."""
         store = replica.store
         members = replica.entry_store.ledger.members()
-        if not store.feeds(self._changed):
-            self._changed = store.follow_rarely()
+        if self._feed.attach(store, rarely=True):
             self._by_field = {}
-        changed = {self._by_profile[item] for item in self._changed if item in self._by_profile}
-        self._changed.clear()
+        changed = {
+            self._by_profile[item] for item in self._feed.changed if item in self._by_profile
+        }
+        self._feed.changed.clear()
         if members is not self._members:
             self._members, new = members, set(members).difference(self._by_profile.values())
             self._by_profile.update((profile_id(store.root, key), key) for key in new)

@@ -29,6 +29,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import id_text
@@ -60,7 +61,7 @@ class _GrantEnds:
     It avoids examining claims under permanent grants at every check.
     """
 
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     #: The digest of all grants and revocations when the index was last updated.
     _authority: bytes = b""
     _ends_ms: dict[WorknodeId, int] = field(factory=dict)
@@ -74,21 +75,20 @@ class _GrantEnds:
         replica = node.replica
         backlog = node.tasks
         backlog.refresh()
-        if not replica.store.feeds(self._changed):
-            self._changed = replica.store.follow()
+        if self._feed.attach(replica.store):
             self._authority = b""
         if (authority := replica.port.roots()[0]) != self._authority:
             self._authority = authority
             self._ends_ms = {}
-            self._changed.update(backlog.claims.tasks(None))
-        for task_id in self._changed:
+            self._feed.changed.update(backlog.claims.tasks(None))
+        for task_id in self._feed.changed:
             self._ends_ms.pop(task_id, None)
             row = backlog.indexed_row(task_id)
             if row is not None and row.holder is not None:
                 end_ms = grant_end_ms(replica, dot_entry(row.holder.at))
                 if end_ms < NEVER_MS:
                     self._ends_ms[task_id] = end_ms
-        self._changed.clear()
+        self._feed.changed.clear()
         return [task_id for task_id, end_ms in self._ends_ms.items() if end_ms <= now_ms]
 
 

@@ -25,6 +25,7 @@ from mesh.node.polling import poll
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobStore
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.files import DELETED, ROLE_LOG, FileRecord, file_record, logs_of
 from mesh.worknode.text import id_bytes, id_text
 
@@ -53,7 +54,7 @@ class LogPublisher:
 
     node: Node
     _lock: trio.Lock = field(factory=trio.Lock)
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     #: Whether all logs were listed, after which only those of changed tasks need to be.
     _has_listed: bool = False
     #: Tasks with a log that is still being written. Closing it changes no item.
@@ -95,11 +96,10 @@ class LogPublisher:
     async def _collect(self) -> None:
         node = self.node
         ledger = self.node.replica.entry_store.ledger
-        if not node.replica.store.feeds(self._changed):
-            self._changed = node.replica.store.follow()
+        if self._feed.attach(node.replica.store):
             self._has_listed = False
-        changed = self._changed | self._running
-        self._changed.clear()
+        changed = self._feed.changed | self._running
+        self._feed.changed.clear()
         if trio.current_time() >= self._retry_due_s:
             changed = changed | self._failed
             self._failed = set()

@@ -9,6 +9,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.names import is_archived
 
 #: Decides from a task's own fields whether it is marked.
@@ -21,7 +22,7 @@ class MarkedTasks:
 
     node: Node
     mark: Mark
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     _marked: set[WorknodeId] = field(factory=set)
 
     @staticmethod
@@ -33,18 +34,17 @@ class MarkedTasks:
     def refresh(self, most: int = sys.maxsize) -> bool:
         """Read up to *most* changed items; return whether none remain."""
         replica = self.node.replica
-        if not replica.store.feeds(self._changed):
+        if self._feed.attach(replica.store, rarely=True):
             self._marked = set()
-            self._changed = replica.store.follow_rarely()
-            self._changed.update(replica.store.unfinished())
+            self._feed.changed.update(replica.store.unfinished())
         self.node.tasks.refresh()
-        for _ in range(min(most, len(self._changed))):
-            task = self._changed.pop()
+        for _ in range(min(most, len(self._feed.changed))):
+            task = self._feed.changed.pop()
             if self._is_open(task) and self.mark(replica, task):
                 self._marked.add(task)
             else:
                 self._marked.discard(task)
-        return not self._changed
+        return not self._feed.changed
 
     def open(self) -> list[WorknodeId]:
         """Return the unarchived ones, the most urgent first. Cost: O(changes + the result)."""

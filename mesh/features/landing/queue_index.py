@@ -20,6 +20,7 @@ from mesh.features.landing.pull_requests import is_proposed, record_of
 from mesh.features.landing.records import WAITING, mapping_at, target_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.stage import Stage
 from mesh.worknode.stops import LANDING
@@ -84,7 +85,7 @@ class QueueIndex:
 
     changes: Counter[str | None] = field(factory=Counter)
     _node: Node = field(init=False)
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     _entries: dict[WorknodeId, _Entry] = field(factory=dict)
     _lanes: dict[Lane, list[Rank]] = field(factory=dict)
     _claimed: set[WorknodeId] = field(factory=set)
@@ -136,7 +137,7 @@ class QueueIndex:
                 yield task
             else:
                 # It has ended and was evicted since the last refresh, which hides the change.
-                self._changed.add(task)
+                self._feed.changed.add(task)
 
     def _is_parked(self, task: WorknodeId) -> bool:
         row = self._node.tasks.indexed_row(task)
@@ -145,14 +146,13 @@ class QueueIndex:
     def refresh(self, node: Node) -> None:
         self._node, store = node, node.replica.store
         node.tasks.refresh()
-        if not store.feeds(self._changed):
-            self._changed = store.follow_rarely()
-            self._changed.update(self._entries, store.unfinished())
+        if self._feed.attach(store, rarely=True):
+            self._feed.changed.update(self._entries, store.unfinished())
             self.changes[None] += 1
-        if not self._changed:
+        if not self._feed.changed:
             return
-        changed = set(self._changed)
-        self._changed.clear()
+        changed = set(self._feed.changed)
+        self._feed.changed.clear()
         if not self._related.keys().isdisjoint(changed):
             self.changes[None] += 1
             above = changed & self._passed_on.keys()
@@ -165,7 +165,7 @@ class QueueIndex:
                 if self._is_parked(task):
                     self._add(task)
         except BaseException:
-            self._changed |= changed
+            self._feed.changed |= changed
             raise
 
     def _passes_on(self, item: WorknodeId) -> object:

@@ -11,6 +11,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import node_value
@@ -26,7 +27,7 @@ class _Unresolved:
     and committed for each.
     """
 
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     _alerts: set[WorknodeId] = field(factory=set)
 
     async def alerts(self, node: Node) -> set[WorknodeId]:
@@ -34,14 +35,13 @@ class _Unresolved:
         while True:
             await node.settled()
             store = node.replica.store
-            if not store.feeds(self._changed):
-                self._changed = store.follow_rarely()
+            if self._feed.attach(store, rarely=True):
                 self._alerts = set()
-                self._changed.update(store.unfinished())
-            if not self._changed:
-                self._changed.clear()  # An emptied set keeps its memory until it is cleared.
+                self._feed.changed.update(store.unfinished())
+            if not self._feed.changed:
+                self._feed.changed.clear()  # An emptied set keeps its memory until it is cleared.
                 return self._alerts
-            item = self._changed.pop()
+            item = self._feed.changed.pop()
             if kind_of(store, item) == KIND and _is_unresolved(node.replica, item):
                 self._alerts.add(item)
             else:

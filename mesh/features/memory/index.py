@@ -19,6 +19,7 @@ from mesh.features.index.subtrees import Where
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.storage.index_file import has_tokenizer
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.error_fingerprint import SIMILAR, fingerprint_of, fingerprint_similarity
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import read_fields
@@ -140,7 +141,7 @@ async def memory_index(node: Node) -> MemoryIndex:
 class _Changes:
     """Counts the changes to items of `KINDS`, and those that the search index is known to have."""
 
-    unread: set[WorknodeId] = field(factory=set)
+    feed: ChangeFeed = field(factory=ChangeFeed)
     count: int = 0
     #: The index's generation and `count` before the last refresh.
     indexed: tuple[int, int] | None = None
@@ -156,12 +157,13 @@ async def knowledge_index(node: Node) -> MemoryIndex:
     changes = node.services.get(_Changes)
     index = index_of(node)
     store = node.replica.store
-    if not store.feeds(changes.unread):
-        changes.unread = store.follow_rarely()
+    if changes.feed.attach(store, rarely=True):
         changes.indexed = None
     # An item without a kind may have lost it in a revocation.
-    changes.count += any(kind_of(store, item) in {*KINDS, "message", ""} for item in changes.unread)
-    changes.unread.clear()
+    changes.count += any(
+        kind_of(store, item) in {*KINDS, "message", ""} for item in changes.feed.changed
+    )
+    changes.feed.changed.clear()
     count = changes.count
     if not index.is_open or changes.indexed != (index.generation, count):
         await current_index(node, history=False)

@@ -31,6 +31,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode import withdrawals
 from mesh.worknode.bookkeeping import RESPONSES
 from mesh.worknode.cancellation import overridden_decisions
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import log
@@ -76,15 +77,14 @@ class _Known:
     """The flags of recent tasks, by task, its messages, and what other items add to them."""
 
     flags: dict[tuple[WorknodeId, int, tuple[object, ...]], list[Flag]] = field(factory=dict)
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
 
     def forget_changed(self, store: Store) -> None:
         """A write from across a partition may be older than the task's last change."""
-        if not store.feeds(self._changed):
-            self._changed = store.follow()
+        if self._feed.attach(store):
             self.flags = {}
-        self.flags = {key: it for key, it in self.flags.items() if key[0] not in self._changed}
-        self._changed.clear()
+        self.flags = {key: it for key, it in self.flags.items() if key[0] not in self._feed.changed}
+        self._feed.changed.clear()
 
 
 async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:

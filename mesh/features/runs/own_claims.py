@@ -11,6 +11,7 @@ from mesh.features.agents.registry import agent_of, local_agent
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.names import is_archived
 from mesh.worknode.task_state import Step
 
@@ -19,7 +20,7 @@ from mesh.worknode.task_state import Step
 class ClaimWatch:
     """This node's claims by the process that holds them, and those with a time limit."""
 
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     #: The agent and its process, for each claimed task.
     _holders: dict[WorknodeId, tuple[WorknodeId, Process | None]] = field(factory=dict)
     #: The claimed tasks of each agent and of each process.
@@ -35,15 +36,14 @@ class ClaimWatch:
 
         Cost: O(changed items + processes + the result).
         """
-        if not node.replica.store.feeds(self._changed):
-            self._changed = node.replica.store.follow()
+        if self._feed.attach(node.replica.store):
             node.tasks.refresh()
-            self._changed.update(self._holders, node.tasks.claims.tasks([node.node_key]))
+            self._feed.changed.update(self._holders, node.tasks.claims.tasks([node.node_key]))
         slices = TimeSlices(node)
-        for item in list(self._changed):
+        for item in list(self._feed.changed):
             for task in (item, *self._tasks.get(item, ())):
                 self._update(node, task)
-            self._changed.discard(item)
+            self._feed.changed.discard(item)
             await slices.next()
         await node.settled()
         tasks = set(self._limited)

@@ -13,6 +13,7 @@ import trio
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.store import Store
 from mesh.worknode.task_messages import addressed_by
 
@@ -21,18 +22,17 @@ from mesh.worknode.task_messages import addressed_by
 class _Watches:
     by_item: dict[WorknodeId, set[ItemWatch]] = field(factory=dict)
     turn: trio.Lock = field(factory=trio.Lock)
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
 
     def distribute(self, store: Store) -> None:
-        if not store.feeds(self._changed):
-            self._changed = store.follow_rarely()
-            self._changed.update(self.by_item)
-        if self._changed and self.by_item:
-            self._changed |= addressed_by(store, self._changed)
-        for item in self._changed:
+        if self._feed.attach(store, rarely=True):
+            self._feed.changed.update(self.by_item)
+        if self._feed.changed and self.by_item:
+            self._feed.changed |= addressed_by(store, self._feed.changed)
+        for item in self._feed.changed:
             for watch in self.by_item.get(item, ()):
                 watch.note(item)
-        self._changed.clear()
+        self._feed.changed.clear()
 
 
 class ItemWatch:

@@ -15,6 +15,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.store import Store
@@ -88,19 +89,19 @@ class RefusalIndex:
     """The refusals of one node's workers."""
 
     _records: dict[Hashable, _Record] = field(factory=dict)
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
 
     def refresh(self, store: Store, now_ms: int) -> None:
         """Forget what has changed. Cost: O(changed items × idle jobs)."""
-        if not store.feeds(self._changed):
-            self._records, self._changed = {}, store.follow()
+        if self._feed.attach(store):
+            self._records = {}
         store.tree  # noqa: B018 - reading it applies queued moves
         for key, record in list(self._records.items()):
             if record.used_ms + _UNUSED_MS < now_ms:
                 del self._records[key]
-            elif self._changed and record.tasks:
-                record.forget(self._changed)
-        self._changed.clear()
+            elif self._feed.changed and record.tasks:
+                record.forget(self._feed.changed)
+        self._feed.changed.clear()
 
     def of(
         self,

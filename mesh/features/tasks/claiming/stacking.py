@@ -19,6 +19,7 @@ from mesh.features.agents.claim_views import current_delivery
 from mesh.features.tasks.claiming.eligibility import REVERT, Eligibility, TaskFilter
 from mesh.operations.context import Context
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import from_json, id_text, to_json
@@ -93,27 +94,26 @@ def _are_sound(context: Context, tasks: Collection[WorknodeId], target: str | No
 class _Awaited:
     """An incremental index of the deliveries that are subtasks, or that an item depends on."""
 
-    _changed: set[WorknodeId] = field(factory=set)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
     _tasks: set[WorknodeId] = field(factory=set)
 
     def read(self, backlog: Backlog) -> set[WorknodeId]:
         """Return them, and perhaps some that nothing waits for any more."""
         backlog.refresh()
-        if not backlog.store.feeds(self._changed):
-            self._changed = backlog.store.follow_rarely()
-            self._changed.update(backlog.parked(Stage.LANDING))
+        if self._feed.attach(backlog.store, rarely=True):
+            self._feed.changed.update(backlog.parked(Stage.LANDING))
 
         def waits_to_land(task: WorknodeId) -> bool:
             return (row := backlog.indexed_row(task)) is not None and row.parked is Stage.LANDING
 
-        for item in self._changed:
+        for item in self._feed.changed:
             if (row := backlog.indexed_row(item)) is not None:
                 self._tasks.update(row.needs)
             if row is not None and row.parked is Stage.LANDING:
                 parent = backlog.row(row.parent) if row.parent else None
                 if (parent is not None and parent.is_task) or backlog.needed_by(item):
                     self._tasks.add(item)
-        self._changed.clear()
+        self._feed.changed.clear()
         self._tasks = set(filter(waits_to_land, self._tasks))
         return self._tasks
 

@@ -33,6 +33,7 @@ from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode import stops
+from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.delivery import ATTESTED, reopened_hlc
 from mesh.worknode.gates import check_id, checked_task
 from mesh.worknode.goals import is_judged
@@ -58,7 +59,7 @@ _STEPS_MAX: Final = 8
 class _Changes:
     """The items that have changed since the last pass."""
 
-    items: set[WorknodeId] = field(factory=set)
+    feed: ChangeFeed = field(factory=ChangeFeed)
 
 
 async def run_reconciler(node: Node) -> None:
@@ -78,11 +79,11 @@ async def reconcile(node: Node) -> None:
     changes = node.services.get(_Changes)
     slices = TimeSlices(node, is_background=True, patience_s=RECONCILE_S)
     await node.settled()
-    if not (store := node.replica.store).feeds(changes.items):
-        changes.items = store.follow()
-        changes.items.update(store.unfinished())
-    changed = set(changes.items)
-    changes.items.clear()
+    store = node.replica.store
+    if changes.feed.attach(store):
+        changes.feed.changed.update(store.unfinished())
+    changed = set(changes.feed.changed)
+    changes.feed.changed.clear()
     try:
         await refresh_backlog(node, slices)
         changed.update(node.tasks.goals(), _affected_parents(node.replica.store, changed))
@@ -91,7 +92,7 @@ async def reconcile(node: Node) -> None:
             changed.remove(item)
             await slices.next()
     finally:
-        changes.items |= changed
+        changes.feed.changed |= changed
     await follow_ups.settle(node)
     await file_requests.settle(node)
 

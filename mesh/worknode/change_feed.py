@@ -1,0 +1,39 @@
+"""
+How a cache learns which items to read again, although the node may replace its store.
+
+A pruning, for example, gives the replica a new store, which knows nothing of the old store's
+followers. A cache that outlives a store therefore begins each refresh like this:
+
+    if feed.attach(store):
+        ...  # Forget what was cached.
+    for item in feed.changed:
+        ...
+"""
+
+from __future__ import annotations
+
+from capability.ids import WorknodeId
+from mesh.worknode.store import Store
+
+
+class ChangeFeed:
+    """
+    The changed items of whichever store was attached last.
+
+    Attributes:
+        changed: The store adds each item that changes; the cache removes those that it has read.
+    """
+
+    def __init__(self) -> None:
+        self.changed: set[WorknodeId] = set()
+
+    def attach(self, store: Store, *, rarely: bool = False) -> bool:
+        """
+        Follow *store*. Return True if the store is new to this feed; `changed` is then empty.
+
+        Pass *rarely* if the cache may not look for a long time; see `Store.follow_rarely`.
+        """
+        if store.feeds(self.changed):
+            return False
+        self.changed = store.follow_rarely() if rarely else store.follow()
+        return True
