@@ -2,7 +2,7 @@
 The registry of this machine's Python loops: one file for each, in `HOME/loops/`.
 
 A program may have several loops, and outlives them, so they are listed apart from the processes
-of `worker_registry`. As there, a file is empty while all is well, and `mesh drain` renames it.
+of `worker_registry`. `registry_file` has what the two share.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from crdt.classes import frozen
 from mesh.core.sessions import Process, read_process
+from mesh.storage.registry_file import ACTIVE, RegistryFile
 
 FOLDER: Final = "loops"
-_ACTIVE: Final = ".active"
-_DRAINING: Final = ".draining"
 _NAME: Final = re.compile(r"(.+)-([0-9]{1,18})")
 
 
@@ -29,7 +29,8 @@ class Trouble(NamedTuple):
     slowdown: str = ""
 
 
-class LoopRegistration(NamedTuple):
+@frozen
+class LoopRegistration(RegistryFile):
     """The file that lists one loop; *number* tells it from the others of its process."""
 
     home: Path
@@ -42,40 +43,25 @@ class LoopRegistration(NamedTuple):
     def create(self) -> None:
         """Raises OSError."""
         (self.home / FOLDER).mkdir(mode=0o700, exist_ok=True)
-        self._path(_ACTIVE).touch()
+        self._path(ACTIVE).touch()
 
     def write(self, trouble: Trouble) -> None:
         """Record *trouble*, unless the loop is draining or the disk is full."""
         # A node of 0.7.0 reads only a list of two, and the graver trouble is the one to show.
         is_grave = trouble.pause or trouble.held_jobs
         reasons = [trouble.pause, trouble.held_jobs] if is_grave else trouble
-        with suppress(OSError), self._path(_ACTIVE).open("r+") as file:
+        with suppress(OSError), self._path(ACTIVE).open("r+") as file:
             file.write(json.dumps(reasons) if any(trouble) else "")
             file.truncate()
 
     def trouble(self) -> Trouble:
         with suppress(OSError, ValueError):
-            match json.loads(self._path(_ACTIVE).read_bytes()):
+            match json.loads(self._path(ACTIVE).read_bytes()):
                 case [str(pause), str(held_jobs)]:
                     return Trouble(pause, held_jobs)
                 case ["", "", str(slowdown)]:
                     return Trouble(slowdown=slowdown)
         return Trouble()
-
-    def is_active(self) -> bool:
-        return self._path(_ACTIVE).exists()
-
-    def drain(self) -> None:
-        with suppress(FileNotFoundError):
-            self._path(_ACTIVE).replace(self._path(_DRAINING))
-
-    def is_draining(self) -> bool:
-        return self._path(_DRAINING).exists()
-
-    def remove(self) -> None:
-        for suffix in (_ACTIVE, _DRAINING):
-            with suppress(OSError):
-                self._path(suffix).unlink()
 
 
 def loop_registrations(home: Path) -> list[LoopRegistration]:

@@ -1,8 +1,7 @@
 """
 The registry of this machine's workers: one file per `mesh work` process, in `HOME/workers/`.
 
-It works without the node. A file is empty while its worker is healthy, and otherwise holds the
-reason why the worker has paused. `mesh drain` renames it, which also works on a full disk.
+A worker's file (`registry_file`) holds the reason why the worker has paused, if it has.
 The file `stopped` says why a worker gave up, until the next one starts.
 """
 
@@ -14,16 +13,17 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from crdt.classes import frozen
 from mesh.core.sessions import Process, read_process
+from mesh.storage.registry_file import ACTIVE, RegistryFile
 
 FOLDER: Final = "workers"
-_ACTIVE: Final = ".active"
-_DRAINING: Final = ".draining"
 _STOPPED: Final = "stopped"
 _TIME_FORMAT: Final = "%Y-%m-%dT%H:%M:%SZ"
 
 
-class Registration(NamedTuple):
+@frozen
+class Registration(RegistryFile):
     """The file by which a running `mesh work` process is listed on its machine."""
 
     home: Path
@@ -35,25 +35,13 @@ class Registration(NamedTuple):
     def write(self, pause_reason: str = "") -> None:
         """Create or update the worker's registry file, with any pause reason. Raises OSError."""
         (self.home / FOLDER).mkdir(mode=0o700, exist_ok=True)
-        self._path(_ACTIVE).write_bytes(pause_reason.encode(errors="replace"))
+        self._path(ACTIVE).write_bytes(pause_reason.encode(errors="replace"))
 
     def pause_reason(self) -> str:
         try:
-            return self._path(_ACTIVE).read_bytes().decode(errors="replace")
+            return self._path(ACTIVE).read_bytes().decode(errors="replace")
         except OSError:
             return ""
-
-    def drain(self) -> None:
-        with suppress(FileNotFoundError):
-            self._path(_ACTIVE).replace(self._path(_DRAINING))
-
-    def is_draining(self) -> bool:
-        return self._path(_DRAINING).exists()
-
-    def remove(self) -> None:
-        for suffix in (_ACTIVE, _DRAINING):
-            with suppress(OSError):
-                self._path(suffix).unlink()
 
 
 def timed_reason(reason: str, resumes_at_s: float) -> str:
