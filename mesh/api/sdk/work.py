@@ -19,7 +19,7 @@ from decimal import Decimal
 from functools import partial
 from numbers import Integral, Real
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, overload
+from typing import Any, Final, NoReturn, Protocol, Self, TypeVar, overload
 
 import anyio
 
@@ -31,6 +31,7 @@ from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.mapping import check_inputs, task_options
 from mesh.api.sdk.queues import Wanted
 from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
+from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.step_branches import enter_handler
 from mesh.api.sdk.step_checks import StepPolicy
 from mesh.api.sdk.step_maps import Maps
@@ -41,9 +42,6 @@ from mesh.api.sdk.steps import Steps, check_name
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core.errors import Conflict, MeshError, UsageError
 
-if TYPE_CHECKING:
-    from mesh.api.sdk.session import Session
-
 __all__ = ["BlockingTask", "ClaimedTask", "Fail", "Snooze", "Task", "Work"]
 
 #: The least time between two best-effort progress reports; nodes gossip them no more often.
@@ -51,6 +49,12 @@ REPORT_S: Final = 1.0
 _T = TypeVar("_T")
 _Task = TypeVar("_Task", bound="ClaimedTask")
 _log: Final = logging.getLogger("mesh")
+
+
+class Claimant(Protocol):
+    """What a task needs from the session that has claimed it."""
+
+    state: SessionState
 
 
 class ClaimedTask(Worknode):
@@ -62,10 +66,11 @@ class ClaimedTask(Worknode):
     )  # fmt: skip
 
     def __init__(
-        self, found: dict[str, Any], session: Session, policy: StepPolicy | None = None
+        self, found: dict[str, Any], session: Claimant, policy: StepPolicy | None = None
     ) -> None:
         super().__init__(found)
-        self.session = session
+        #: The whole `Session`. Its type is left open, since `session` imports this module.
+        self.session: Any = session
         #: A string, or any value with a JSON form.
         self.result: Any = None
         self.reported_s = -math.inf
@@ -512,7 +517,7 @@ class BlockingTask(ClaimedTask):
     def __init__(
         self,
         view: dict[str, Any],
-        session: Session,
+        session: Claimant,
         run: Callable[..., Any],
         policy: StepPolicy | None = None,
     ) -> None:
@@ -700,7 +705,7 @@ class Work:
 
     def __init__(
         self,
-        session: Session,
+        session: Claimant,
         filters: dict[str, Any],
         *,
         until_empty: bool,
