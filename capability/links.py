@@ -97,7 +97,9 @@ class AuthorityEntry:
     def tip(self, author: NodeKey, lane: int) -> Tip | None:
         """Return the last entry of a lane that this revocation leaves valid, if any."""
         row = self.rows.get(author)
-        return None if row is None else row.auth if lane == LANE_AUTHORITY else row.data
+        if row is None:
+            return None
+        return row.auth if lane == LANE_AUTHORITY else row.data
 
     @property
     def uses(self) -> int:
