@@ -66,7 +66,8 @@ class Ancestry(Generic[Id]):
         if high is None or high is low:
             return high is low
         _expose(low)
-        # If it is an ancestor, it replaces the node as the root of their splay tree.
+        # *low* is now the root of a splay tree that holds exactly its path. If *high* is on that
+        # path, splaying makes *high* the root, and *low* gets a parent.
         _splay(high)
         return low.up is not None
 

@@ -66,7 +66,8 @@ class CausalContext:
 
     def leq(self, other: "CausalContext") -> bool:
         """Whether *other* has all these dots. Cost: O(replicas + cloud)."""
-        # A canonical context stores 1 .. n in its vector, so the other cloud can be ignored.
+        # If *other* has a replica's dots 1 .. n, they are in its vector and never in its cloud. So
+        # this vector need only be compared with the other vector.
         return all(
             counter <= other.vector.get(replica, 0) for replica, counter in self.vector.items()
         ) and all(dot in other for dot in self.cloud)

@@ -41,12 +41,12 @@ def dot(n: int, index: int) -> Dot:
 
 
 def dot_entry(value: Dot) -> int:
-    """Return the entry's row number of a dot."""
+    """Return the row number of the entry that a dot belongs to."""
     return value >> DOT_INDEX_BITS
 
 
 def dot_index(value: Dot) -> int:
-    """Return the operation's index of a dot."""
+    """Return the position of a dot's operation within its entry."""
     return value & DOT_INDEX_MASK
 
 

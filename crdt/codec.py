@@ -52,15 +52,18 @@ DEPTH_MAX: Final = 16
 # How many array slots per input byte the C unpacker may allocate. An estimate: valid data has fewer
 # slots than bytes, and the margin allows for hashes that look like headers.
 _SLOTS_PER_BYTE_MAX: Final = 4
-# Input this short claims at most 170 KB, no more than the unpacker's stack of short arrays.
+# Up to this input size, the declared array lengths are not summed. Such input makes the unpacker
+# allocate at most 170 KB, no more than its deepest nesting of short arrays does.
 _UNCOUNTED_BYTES_MAX: Final = 256
 
-# Up to this size, a plain walk checks a value faster than a search of its bytes and `_check`.
+# Up to this encoded size, `_are_plain` validates a value faster than a search for `_OUT_OF_RANGE`
+# followed by `_check`.
 _WALKED_BYTES_MAX: Final = 4_096
 
 #: The greatest length that a header can declare.
 _LENGTH_MAX: Final = 2**32 - 1
-# The unpacker nests at most 1,024 deep, so arrays of this length claim at most 41 MB.
+# If the caller accepts no longer arrays than this, the declared lengths are not summed either. The
+# unpacker nests at most 1,024 deep, so it then allocates at most 41 MB.
 _UNCOUNTED_LENGTH_MAX: Final = 5_000
 
 _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})

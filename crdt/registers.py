@@ -41,7 +41,7 @@ class LWWRegister:
         return decoded(self.encoded) if self.stamp else None
 
     def write(self, *, replica: bytes, stamp: int, value: Value) -> "LWWRegister":
-        """Return a delta that sets the register to *value*, unless it has a later timestamp."""
+        """Return a delta that sets the register to *value*. It loses to any later write."""
         assert stamp > 0, stamp
         return LWWRegister(stamp, replica, encode(value))
 

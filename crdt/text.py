@@ -44,8 +44,9 @@ def merge(base: str, first: str, second: str) -> str:
     Three-way merge two edited versions of the text *base*, line by line.
 
     Changes to different lines both apply, and an identical change applies once. Insertions at the
-    same place are both kept, those of *first* in front. A move neither restores a line that the
-    other side has deleted, nor doubles one that it has moved too. Anything else is a conflict.
+    same place are both kept, those of *first* in front. If one side moves a line that the other
+    deletes, the line stays deleted. If both sides move a line, it appears once. Anything else is a
+    conflict.
     """
     lines = _lines(base)
     hunks = sorted([*_hunks(lines, _lines(first), 0), *_hunks(lines, _lines(second), 1)])
@@ -66,8 +67,9 @@ def _without_surplus(merged: list[str], *texts: str) -> Iterator[str]:
     """
     Keep a unique line of the base at most once, and only if both sides still have it.
 
-    A diff takes a move for an insertion, which would restore or double the line. Lines also seem
-    to move when two replicas have merged the same insertions in different orders.
+    A diff reports a moved line as a deletion and an insertion. The insertion would restore a line
+    that the other side has deleted, or double one that both sides have moved. Lines also seem to
+    move when two replicas have merged the same insertions in different orders.
     """
     base, first, second = (Counter(_lines(text)) for text in texts)
     seen: set[str] = set()

@@ -77,7 +77,8 @@ class MovableTree(Generic[Id]):
     # Has an entry, possibly empty, for every node that a birth or move ever named as parent.
     _children: dict[Id, set[Id] | tuple[Id, ...]] = field(factory=dict, init=False)
     _log: list[Move[Id]] = field(factory=list, init=False)
-    # Parallel to _log: the effective move that it replaced, None for the birth edge, or _SKIPPED.
+    # For each move in _log: the child's previous effective move, None if the child was under its
+    # birth parent, or _SKIPPED if the move had no effect.
     _replaced: list[Move[Id] | None] = field(factory=list, init=False)
     # For `displaced`: each touched child's effective move at the time of the last call.
     _before: dict[Id, Move[Id] | None] = field(factory=dict, init=False)
@@ -115,7 +116,8 @@ class MovableTree(Generic[Id]):
             for child, parent in edges:
                 self._add_birth(child, parent, fresh, suspects)
         except BirthConflictError:
-            # Only empty families remain, which behave like missing ones.
+            # `_add_birth` may also have added empty entries to `_children`. They can stay, because
+            # they behave like missing ones.
             for child in fresh:
                 del self._births[child]
             raise
@@ -317,9 +319,10 @@ class MovableTree(Generic[Id]):
         return node
 
     def _redo_moves_of(self, suspects: dict[Id, Id]) -> tuple[Id, ...]:
-        # A new birth edge extends paths to the root by its parent's lineage, and a move must be
-        # redone if its child is on the added part. Until a node of that lineage first moves, the
-        # added part is exactly that lineage, so no earlier move is affected.
+        # Adding or retracting a birth edge changes the ancestors of the nodes below it, and so
+        # which moves form a cycle. *suspects* holds the edge's parent and its ancestors by birth.
+        # Until one of them moves, no other ancestors are gained or lost, so the replay starts at
+        # the first move of a suspect.
         if not suspects:
             return ()
         for start, move in enumerate(self._log):
@@ -349,7 +352,8 @@ class MovableTree(Generic[Id]):
                 return False
             move = effective.get(at)
             at = move.parent if move is not None else births.get(at)
-        # Any member can create arbitrarily deep chains and move nodes to their ends.
+        # Any member can create arbitrarily deep chains and move nodes to their ends, so a walk to
+        # the root could take too long. `Ancestry` is fast at any depth.
         return at is not None and self._ancestry.reaches(at, target)
 
     def _undo(self, start: int, before: dict[Id, Move[Id] | None]) -> list[Move[Id]]:
