@@ -85,7 +85,8 @@ class Adoptions:
         ranges = self._binding.get(author)
         if ranges is None:
             ranges = [r for r in self._rows[author] if r.by.counts]
-            # This avoids scanning all grants for an adoption that anyone could have signed.
+            # Anyone can sign an adoption. Drop those without authority over *author* first, so that
+            # they do not cause the scan of all its grants below.
             ranges = [r for r in ranges if binds(r.by, self.links, author)]
             if ranges:
                 grants = self.links.held_by(author)
@@ -101,7 +102,7 @@ class Adoptions:
         return (row for row in self.of(author) if row.first <= seq <= row.last)
 
     def span(self, author: NodeKey) -> tuple[int, int]:
-        """Return the seq before the first and the last seq in any adoption, valid or not."""
+        """Return (first seq - 1, last seq) over all adopted ranges of *author*, valid or not."""
         rows = self._rows[author]
         return min(row.first for row in rows) - 1, max(row.last for row in rows)
 

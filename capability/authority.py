@@ -38,7 +38,7 @@ from crdt.hlc import milliseconds
 
 __all__ = ["Authority", "covers", "derive", "root_authority", "widens"]
 
-#: Caveats that restrict only the grants issued directly under their link.
+#: Caveats that restrict only a grant's direct children, and not the grants further down.
 _NOT_INHERITED: Final = frozenset({CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE})
 _NUMBERS: Final = _NOT_INHERITED | {CAVEAT_SEQ, CAVEAT_DEPTH}
 

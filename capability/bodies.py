@@ -318,7 +318,7 @@ class Pin:
     """
     A confirmation of the tips of other authors' lanes, which selects a branch if one forks.
 
-    It does so only if its author has authority over the lane's.
+    A pin selects a branch only if the pin's author has authority over the lane's author.
     """
 
     rows: tuple[PinRow, ...]

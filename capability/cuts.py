@@ -57,7 +57,7 @@ class Cuts:
             self._by_target.setdefault(act.cut.target, []).append(act)
 
     def on_change(self, act: AuthorityEntry) -> bool:
-        """Process a changed revocation or grant; return whether those in force have changed."""
+        """Process a changed cut or grant; return whether the set of binding cuts has changed."""
         if act.cut is not None:
             return self._update_binding(act.cut.target, act)
         cuts = self._by_target.get(act.id, ()) if act.grant is not None else ()

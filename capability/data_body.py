@@ -217,7 +217,8 @@ def padding(size: int) -> Value:
     for head, lengths in ((2, range(1 << 8)), (3, range(1 << 8, 1 << 16))):
         if size - head in lengths:
             return bytes(size - head)
-    # No byte string has the sizes between two forms of its length, so an array adds a byte.
+    # A byte string's header grows at the lengths 2**8 and 2**16, so a few encoded sizes cannot be
+    # reached. For those, wrap a shorter padding in an array, which adds one byte.
     return bytes(size - 5) if size - 5 >= 1 << 16 else (padding(size - 1),)
 
 

@@ -1,9 +1,9 @@
 """
 Decisions: field values signed by a majority of voters, which any node can verify offline.
 
-A writer states which decision it last saw for the field. Of all writers that saw the same one, the
-voters accept only one. The signed value is stored next to the plain value, which versions without
-decisions continue to show.
+A writer states which decision it last saw for the field. Of all writers that saw the same decision,
+the voters accept only one. The signed value is stored next to the field's ordinary value, which
+older versions that do not read decisions continue to show.
 
 Source: docs/development/formats/log.md §Decided fields.
 """
@@ -75,7 +75,8 @@ def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
     """
     Return the id of an item's field within the group of voters whose id is *lot*.
 
-    It hashes all three, so that signatures for another group, item or field cannot be reused.
+    The id hashes the lot, the item and the field, so that signatures for another group, item or
+    field cannot be reused.
     """
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 

@@ -106,7 +106,8 @@ class Entry:
     header_bytes: bytes
     signature: bytes
     body: bytes
-    #: Whether a pruning changed the body. Its manifest then vouches for it, and not the header.
+    #: Whether a pruning changed the body. The body then matches a hash in the pruning's manifest,
+    #: instead of the hash in the header.
     is_blanked: bool = False
 
     @property

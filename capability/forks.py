@@ -64,7 +64,8 @@ class Pins:
     __slots__ = ("_rows", "_tips")
 
     def __init__(self) -> None:
-        # Also indexed by the pin's author, because anyone can sign a pin for any lane.
+        # By lane, and then by the pin's author. Anyone can sign a pin for any lane, so finding one
+        # author's pins must not require a scan of all the others.
         self._rows: dict[LaneKey, dict[bytes, list[Statement]]] = {}
         self._tips: dict[bytes, list[AuthorityEntry]] = {}
 
@@ -85,14 +86,14 @@ class Pins:
 
     def by(self, author: NodeKey, key: LaneKey) -> Sequence[Statement]:
         """
-        Return *author*'s signed statements of which entry it saw last in another's log, *key*.
+        Return the confirmations of the lane *key* in the pins that *author* has signed.
 
         Cost: O(1).
         """
         return self._rows.get(key, {}).get(author, ())
 
     def valid_after_fork(self, key: LaneKey, fork_seq: int) -> list[Statement]:
-        """Return the valid confirmations of a log's head at or after its fork, stored or not."""
+        """Return what valid pins confirm from *fork_seq* on, even if the tip is not stored."""
         return [row for row in self.of(key) if row.seq >= fork_seq and row.pin.counts]
 
 
@@ -153,7 +154,8 @@ class BranchChoice:
     #: The seq up to which the path is valid under every grant.
     least: int = 0
     _last_valid: dict[bytes, int] = field(factory=dict)
-    #: The furthest pinned tip by the pin's grant, and separately for grants with REVOKE.
+    #: By the grant under which a pin was issued: the statement with the furthest tip.
+    #: `_with_revoke` lists those of these statements whose grant has REVOKE.
     _furthest: dict[bytes, Statement] | None = None
     _with_revoke: list[Statement] = field(factory=list)
 
@@ -173,7 +175,7 @@ class BranchChoice:
                         self._furthest[leaf] = row
                 wide = self._furthest.values()
                 self._with_revoke = [row for row in wide if _has_revoke(row.pin)]
-            # Root keys have REVOKE, so their pins are in the wide group.
+            # The chain does not list root keys. They have REVOKE, so `_with_revoke` has their pins.
             above = (self._furthest.get(leaf) for leaf in authority.chain[:-1])
             rows = [row for row in (*above, *self._with_revoke) if row is not None]
             seqs = (row.seq for row in rows if is_effective(row.pin, authority))
@@ -244,7 +246,8 @@ def choose(
     for *_, row in ranked:
         selected = choice.path
         if selected is not None and row.seq <= selected.seq:
-            # It does not advance the tip, but still validates the entries that it binds.
+            # This pin does not advance the selected tip. If its own tip is on the selected branch,
+            # it still validates the entries on which it is effective.
             if lane.is_on(selected, row.seq, row.tip):
                 choice.statements.append(row)
             continue

@@ -150,11 +150,11 @@ class Frontier:
         return True
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow | None:
-        """Return *author*'s last stored permission change (*lane* 0) or data write (1), if any."""
+        """Return the head of *author*'s authority lane (0) or data lane (1), if it has one."""
         return self._trees[lane].get(author)
 
     def rows(self, lane: int) -> Iterator[FrontierRow]:
-        """Yield each author's latest permission change (*lane* 0) or data write (1), sorted."""
+        """Yield the heads of all authority lanes (0) or data lanes (1), sorted by author."""
         return self._trees[lane].rows()
 
     def rows_since(self, version: int) -> list[FrontierRow]:

@@ -75,8 +75,8 @@ def worknode_id(parent: WorknodeId, key_class: int, key: bytes) -> WorknodeId:
 
 def root_worknode(mesh_id: bytes) -> WorknodeId:
     """Return the id of the root item, which is derived from the mesh id."""
-    # The root needs its own domain. In that of other items, one mesh id in 128 would parse as
-    # parent ‖ class ‖ key, and its root could be created as a child.
+    # The root needs its own domain. Under `DOMAIN_WORKNODE`, one mesh id in 128 would parse as
+    # parent ‖ class ‖ key, and that mesh's root could be created as the child of another item.
     return WorknodeId(digest(DOMAIN_ROOT, mesh_id, WORKNODE_BYTES))
 
 

@@ -1,8 +1,8 @@
 """
-Join keys: the keys in tickets, whose use the inviter pins as soon as it sees it.
+Join keys: the keys in tickets. An inviter pins a key's use as soon as it learns of the use.
 
-If two bearers use one ticket, they fork the join key's lane. Until a pin covers one use, a second
-use can invalidate it, so the new member is *provisional*.
+If two bearers use one ticket, they fork the join key's lane. Until the inviter has pinned the first
+use, a second use can invalidate the first, so the new member is *provisional*.
 """
 
 from __future__ import annotations

@@ -34,9 +34,9 @@ class Keyring:
     """
     The grants and revocations below one genesis, as one party knows them.
 
-    A resource is a *path* of names, and a grant covers a path and all below it. The methods that
-    sign return an entry, whose `encode()` other keyrings `receive`. A key must sign in one keyring
-    only: two entries at one position of its log are a fork, which voids both.
+    A resource is a *path* of names, and a grant covers a path and everything below it. `issue` and
+    `revoke` return an entry; pass its `encode()` to `receive` on the other keyrings. A key must
+    sign in one keyring only: two entries at one position of its log are a fork, which voids both.
     """
 
     def __init__(self, genesis: bytes) -> None:
@@ -44,7 +44,7 @@ class Keyring:
         entry = decode_entry(genesis)
         if entry.header.kind != KIND_GENESIS:
             raise CapabilityError(f"entry {entry.id.hex()[:8]} is not a genesis")
-        #: For whatever this class does not offer, such as validating data entries.
+        #: The ledger is public for uses that this class lacks, such as validating data entries.
         self.ledger = Ledger(entry.id)
         self.receive(genesis)
 
@@ -81,8 +81,8 @@ class Keyring:
         """
         Grant *audience* the permissions *perms* on *path*. The entry's id is that of the grant.
 
-        *parent* is the signer's own grant, which this one attenuates; the root key needs none. By
-        default the grant expires with it.
+        *parent* is the signer's own grant, which the new grant attenuates; the root key needs none.
+        By default the new grant expires when *parent* does.
 
         Raises:
             GrantRefused: The signer does not hold *parent*, or it does not allow this grant.
@@ -161,7 +161,7 @@ class Keyring:
         )
 
     def _reach(self, authority: Authority, path: Sequence[str]) -> tuple[int, int]:
-        """Return the number of the scope that covers *path*, and the depth of its top."""
+        """Return the index of the scope that covers *path*, and how many names lead to it."""
         for depth, item in enumerate(self._ids(path)):
             if item in authority.scopes:
                 return authority.scopes.index(item), depth

@@ -5,8 +5,8 @@ The branch that arrived first is the main chain and takes 44 bytes per entry. Al
 branch entries. Which branch is the main chain depends on arrival order, so no input to a verdict
 depends on it: `fork_seq`, `proof` and paths are functions of the set of stored entries and proofs.
 
-The ledger decides where a lane ends. See `stray` for the limit on stored entries that have no
-effect.
+The ledger decides where a lane ends. `BRANCH_ENTRIES_MAX` limits the stored entries of a forked
+lane that have no effect.
 
 Source: docs/development/formats/log.md, rules 2 and 9.
 """
@@ -61,7 +61,8 @@ class Placement(Enum):
     MISMATCH = auto()
     #: Its timestamp is not later than its prev's: permanently rejected.
     STALE = auto()
-    #: The lane has ended or reached its limit of stray entries: stored only if requested.
+    #: The lane has ended, or has too many entries outside its selected branch: the entry is stored
+    #: only if it was requested.
     FULL = auto()
     #: No stored grant chain leads to its author yet.
     UNINTRODUCED = auto()
@@ -129,7 +130,8 @@ class Lane:
         self._base = base
         self.floor = floor
         self._earlier: LanePrefix | None = None
-        # The length of the main chain, and how many of its entries precede the columns below.
+        # The length of the main chain, and how many of its first entries are not in `_ids`, `_hlcs`
+        # and `_leaves`. Those entries are pruned, or read from `_earlier`.
         self._length = 0
         self._before = 0
         self._ids = bytearray()
@@ -150,7 +152,8 @@ class Lane:
     @classmethod
     def of_genesis(cls, mesh_id: bytes, hlc: int, floor: int = 0) -> Lane:
         """Return the founder's lane, holding only the genesis."""
-        # No prev is empty, so the same key's genesis for another mesh is not a fork.
+        # No entry has an empty prev, so with an empty base nothing else fits at seq 1. The same
+        # key's genesis for another mesh is therefore not a fork.
         lane = cls(b"", floor)
         lane.keep(1, mesh_id, hlc, b"")
         return lane
@@ -284,7 +287,7 @@ class Lane:
         return Placement.STALE if header.hlc <= before else Placement.BRANCH
 
     def count_off_path(self, path: Path | None) -> int:
-        """Count the entries that are not on the branch *path*. Cost: O(1)."""
+        """Count the entries from the fork on that are not on the branch *path*. Cost: O(1)."""
         if self.fork_seq is None:
             return 0
         stored = len(self.branches) + max(self._length - self.fork_seq + 1, 0)
@@ -303,7 +306,7 @@ class Lane:
         else:
             self.branches[entry_id] = (header.seq, header.prev, header.hlc, header.leaf)
             self.height = max(self.height, header.seq)
-            # Beyond the main chain, it only extends a branch whose fork is already known.
+            # An entry past the end of the main chain only extends a branch whose fork is known.
             if header.seq <= self._length:
                 self._note_fork(header.seq, (entry_id,))
         self._witnesses.pop(entry_id, None)
@@ -401,7 +404,8 @@ class Lane:
         if seq == self.fork_seq:
             known.update(self.proof)
         elif seq <= self._length:
-            # The entry previously stored here; below the first fork there is only one chain.
+            # This is the earliest fork so far, so the only other entry at *seq* is the main
+            # chain's.
             known.add(self.at(seq))
         self.fork_seq = seq
         self.proof = tuple(sorted(known)[:2])

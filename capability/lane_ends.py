@@ -37,7 +37,8 @@ class _Tally:
     dead_by: dict[bytes, array[int]] = field(factory=dict)
     #: Live entries by the valid grant that they cite; 4 bytes per entry.
     alive_by: dict[bytes, array[int]] = field(factory=dict)
-    #: Restored entries appear in `alive_by` only if they cite one of these grants.
+    #: The grants whose entries in the lane's prefix `take_alive` has already looked up. For other
+    #: grants, `alive_by` lacks the entries that were restored from disk.
     listed: set[bytes] = field(factory=set)
 
     def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
@@ -52,7 +53,7 @@ class _Tally:
 @define
 class LaneEnds:
     """
-    Finds where each data lane ends after too many dead entries, checking each once.
+    Finds where each data lane ends after too many dead entries. It scans each entry once.
 
     All later entries are rejected, so a revoked author cannot make other nodes store unlimited
     data.
@@ -64,7 +65,7 @@ class LaneEnds:
 
     def of(self, author: NodeKey, lane: Lane) -> int | None:
         """
-        Return where *author*'s log hit the limit on unauthorized entries, or None.
+        Return the seq at which *author*'s data lane reached the limit on dead entries, or None.
 
         All entries after that position are rejected.
         """
@@ -113,16 +114,16 @@ class LaneEnds:
         return self.of(author, lane) != old_end
 
     def restore(self, author: NodeKey, lane: Lane, suspect: Sequence[int]) -> None:
-        """Rebuild a reloaded log's list of unauthorized entries, checking only *suspect* ones."""
+        """Rebuild the tally of a restored lane, in which only the seqs *suspect* can be dead."""
         dead = [seq for seq in suspect if self.is_dead(author, *lane.facts(seq), seq)]
         if len(dead) >= self.dead_max:
-            return  # It is scanned up to its end on demand.
+            return  # The lane has ended. `_tally` scans it up to its end on demand.
         tally = self._tallies[author] = _Tally(len(lane), dead)
         for seq in dead:
             tally.dead_by.setdefault(lane.facts(seq)[1], array("I")).append(seq)
 
     def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
-        """Recheck whether the entries *first* to *last* are authorized. Cost: O(entries)."""
+        """Recheck which of the entries *first* to *last* are dead. Cost: O(entries)."""
         if (tally := self._tallies.get(author)) is not None:
             self._recheck(author, lane, tally, [*lane.seqs(first, min(last, tally.seen))])
 

@@ -17,8 +17,8 @@ A replica may store more than is *required*, which is the lanes of introduced au
 `covered`. Nothing beyond that is valid, so replicas may differ in how much of it they store.
 
 Cost: O(1) for a data entry and O(chain) for a grant. A proof, pin or pinned tip that affects a
-forked authority lane revalidates up to all a grants and pins in O(a log a). A forked data lane does
-not, because no grant depends on it.
+forked authority lane may revalidate every grant and pin, in O(n log n) for n of them. A forked data
+lane causes no such work, because no grant depends on a data lane.
 
 Source: docs/development/formats/log.md, rules 1, 2, 3, 7, 9 and 11.
 """
@@ -213,7 +213,7 @@ class Ledger:
         return self._validator.introduced(author)
 
     def lane(self, author: NodeKey, lane: int) -> Lane | None:
-        """Return *author*'s log of permission changes (*lane* 0) or of data (1); None if empty."""
+        """Return *author*'s authority lane (0) or data lane (1); None if the lane is empty."""
         stored = self._lanes.get((author, lane))
         return None if stored is None or stored.is_empty else stored
 
@@ -244,7 +244,7 @@ class Ledger:
 
     def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
         """
-        Return what *author* may do under the grant *leaf*; None if it is not its valid grant.
+        Return what *author* may do under *leaf*; None unless that is a valid grant to *author*.
 
         An empty *leaf* asks for the authority of a root key.
         """
@@ -421,7 +421,11 @@ class Ledger:
         resolved: list[AuthorityEntry],
         named: bool,
     ) -> Change:
-        """Update all cached validation results after the lane *key* grew. Nothing else does."""
+        """
+        Update all cached validation results after the lane *key* gained an entry or a fork proof.
+
+        No other method of the ledger revalidates entries.
+        """
         self._members = None
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
@@ -477,7 +481,7 @@ class Ledger:
         return [key for key in named if any_binds((act,), self.links, key[0])]
 
     def _resolution_changed(self, key: LaneKey) -> bool:
-        """Whether a fork's position, its winning history or the pins behind that have changed."""
+        """Whether a fork's seq, selected branch or confirming pins changed since the last call."""
         lane = self._lanes[key]
         fork_seq = self._validator.fork(key, lane)
         inputs: tuple[object, ...] = (None,)

@@ -34,7 +34,7 @@ LABEL_BYTES_MAX: Final = 64
 #: An item's origin key and its position among its siblings, in bytes.
 KEY_BYTES_MAX: Final = 64
 POSITION_BYTES_MAX: Final = 64
-#: References per data entry, and how many of them may be evidence of log heads.
+#: References per data entry, and how many of them may name log heads that the author had seen.
 REFS_MAX: Final = 4096
 HEADS_MAX: Final = 16
 #: Items, names and operations of one data entry; an index of an op fits 16 bits.
@@ -51,7 +51,7 @@ AUTHORITY_SEQ_MAX: Final = 1 << 20
 #: Dead entries after which a data lane ends (docs/development/formats/log.md, rule 3). An estimate:
 #: one per minute for a day.
 VOID_SUFFIX_MAX: Final = 1440
-#: Limits that a genesis sets for its mesh.
+#: How many limits a genesis may set for its mesh.
 GENESIS_LIMITS_MAX: Final = 64
 #: Base pins of a revocation or seal, and the length of its reason in UTF-8 bytes.
 BASE_PINS_MAX: Final = 64

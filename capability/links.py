@@ -120,7 +120,7 @@ class AuthorityEntry:
 
 def note_above(least: dict[bytes, int], grant: Authority) -> None:
     """
-    Lower *least*, at the id of each ancestor of *grant*, to the rank of *grant*.
+    Record *grant* in *least*, which maps a grant's id to the lowest rank recorded below it.
 
     The empty id stands for the root keys. Cost: O(chain).
     """
@@ -193,7 +193,8 @@ class Links:
         for waiting in queue:
             self._resolve(waiting)
             if waiting is act or waiting.is_settled:
-                # Entries that cite a link learn its audience even if its own chain has a gap.
+                # Recheck the entries that cite a new grant even if the grant's chain has a gap: its
+                # audience is now known, so entries by any other author are invalid.
                 queue += self._missing.pop(waiting.id, ())
             if not waiting.is_settled:
                 self._missing.setdefault(waiting.header.leaf, []).append(waiting)
@@ -231,7 +232,7 @@ class Links:
         return [act for act in self._cuts if act.counts]
 
     def issued_under(self, grant_id: bytes) -> Sequence[AuthorityEntry]:
-        """Return the stored permission changes, such as delegations, made under this grant."""
+        """Return the stored authority entries that cite this grant as their leaf."""
         return self._by_leaf.get(grant_id, ())
 
     def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[AuthorityEntry]]]:

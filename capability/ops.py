@@ -93,7 +93,8 @@ NS_CONFIG: Final = 6
 MODE_AP: Final = 0
 MODE_CONSENSUS: Final = 1
 
-#: [r, index]: r > 0 the entry refs[r − 1], r ≤ 0 the author's own entry seq + r.
+#: An operation's id as [r, index]. If r > 0, its entry is refs[r − 1]. Otherwise its entry is in
+#: the same lane, at this entry's seq + r.
 WireDot: TypeAlias = tuple[int, int]
 
 

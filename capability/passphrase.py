@@ -1,7 +1,7 @@
 """
 Authenticated file encryption with a passphrase.
 
-    SEALED ‖ salt b16 ‖ chunks of 1 MiB (the last may be shorter)
+    ENCRYPTED_MAGIC ‖ salt b16 ‖ chunks of 1 MiB (the last may be shorter)
 
 The key is derived from the passphrase and salt by Argon2id, with 64 MiB of memory and three passes.
 Each chunk is encrypted with XChaCha20-Poly1305. Its nonce contains its number and whether it is the

@@ -1,4 +1,9 @@
-"""Checks of a stored log against its pruning. A blanked body has no signature of its own."""
+"""
+Checks of a stored log against its pruning.
+
+The author's signature does not cover a blanked body, so such a body is checked against the
+manifest.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,11 @@ from capability.pruning import Manifest, Pruning, decode_pruning
 
 
 def signed_pruning(data: bytes, mesh_id: bytes) -> Pruning:
-    """Decode a stored pruning, and verify its signature, but not its signer. Raises FormError."""
+    """
+    Decode a stored pruning and verify its signature. Raises FormError.
+
+    This does not check that the signer is the mesh's keeper.
+    """
     pruning = decode_pruning(data)
     if not pruning.order.is_signed(mesh_id, verify):
         raise FormError(f"the order of pruning {pruning.order.generation} has a bad signature")
@@ -24,7 +33,7 @@ def kept_ids(manifest: Manifest) -> Iterator[bytes]:
 
 
 def has_listed_body(entry: Entry, pruning: Pruning | None) -> bool:
-    """Whether an entry has the blanked body that *pruning* lists, or else the signed one."""
+    """Whether an entry's body is the one that *pruning* lists or, if unlisted, the signed one."""
     listed = None if pruning is None else pruning.manifest.blanked.get(entry.id)
     if listed is None:
         return not entry.is_blanked
@@ -33,9 +42,11 @@ def has_listed_body(entry: Entry, pruning: Pruning | None) -> bool:
 
 def check_log(entries: Iterable[Entry], pruning: Pruning | None, *, is_whole: bool = True) -> None:
     """
-    Raise FormError unless a log has the kept entries, and then only those beyond the floors.
+    Raise FormError unless a stored log agrees with its pruning.
 
-    Of a log that is still being downloaded, only the bodies are checked.
+    The log must begin with the kept entries, in the manifest's order, and every later entry must be
+    above its lane's floor. If the log is still being downloaded (*is_whole* is false), only the
+    bodies are checked.
     """
     kept = iter(()) if pruning is None else kept_ids(pruning.manifest)
     for n, entry in enumerate(entries, start=1):

@@ -1,8 +1,8 @@
 """
 The signed record of a pruning: the keeper's order, and the manifest that it names by hash.
 
-The order is no entry. A member that was away could not chain it to the keeper's lane, since the
-entries before it may be gone.
+The order is signed separately, and is not an entry of the keeper's lane. A member that was away
+could not chain such an entry, since the entries before it may have been pruned.
 
 Source: docs/development/formats/pruning-order.md.
 """
@@ -78,7 +78,11 @@ def read_order(value: Value) -> Order:
 
 @frozen
 class PrunedKeys:
-    """The ids of pruned items that a shared key must not create again, sorted and joined."""
+    """
+    The ids of pruned items that must not be created again from their shared keys.
+
+    The ids are sorted and concatenated.
+    """
 
     joined: bytes = field(default=b"", repr=False)
 
@@ -115,12 +119,13 @@ class Manifest:
     floors: Mapping[LaneKey, Tip]
     #: The last entries of the lanes that this pruning drops altogether.
     departed: Mapping[LaneKey, Tip]
-    #: The ids of the kept entries, joined, in the order in which to store them.
+    #: The concatenated ids of the kept entries, in the order in which to store them.
     kept: bytes = field(repr=False)
     #: By entry id: the hash of its blanked body.
     blanked: Mapping[bytes, bytes] = field(repr=False)
     keys: PrunedKeys
-    #: By the id of an entry that defines a gate: the first seq of each data lane that had seen it.
+    #: For each entry that defines a gate, by its id: the seq of the first data entry that each
+    #: author wrote after seeing the gate.
     seen: Mapping[bytes, Mapping[NodeKey, int]] = field(repr=False)
     #: What features must remember of the pruned items, such as the sums of budgets.
     notes: Mapping[str, bytes] = field(repr=False)

@@ -242,7 +242,7 @@ def decode_quorum(body: bytes) -> Quorum:
 
 @frozen
 class Checkpoint:
-    """Reserved: a signed state hash at the heads *rows*, computed by version *fold*."""
+    """Reserved: the state hash at the heads *rows*, under version *fold* of the fold rules."""
 
     rows: tuple[PinRow, ...]
     state_hash: bytes

@@ -184,9 +184,9 @@ def find_ends(
     """
     Return the data lanes whose end moved because the validity of the grants *leaves* changed.
 
-    Each comes with the seqs of the earlier and the later end; entries outside that range keep their
-    verdict. Also includes lanes with adopted entries, if the adoptions changed or the lane's fork
-    was *settled* again.
+    Each lane maps to the lower and the higher of its old and new end; entries outside that range
+    keep their verdict. A lane with adopted entries is also included if its adoptions changed, or if
+    it is in *settled*, the lanes whose branch was selected again.
     """
     by_author: dict[NodeKey, dict[bytes, bool | None]] = {}
     for act in map(validator.links.acts.__getitem__, leaves):

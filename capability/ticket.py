@@ -124,7 +124,11 @@ class Ticket:
 
 
 def reusable_audience(key: NodeKey) -> NodeKey:
-    """Return the audience of a reusable ticket's grant: a hash, so nobody can sign under it."""
+    """
+    Return the audience of a reusable ticket's grant.
+
+    The audience is a hash of *key*, so nobody has a private key with which to sign under the grant.
+    """
     return NodeKey(digest(DOMAIN_REUSABLE, key))
 
 

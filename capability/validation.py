@@ -93,7 +93,8 @@ class Validator:
 
     def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
         authority = self.granted(author, hlc, leaf)
-        # Compare only the seq. The cut's branch, and whether it is stored, is checked later.
+        # Compare only the seq with the cut's tip. `_cutoff` checks whether that tip is stored, and
+        # on which branch.
         is_dead = isinstance(authority, tuple) or self.cuts.is_beyond(authority, seq)
         is_dead = is_dead or self.rotation.is_beyond((author, LANE_DATA), seq)
         return is_dead and not any(self.adoptions.covering(author, seq))
@@ -204,7 +205,8 @@ class Validator:
             grants = [
                 conferred for act, conferred in issued if act.counts and conferred.rank <= rank
             ]
-            # All ranks above the last grant share one result.
+            # The choice depends on *rank* only through these grants, so it is also cached under the
+            # highest rank among them.
             last = max((g.rank for g in grants), default=-1)
             selected = memo.get(last)
             if selected is None:
@@ -332,7 +334,8 @@ class Validator:
             return self.rotation.tip(key) == (seq, tip)
         at = (key, seq, tip)
         pins = [p for p in self.pins.naming(tip) if p.counts and at in lanes_named(p.pin)]
-        # Anyone can claim or pin a tip, so neither may trigger a scan of all grants.
+        # Any peer can report a tip and anyone can pin one. Rule out pins without authority first,
+        # so that they do not cause the scan of all grants below.
         if not any_binds(pins, self.links, key[0]):
             return False
         level = levels([conferred for act, conferred in self.links.held_by(key[0]) if act.counts])
@@ -350,7 +353,8 @@ class Validator:
             grants.sort(key=lambda pair: (pair[0].rank, pair[0].id))
             cached = tuple((act.id, authority) for act, authority in grants)
             if cached:
-                # Nothing is cached for unknown keys, which cost nothing to create.
+                # Anyone can create keys, so caching empty results would let the cache grow without
+                # limit.
                 self.sorted_grants[author] = cached
         return cached
 
