@@ -1,16 +1,20 @@
 """
 The rule of `when_apart=share`: the tasks that a node leaves to members that it cannot reach.
 
-A worker gives its machine a *share* in the tasks of its subtree. Each task belongs to one of those
-machines by rendezvous hashing, and only the side on which that machine is may start it. Two sides
-never both own a task if each counts every share that the other may rely on. So a side counts all
-shares of the absent members, but of its own only those that the absent members are sure to know.
-A task on which the sides disagree waits on both.
+A machine that runs a worker has a *share* of the tasks in the worker's subtree. Rendezvous hashing
+assigns each task to one such machine, and during a partition only that machine's side may start the
+task. Two sides never both own a task if each counts every share that the other may rely on. So a
+side counts all shares of the absent members, but counts a share of its own only if the absent
+members are sure to know of it. If the sides disagree on a task's owner, neither starts the task.
 
-`Contacts` notes what each member knew when it was last reachable, and yields `Absences`, which
-judges tasks. A link closes some seconds after a cut, and until then the usual rules apply. The loss
-of a member without a link shows much later, so its share is open to others only for as many seconds
-after each sign of life.
+`Contacts` records what each member knew when it was last reachable. From that it builds `Absences`,
+which decides whether a task is left to an absent member. Both consider only *lasting* members:
+those that are not ephemeral and have not left.
+
+A link closes some seconds after a partition begins, and until then the usual rules apply. If a
+member is heard only through others, its loss is noticed much later. So this node takes tasks from
+that member's share only for `KEEPALIVE_TIMEOUT_MS` after each sign of life. After that time the
+member is *quiet*, until it is heard again or found absent.
 """
 
 from __future__ import annotations
@@ -38,14 +42,16 @@ from mesh.worknode.node_profile import published_workers, workers_published_ms
 
 #: An absent member's share and claims are freed after this time.
 FREED_MS: Final = 86_400_000
-#: The notes on reachable members must be stored this often, to date a cut after a restart.
+#: How often the contacts must be stored, so that a restarted node can tell when a partition began.
 SAVE_MS: Final = 10_000
-#: A member is absent at the latest after this many periods of silence.
+#: A member is absent after this many heartbeat periods of silence, or after `KEEPALIVE_TIMEOUT_MS`
+#: if that is longer.
 _ABSENT_BEATS: Final = 1.5
 #: The time in which an entry reaches all connected members. An estimate.
 _SPREAD_MS: Final = 1_000
-#: A member that returns through others is trusted this much later, since its heartbeat overtakes
-#: what it wrote meanwhile. A guess: one round of anti-entropy.
+#: When an absent member is heard again through others, its heartbeat may arrive before the entries
+#: that it wrote meanwhile. So it counts as reachable only this much later. A guess: one round of
+#: anti-entropy.
 _RETURN_MS: Final = 5_000
 
 
@@ -64,7 +70,8 @@ class Contact:
     Attributes:
         known: The shares that the member is sure to know of.
         heard_ms: Its last sign of life.
-        reachable_ms: Until when it counted as reachable. What both sides know is no later.
+        reachable_ms: Until when it counted as reachable. A task that was created later is known
+            on one side only, unless a third node has carried it over.
         absent_ms: When this node noticed its absence; None while it is reachable.
     """
 
@@ -79,18 +86,20 @@ class Why(Enum):
 
     SHARE = auto()
     CLAIM = auto()
-    #: It was created on that member's side, and someone has carried it over.
+    #: The task was created on the member's side of the partition, and has reached this side through
+    #: a third node.
     CREATED_THERE = auto()
     #: This node has no share, and hears no other lasting member.
     CUT_OFF = auto()
-    #: It is in the share of a member that has no link, and is expected to be heard again.
+    #: The task is in the share of a quiet member, which is expected to be heard again.
     QUIET = auto()
-    #: This node could start it, but the workers are on members that have joined since the cut.
+    #: This node could start the task, but has no worker for it. The members with workers joined
+    #: after the partition began, and cannot tell whether the absent member knows the task.
     UNCLEAR = auto()
 
 
 class Reserved(NamedTuple):
-    """A task is left to *member*, which has been absent since *absent_ms*; None if not yet."""
+    """A task is left to *member*. *absent_ms* is when the member was found absent, if it was."""
 
     why: Why
     member: NodeKey
@@ -100,22 +109,28 @@ class Reserved(NamedTuple):
 class _Absent(NamedTuple):
     contact: Contact
     subtrees: frozenset[WorknodeId]
-    #: It cannot know a task that was created after this wall time.
+    #: The member cannot know a task that was created after this wall time.
     horizon_ms: int
-    #: The same for a member that has joined since, and knows only its last sign of life.
+    #: The horizon as estimated by a node that joined after the partition began, and so knows only
+    #: the absent member's last sign of life.
     late_horizon_ms: int
-    #: It has shut down while linked to this node, so no cut lies between them.
+    #: Whether the member shut down while linked to this node, so that no partition separates them.
     has_stopped: bool = False
 
 
 @frozen
 class Absences:
-    """The lasting members at one moment. Quiet ones are `absent`, and freed ones are left out."""
+    """
+    Which lasting members are present, and which are absent, at one moment.
+
+    `absent` includes quiet members. It omits members that are forgotten or have been absent for
+    `FREED_MS`, since no task is left to them.
+    """
 
     present: frozenset[NodeKey]
     absent: Mapping[NodeKey, _Absent]
     is_alone: bool
-    #: The shares on this side, and this node.
+    #: The shares of the present members. `own` is this node's key.
     shares: Collection[Share] = ()
     own: NodeKey | None = None
 
@@ -135,15 +150,17 @@ class Absences:
             if holder in self.absent:
                 return self._for(Why.CLAIM, holder)
             if holder in self.present:
-                # With frequent heartbeats, a lease expires before a silent link closes.
+                # With frequent heartbeats, a lease expires before a silent link closes. The holder
+                # may thus be beyond a partition already, although it still counts as present.
                 return Reserved(Why.CLAIM, holder, None)
         created_ms = milliseconds(creation[1].hlc)
         informed = {key: it for key, it in self.absent.items() if created_ms <= it.horizon_ms}
         rivals = [key for key, it in informed.items() if not it.subtrees.isdisjoint(above)]
         if rivals:
             return self._divided(task, created_ms, above, rivals)
-        # Nobody beyond the cut had a worker, but one may have been started there since.
-        # One that has stopped knows that it is the one that left, and waits if it starts alone.
+        # No absent member that may know the task had a worker for it, but a worker may have started
+        # since. A member that shut down is ignored: if it restarts alone, it knows that it is the
+        # one that left, and waits.
         others = [
             key for key, it in informed.items() if set_ms <= it.horizon_ms and not it.has_stopped
         ]
@@ -153,9 +170,10 @@ class Absences:
 
     def reserved_by_newcomers(self, backlog: Backlog, task: WorknodeId) -> Reserved | None:
         """
-        Return to whom a task is left by the workers on this side, if all of them came after a cut.
+        Return to whom this side's workers leave a task, if all of them came after the partition.
 
-        They cannot date the cut as well as this node, for which the task may be free.
+        Their nodes must estimate when the partition began. They may therefore leave a task to an
+        absent member although `reserved` finds the task free on this node.
         """
         creation = backlog.store.creation(task) if self.absent else None
         if creation is None:
@@ -189,7 +207,11 @@ class Absences:
         return self._for(Why.QUIET if is_quiet else Why.SHARE, owner)
 
     def _known_to(self, member: NodeKey, above: Collection[WorknodeId]) -> set[NodeKey]:
-        """Return those on this side to whom an absent member leaves a share below *above*."""
+        """
+        Return the present members that the absent *member* knows to have a share in a subtree.
+
+        *above* holds the subtrees that count: those that contain the task in question.
+        """
         known = self.absent[member].contact.known
         return {it.member for it in known if it.subtree in above and it.member in self.present}
 
@@ -203,7 +225,7 @@ NOBODY_ABSENT: Final = Absences(frozenset(), {}, is_alone=False)
 @define(eq=False)
 class Contacts:
     """
-    One node's notes on the other lasting members.
+    One node's record of its last contact with each other lasting member.
 
     Call `observe` about once a second, and whenever this node's own shares have changed. Store
     `by_member` when `has_changed` is set, and every `SAVE_MS`.
@@ -224,15 +246,17 @@ class Contacts:
         self, replica: Replica, beats: Beats, now: Now, stops: Mapping[NodeKey, int] | None = None
     ) -> Absences:
         """
-        Update the notes. Cost: O(members × shares).
+        Update the contacts, and return the current absences. Cost: O(members × shares).
 
-        *stops* has the wall time at which each peer's last link ended with its shutdown, if it did.
+        *stops* has the peers whose last link closed because they shut down, each with the wall
+        time.
         """
         self._read(replica, now)
         # A node that hangs may keep its link open.
         linked = {key for key in beats.links.values() if not _is_silent(beats, key, now)}
         marks = forgotten(replica)
-        # No task that this node knows is later than its logical clock, whatever its author's is.
+        # Another author's clock may be ahead of this node's wall clock. The logical clock is at
+        # least as late as the creation of every task that this node knows.
         clock_ms = max(now.wall_ms, milliseconds(replica.entry_store.clock.last))
         present = {replica.author}
         absent = {}
@@ -280,14 +304,17 @@ class Contacts:
             return False
         contact = self.by_member.get(member)
         if contact is None and beats.delay_ms(member) <= KEEPALIVE_TIMEOUT_MS:
-            # It has not been missed, and its last sign of life was no replay.
+            # The member was never found absent, and its last sign of life arrived promptly, so that
+            # sign was not an old heartbeat that a new link replayed.
             return True
         if contact is not None and contact.absent_ms is None and member in self._returning:
             return True
         if abs(now.wall_ms - _latest_entry_ms(replica, member)) <= 2 * _SPREAD_MS:
-            # Its log is a chain, so nothing earlier is missing.
+            # An entry that the member has just written is stored. Its log is a chain, so all that
+            # it wrote earlier is stored too.
             return True
-        # A new link also replays the last heartbeats of members that have gone since.
+        # One heartbeat proves nothing, since a new link replays the last heartbeats even of members
+        # that have gone. Wait for another sign of life, at least `_RETURN_MS` later.
         heard_ms = beats.heard[member].heard_ms
         return heard_ms >= self._returning.setdefault(member, heard_ms) + _RETURN_MS
 
@@ -297,7 +324,8 @@ class Contacts:
         heard_ms = beats.heard[member].heard_ms
         self._returning.setdefault(member, heard_ms)
         self._estimated.discard(member)
-        # A silent link would have closed.
+        # A link closes after `KEEPALIVE_TIMEOUT_MS` of silence, so an open link proves contact
+        # within that time.
         sure_ms = max(heard_ms, now.mono_ms - KEEPALIVE_TIMEOUT_MS) if is_linked else heard_ms
         before = self.by_member.get(member)
         known = frozenset(
@@ -315,12 +343,14 @@ class Contacts:
             self._estimated.add(member)
             return self._never_reached(replica, beats, member, now, clock_ms)
         if before.absent_ms is not None and member in self._estimated:
-            # Its last sign may arrive only with the rest of the log.
+            # The start of the absence was estimated from a log that may have been incomplete. Move
+            # it forward if a later entry or heartbeat of the member has arrived.
             absent_ms = min(now.wall_ms, _latest_sign_ms(replica, beats, member))
             return evolve(before, absent_ms=max(before.absent_ms, absent_ms))
         if before.absent_ms is not None:
             return before
-        # This node may have slept or been off, some time after it had stored the note.
+        # This node may have been asleep or off, so the contact need not have lasted until now.
+        # Contacts are stored every `SAVE_MS`, so it ended soon after the recorded time.
         reachable_ms = min(clock_ms, before.reachable_ms + 2 * SAVE_MS)
         known = before.known.intersection(self._shares)
         return Contact(known, before.heard_ms, reachable_ms, now.wall_ms)
@@ -336,7 +366,7 @@ class Contacts:
             if workers_published_ms(replica.store, share.member) + _SPREAD_MS <= heard_ms
         )
         if self._subtrees(member):
-            # It may have stayed until its next heartbeat was due, but no longer.
+            # The member may have been reachable until its next heartbeat was due, but no longer.
             until_ms = heard_ms + _silence_ms_max(beats, member)
             return Contact(known, heard_ms, min(clock_ms, until_ms), min(now.wall_ms, until_ms))
         return Contact(known, heard_ms, heard_ms, heard_ms)
@@ -348,7 +378,8 @@ class Contacts:
         latest_ms = _latest_sign_ms(replica, beats, member)
         late_horizon_ms = latest_ms + _silence_ms_max(beats, member)
         if latest_ms > horizon_ms:
-            # Someone has met it since, and may have stayed until its next heartbeat was due.
+            # Another node has heard the member since this node did. The two may have stayed in
+            # contact until the member's next heartbeat was due.
             horizon_ms = late_horizon_ms
         last_ms = max(latest_ms, contact.heard_ms)
         has_stopped = stop_ms is not None and last_ms <= stop_ms + _SPREAD_MS

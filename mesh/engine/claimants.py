@@ -1,7 +1,8 @@
 """
-The machines that share the backlog: those that have claimed a task lately.
+The machines that have a share of the backlog: those that have claimed a task lately.
 
-That is read from the log, so both sides of a partition find the same ones, also after a restart.
+The claims are read from the log, so both sides of a partition find the same machines, even after a
+restart.
 """
 
 from __future__ import annotations
@@ -23,11 +24,13 @@ from mesh.swarm.shares import Shares
 
 #: A machine keeps its share for this long after its last claim. A guess: a week's journey.
 SHARE_MS: Final = 7 * 86_400_000
-#: One that has just been lost may begin to work, and so has a share for this long. A guess.
+#: A machine that has just become unreachable may begin to work, so it has a share for this long
+#: even without a recent claim. A guess.
 _JUST_LOST_S: Final = 3_600.0
-#: A machine's latest entries among which a claim is sought. A guess.
+#: How many of a machine's latest entries are searched for a claim. A guess.
 _ENTRIES_MAX: Final = 1_024
-#: Listing the members costs O(grants), so a burst of claims does it once in this time.
+#: How long the list of members is cached. Listing costs O(grants), too much for each claim of a
+#: burst.
 _LISTED_MS: Final = 1_000
 
 
@@ -57,7 +60,8 @@ class Claimants:
             beat = beats.last_beat(member)
             away_ms = AWAY_BEATS * max(beats.beat_ms, beat.beat_ms if beat else 0)
             if beats.is_cut_off(member, now) and has_share(member):
-                # Both sides would run the same tasks until its heartbeats are missed.
+                # The member has lost its link, so count it as absent now. If this node waited for
+                # missed heartbeats, both sides would run the same tasks meanwhile.
                 absent.append(member)
             elif silent_s is not None and 1_000 * silent_s <= away_ms:
                 near.append(member)

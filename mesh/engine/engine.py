@@ -185,7 +185,7 @@ class Engine:
 
     def _swapped(self, item: Swapped, now: Now) -> list[Effect]:
         self.replica.reload(item.changed, now)
-        # Loans go by local numbers, which have changed.
+        # A loan refers to entries by their local numbers, which the pruning has changed.
         self.machines.backfill.stop()
         self.machines.bootstrap_sender.asked_ms.clear()
         effects: list[Effect] = []
@@ -265,7 +265,7 @@ class Engine:
         )
 
     def names(self) -> dict[NodeKey, str]:
-        """Return the name that each known peer has reported, and the founder's. Cost: O(peers)."""
+        """Return the names that known peers have reported, and the founder's. Cost: O(peers)."""
         names = {it.node: it.name for it in self.membership.targets.values() if it.node}
         founder = self.hints.founder
         name = self.hints.founder_name
@@ -344,7 +344,8 @@ class Engine:
         effects = peer_exchange.goodbye(
             link, state, self.replica, encode_message, code=code, text=text
         )
-        # A revoked peer is sent its revocation before the goodbye, even if no link is ready.
+        # A revoked peer is sent its revocation before the goodbye. This node's entries may thus
+        # leave although no link has completed its hello, so record that they were sent.
         has_entries = sum(isinstance(effect, Send) for effect in effects) > 1
         return self._mark_sent(is_sending=True) + effects if has_entries else effects
 
@@ -376,9 +377,8 @@ class Engine:
         self._forget(link)
         if message.code != GoodbyeCode.SHUTTING_DOWN:
             self.membership.refused(link)
-        if (
-            state.hello is not None
-        ):  # Anyone who knows the mesh id can connect; only members are trusted.
+        # Anyone who knows the mesh id can connect, so keep only the goodbyes of members.
+        if state.hello is not None:
             goodbye = (state.peer, message.code, message.text)
             self.goodbyes = [*self.goodbyes, goodbye][-_GOODBYES_MAX:]
         fields = (*state.log_fields(), ("code", message.code), ("reason", message.text))
@@ -483,7 +483,8 @@ class Engine:
 
     def _push(self, now: Now) -> list[Effect]:
         fresh = self.replica.take_new_entries()
-        # Sending from a home known to be stale would spread a fork that a new key can still avoid.
+        # If this home is known to be stale, as after a restore, its new entries may fork its log.
+        # While they are unsent, the node can still avoid the fork by changing to a new key.
         if not fresh or self.replica.writer.blocked:
             return []
         return self._mark_sent() + self.broadcast.new_entries(fresh, None, now)

@@ -266,7 +266,7 @@ def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tu
 
 def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
     """
-    Whether the node *key* belongs to the mesh, as its owner or by an unexpired, unrevoked grant.
+    Whether the node *key* is a member: it is a current root key, or has a grant in force.
 
     The key inside a ticket is not a member: it can only admit one.
     """
@@ -302,12 +302,13 @@ def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> st
     cuts = (cut for act in ledger.grants_held(key) for cut in ledger.cuts_of(act.id))
     if (cut := next(cuts, None)) is not None:
         return revoked_by(ledger, cut)
-    # A known member's chain was never checked, so it may be missing, malformed or another key's.
+    # `check` skips the chain of a peer that is already known as a member. The chain in this hello
+    # may therefore be missing, malformed or another key's.
     try:
         chain = hello.join.chain if hello.join is not None else ()
         evidence = read_chain(chain, replica, key)
     except Refused as refused:
-        # Any grants that are still valid no longer admit it.
+        # If the ledger has valid grants to the peer, they no longer admit it, so report an expiry.
         return _EXPIRED if replica.entry_store.ledger.grants_to(key) else refused.text
     if evidence.grant is not None and evidence.grant.exp_ms <= now.wall_ms:
         return _EXPIRED

@@ -1,7 +1,7 @@
 """
 What members tell a node in their hellos that it cannot find out for itself.
 
-- The address at which they dialled it. A cloud machine does not see its public address.
+- The address at which they dialled the node. A cloud machine does not see its public address.
 - The founder's name, which unlike those of other members is not in the log.
 
 Neither is signed. An address only says where to try a handshake, and a name is only displayed.
@@ -29,7 +29,8 @@ from mesh.gossip.membership import Membership
 from mesh.gossip.messages import EXT_DIALLED, EXT_FOUNDER, Hello
 
 META_DIALLED: Final = "dialled"
-#: Addresses kept: a public one in each family. More would displace the node's own.
+#: How many dialled addresses are kept: enough for a public IPv4 and a public IPv6 address. More
+#: would displace the node's own addresses.
 DIALLED_MAX: Final = 2
 
 
@@ -54,12 +55,12 @@ class Hints:
 
     @property
     def founder_name(self) -> str:
-        """The name that the founder gave this node, or else the one that a member passed on."""
+        """The founder's name, as reported by the founder itself or else by another member."""
         target = self.membership.targets.get(self.founder)
         return target.name if target is not None and target.name else self._reported_name
 
     def for_peer(self, peer: NodeKey, dialled: Address | None) -> tuple[tuple[int, Value], ...]:
-        """Return the `ext` pairs for a hello to *peer*, which this node may have *dialled*."""
+        """Return the `ext` pairs for a hello to *peer*. *dialled* is None on an inbound link."""
         pairs: list[tuple[int, Value]] = []
         if dialled is not None and _is_shareable(dialled):
             pairs.append((EXT_DIALLED, dialled))
@@ -68,7 +69,7 @@ class Hints:
         return tuple(pairs)
 
     def on_hello(self, hello: Hello, own: Sequence[Address]) -> list[Effect]:
-        """Take the hints of a member's *hello*. This node has sent it the addresses *own*."""
+        """Record the hints in a member's *hello*. *own* has the addresses in this node's hello."""
         values = dict(hello.ext)
         try:
             if EXT_FOUNDER in values:
@@ -83,5 +84,5 @@ class Hints:
 
 
 def _is_shareable(address: Address) -> bool:
-    """Whether *address* may mean the same to a third machine."""
+    """Whether a third machine could reach the same node at *address*."""
     return not is_tunnel(address) and not is_local(address)

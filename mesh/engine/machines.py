@@ -174,7 +174,11 @@ class Machines:
             self.beats.on_arriving(peer, now)
 
     def unequal_peers(self, now: Now) -> frozenset[NodeKey]:
-        """Return the peers that may have this node's frontier, but do not store the same log."""
+        """
+        Return the peers whose log differs from this node's, even if their frontier is equal.
+
+        Such a peer is still downloading the log, or is at another pruning.
+        """
         peers = self.prunings.peers
         offers = self.prunings.offers
         own = self.prunings.own
@@ -203,7 +207,8 @@ class Machines:
 def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
     """Whether the replica shows that a task's claim has ended: released, finished or taken over."""
     store = replica.store
-    # A missing record proves nothing, since the task may not have arrived yet.
+    # Only `pruned_keys` shows that a task was pruned. A missing record proves nothing, since the
+    # task may not have arrived yet.
     if holding.node in store.pruned_keys:
         return True
     record = store.worknodes.get(holding.node)
@@ -218,7 +223,7 @@ def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
 
 
 def _may_claim(replica: Replica, author: NodeKey, request: ClaimRequest) -> bool:
-    """Whether *author* may claim the task, and the lot is that of a current or past seat of it."""
+    """Whether *author* may claim the task, and the request names its current or past voters."""
     claim = Op(OP_CLAIM, 0, request.node, (), Claim(1, 0))
     return _lot_matches(replica, request) and would_be_valid(replica, author, claim)
 
@@ -229,11 +234,12 @@ def _lot_matches(replica: Replica, request: ClaimRequest | HandoverRequest) -> b
 
 
 def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
-    """Whether the lot is that of a current or past seat, and the new voters are configured."""
+    """Whether a handover is from the task's current or past voters to the configured ones."""
     try:
         read_voters(request.keys)
     except FormError:
-        # The task would become permanently undecidable.
+        # After a handover to a malformed list of voters, no claim of the task could ever be
+        # decided.
         return False
     return (
         _lot_matches(replica, request)
@@ -242,7 +248,7 @@ def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
 
 
 def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bool:
-    """Whether these voters decide the field, and *author* may write it."""
+    """Whether the voters that the request names decide the field, and *author* may write it."""
     try:
         check_change(request)
     except FormError:
@@ -258,7 +264,7 @@ def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bo
 
 
 def _decided(replica: Replica, request: ChangeRequest) -> int:
-    """Return the field's last decision in the log, or `INT_MAX` if other voters now decide."""
+    """Return the index of the field's last decision, or `INT_MAX` if other voters now decide."""
     store = replica.store
     name = request.name.decode()
     level = level_of(store, request.node, name)

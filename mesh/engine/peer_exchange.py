@@ -34,10 +34,12 @@ from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Goodbye, GoodbyeCode, Message, PeerAddresses, Peers, Push
 from mesh.replica.replica import Replica
 
-#: Entries of the revoker's log sent to a revoked peer, which may lack those before the revocation.
-#: An estimate: the tickets and sessions of a busy day.
+#: How many entries of the revoker's log a revoked peer is sent with its revocation. The peer may
+#: lack them, and cannot chain the revocation without them. An estimate: the tickets and sessions of
+#: a busy day.
 REVOCATION_ENTRIES_MAX: Final = 64
-#: Of those and of the revocation's own, one for each key of a large fleet: half a send buffer.
+#: The total size of the entries sent to a revoked peer: half a send buffer. Revoking a large fleet
+#: takes one entry for each key.
 REVOCATION_BYTES_MAX: Final = 2 * 1024 * 1024
 
 
@@ -163,7 +165,7 @@ def goodbye(
 
 
 def _revocation_entries(replica: Replica, by: NodeKey, seq: int) -> Sequence[bytes]:
-    """Return the cut at *seq*, all that was signed together with it, and some entries before."""
+    """Return the cut at *seq*, preceded by the entries signed with it and some earlier ones."""
     lane = replica.entry_store.ledger.lane(by, LANE_AUTHORITY)
     first = seq
     if lane is not None and seq <= len(lane):
@@ -172,7 +174,7 @@ def _revocation_entries(replica: Replica, by: NodeKey, seq: int) -> Sequence[byt
             first -= 1
     first = max(1, first - REVOCATION_ENTRIES_MAX + 1)
     while lane is not None and any(map(lane.is_pruned, range(first, seq))):
-        first += 1  # A range ends at its first gap.
+        first += 1  # `read_range` would end at a pruned entry, before the cut.
     return replica.port.read_range(by, LANE_AUTHORITY, first, seq, REVOCATION_BYTES_MAX)
 
 
@@ -182,8 +184,9 @@ def former_members(
     """
     Return the links whose peer is no longer a member, with the reason, ascending.
 
-    Grants expire silently, so each link is checked every `REPAIR_INTERVAL_MS`. All links are
-    checked at once after a revocation, or when a fork of an authority lane is *settled* again.
+    No event marks a grant's expiry, so each link is checked every `REPAIR_INTERVAL_MS`. All links
+    are checked at once after a revocation, or if an authority lane is among *settled*, the lanes
+    whose fork was resolved again.
     """
     check_all = replica.entry_store.take_revocation_flag() or any(
         lane == LANE_AUTHORITY for _, lane in settled

@@ -160,7 +160,8 @@ def status_of(
     counts = replica.counts()
     members = frozenset(replica.entry_store.ledger.members())
     is_member = replica.author in members
-    # Non-members are not peers, but a node that is not a member cannot tell who is.
+    # List only members as peers. If this node is not a member itself, it cannot tell who the
+    # members are, and lists every known node.
     known = [view for view in peers if view.node and (view.node in members or not is_member)]
     skews = [state.skew_ms(now) for state in links.values() if state.hello is not None]
     rows = _peers(replica, links=links, syncs={it.link: it for it in syncs}, peers=known, now=now)
@@ -205,7 +206,7 @@ def status_of(
 
 
 def _stranded(replica: Replica) -> dict[str, object]:
-    """Report the entries of a former key that are not rewritten yet, and for whom they wait."""
+    """Report how many entries of a former key await reissue, and which members must sync first."""
     absent = replica.reissue.absent() if replica.reissue.is_active else ()
     return {
         "entries": len(replica.reissue.entries),
@@ -231,14 +232,16 @@ def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[st
     for act in sorted(links.cuts(), key=lambda act: act.header.hlc, reverse=True):
         target = links.acts.get(act.cut.target) if act.cut is not None else None
         grant = target.grant if target is not None else None
-        # The record of a reusable ticket admits nobody by itself.
+        # Skip the grant of a reusable ticket. It allows no further grants, so revoking it removes
+        # no member.
         if target is None or grant is None or grant.caveat(CAVEAT_GRANTS) == 0:
             continue
         # A ticket's grant names the join key; report the members that joined with it.
         issued = (below.grant for below in links.issued_under(target.id) if below.grant is not None)
         subject = next(issued, grant).audience if grant.akind == JOIN else grant.audience
         session = session_of(grant)
-        # A member with several grants has one revocation for each, or still has some.
+        # A member with several grants has a revocation for each. List the member once, and only if
+        # no grant still makes it a member.
         if (subject, session) not in rows and (session or subject not in members):
             rows[subject, session] = _revocation_row(
                 replica, subject, act, grant.label, is_agent=bool(session)
@@ -329,7 +332,12 @@ def _add_indirect(
     indirect: Mapping[NodeKey, Indirect],
     names: Mapping[NodeKey, str],
 ) -> None:
-    """Say in the peers' *rows* who is heard through whom. Add those that name no address."""
+    """
+    Add to *rows* through which peer each member without a link is heard.
+
+    Such a member gets a new row if it has none, as when it announces no address. *names* fills in
+    the names that the rows lack.
+    """
     for member, heard in indirect.items():
         if heard.through in rows and not has_left(replica.store, member):
             row = rows.setdefault(member, _empty_peer_row(replica, member) | {"state": "spare"})
