@@ -124,8 +124,11 @@ def sandbox(
 def _as_check(app: App, words: Sequence[str], wrap: str | None) -> int:
     repository = Repository.open(Path.cwd())
     settings = evolve(after_following(app, clone_settings()), typed={"wrap": wrap or ""})
-    if not settings.text("target") or not (words or settings.text("check")):
-        raise Precondition("this clone has no target, or no check", hint="set it up: mesh setup")
+    hint = "set it up: mesh setup"
+    if not settings.text("target"):
+        raise Precondition("this clone has no target branch on which to run a check", hint=hint)
+    if not (words or settings.text("check")):
+        raise Precondition("this clone has no check, and no command was given", hint=hint)
     git = git_settings(settings)
     watchdog = Watchdog()
     with closing(git.shell()) as shell, stop_signals(shell.stopping), ExitStack() as resources:

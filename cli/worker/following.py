@@ -60,7 +60,9 @@ def _follower(connection: Connection, job: LandingJob | None) -> Follower | None
             repository = Repository.open(Path.cwd(), connection.clock)
             remote = open_remote(repository, untyped.text("via") or DEFAULT_REMOTE, target, Shell())
         except MeshError as error:
-            connection.note(f"changes of the project file are not followed: {error.message}")
+            connection.note(
+                f"this process will not notice changes of the project file: {error.message}"
+            )
             return None
     follower = Follower(remote, settings, connection.home.path, connection.note)
     if job is not None:

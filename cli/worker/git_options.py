@@ -11,7 +11,7 @@ from mesh.worker.landing.settings import GitSettings
 
 
 def git_settings(options: Mapping[str, Any]) -> GitSettings:
-    """Return the settings for *options*, from which those of other parts have been taken."""
+    """Return the git settings for *options*. The caller has removed all other options."""
     settings = clone_settings()
     values = dict(options)
     branch = values.pop("target")

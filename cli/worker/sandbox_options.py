@@ -143,6 +143,6 @@ def _require_confining_node(connection: Connection) -> None:
         if error.code != NotFound.code:
             raise
         raise Precondition(
-            "the running node is older than this command, and cannot confine a command's socket",
+            "the running node is too old to limit what a sandboxed command may do in the mesh",
             hint="restart it: mesh down, then mesh up",
         ) from None

@@ -125,7 +125,7 @@ class EmbeddedEvents:
 def _refuse_to_stop() -> None:
     raise Precondition(
         "this node runs inside a Python program, so it cannot be stopped by a command",
-        hint="exit its `open_node` or `join` block to stop it",
+        hint="end that program, or leave its `init`, `open_node` or `join` block",
     )
 
 

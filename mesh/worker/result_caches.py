@@ -33,7 +33,8 @@ _REMEDIES: Final = {
     "Nx": "export NX_SKIP_NX_CACHE=true",
     "Gradle": 'export GRADLE_OPTS="${GRADLE_OPTS:+$GRADLE_OPTS }-Dorg.gradle.caching=false"',
     "Maven": 'export MAVEN_OPTS="${MAVEN_OPTS:+$MAVEN_OPTS }-Dmaven.build.cache.enabled=false"',
-    # No variable sets its options. The command goes on to use the server that this starts.
+    # No environment variable turns Bazel's cache off, so its cached test results are deleted.
+    # `bazel info` starts Bazel's server, which the check's command then reuses.
     "Bazel": """
         if { [ -f MODULE.bazel ] || [ -f WORKSPACE ] || [ -f WORKSPACE.bazel ]; } &&
             mesh_outputs=$(bazel info output_path || bazelisk info output_path)

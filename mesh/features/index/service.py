@@ -667,7 +667,7 @@ async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) 
     refresh = partial(
         index_of(node).refresh, query_slices(node), history=history, if_short=if_short
     )
-    # First a damaged file is replaced, and then an unwritable one.
+    # The index may reset twice: for a damaged file, and then if the new file is unwritable.
     for _ in range(2):
         with suppress(IndexReset):
             return await refresh(rounds=_ROUNDS_MAX)

@@ -117,8 +117,10 @@ class QueueIndex:
 
     def alike(self) -> tuple[list[WorknodeId], list[list[WorknodeId]]]:
         """
-        Return the deliveries with a state of their own, and the others by lane and parent.
+        Group the waiting deliveries, so that a report can explain each group's wait once.
 
+        Return first those that need an explanation of their own, because they have a claim, an
+        obstacle, a pause or a pull request. Then return the others, grouped by lane and parent.
         Each group has the oldest first. No record is read.
         """
         own = []

@@ -238,7 +238,7 @@ class _Ledger:
         if window is None or window.period_s != budget.period_s:
             window = self.windows[subtree] = _Window(subtree, budget.period_s)
         since_ms = -1 if budget.period_s is None else max(-1, now_ms - 1_000 * budget.period_s)
-        # First a damaged file is replaced, and then an unwritable one.
+        # The index may reset twice: for a damaged file, and then if the new file is unwritable.
         for _ in range(2):
             with suppress(IndexReset):
                 return self._spending(window, budget, since_ms, may_lag=may_lag)

@@ -127,7 +127,7 @@ class Starts:
 
     def count(self, rate: Rate) -> int:
         """Count the starts within the period of *rate*. Until they are indexed, it is reached."""
-        # First a damaged file is replaced, and then an unwritable one.
+        # The index may reset twice: for a damaged file, and then if the new file is unwritable.
         for _ in range(2):
             with suppress(IndexReset):
                 return self._count(rate)

@@ -291,7 +291,7 @@ async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
     # The command may have finished in time, while the node was down.
     if not spool.contains(node.home.path, id_text(task), claim.attempt):
         duration_s = max_duration_s(node.replica, task)
-        reason = f"it took longer than its max_duration, {duration_s} s"
+        reason = f"it took longer than its max_duration, {duration_s} s (`timeout` in Python)"
         await end_unfinished(_context_of(node, claim), task, failure=reason)
 
 

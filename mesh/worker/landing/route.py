@@ -65,7 +65,12 @@ class Destination(Protocol):
         """Whether deliveries arrive in the order of their claims, so that a turn can predict."""
 
     def footing(self, tip: str, delivery: QueuedDelivery) -> str:
-        """Return *tip* with whatever *delivery*, as it was last read, is proposed on top of."""
+        """
+        Return the commit onto which *delivery* is merged.
+
+        That is *tip*, plus any pull requests that were below the delivery in its stack when the
+        queue was last read.
+        """
 
     def vet(self, base: str) -> Vetted | Rejected | Unchanged | OnTarget:
         """Return what is to be merged onto *base* and checked."""

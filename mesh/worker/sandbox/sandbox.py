@@ -263,7 +263,8 @@ class _Plumbing(Cell):
 def _is_plumbing(folder: Path, arguments: Sequence[str]) -> bool:
     name = subcommand(arguments)
     if name == "write-tree":
-        # It saves the index, for which git filters the files that are as new as the index.
+        # `write-tree` also saves the index. Git then rereads each file that is as new as the index,
+        # which runs any filter scripts that the repository has configured.
         return not filters.scripts(partial(Git(folder).run, "config"))
     return name in _PLUMBING or (name == "diff-index" and "--cached" in arguments)
 
