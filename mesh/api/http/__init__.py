@@ -1,7 +1,26 @@
 """
 The HTTP interface: the API for programs, and the web UI.
 
-One application (`app`) serves both the node's Unix socket, where the caller is the owner, and TCP
-(`listener`), where `auth` requires a token and rejects requests from other web origins. Every API
-route calls operations from the registry, which authorize the caller.
+Only the machine's owner can open the node's Unix socket, but other users and foreign web pages can
+reach a TCP port. One application serves both, and over TCP its API requires a token. Every API
+route authorizes its caller by the specs of operations in the registry.
+
+Connections and callers:
+
+- `app` assembles the application, and has `POST /v1/op/NAME`.
+- `listener` accepts TCP connections, and `proxy` relays a connection to the HTTP server.
+- `auth` checks the token, rejects other hosts and web origins, and sets the security headers.
+- `token_handlers` creates and revokes tokens, and issues the web UI's sign-in codes.
+- `request` reads a request's body and caller, and builds the response.
+
+Further routes:
+
+- `events` streams responses and server-sent events.
+- `files.py` uploads and downloads attached files, and decides which media types are safe.
+- `rest` has the routes below `/api/`, for programs that were written for other trackers.
+- `mcp_http` serves MCP at `POST /mcp`.
+- `openapi` generates the OpenAPI document from the registry.
+- `ui` serves the web UI from the folder `files/`, whose entry point is `main.js`.
+
+`metrics` serves `/metrics` and `/health` separately, and only on loopback.
 """

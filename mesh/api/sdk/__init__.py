@@ -1,13 +1,59 @@
 """
 The Python SDK, with the same methods for an embedded node, a node's socket and a SQLite file.
 
-`connect` returns a `session`, which acts as one agent. Its methods (`verbs`) wrap the operations of
-the command line, and `blocking` offers them without `await`. Its parts call through a `link`.
+A handler runs in the user's process, where the node can neither stop it nor see its exceptions. So
+the SDK does more than wrap operations: it claims tasks, interrupts a handler whose run must end,
+and reports the outcome, by the rules of `mesh.runs`. After a retry a handler starts again from its
+first line, so *steps* store the results that must not be paid for twice.
 
-The worker's side: a `loop` takes tasks from the `queues`, and pauses if it is broken. Each task of
-`work` has a `run`, which `claims` tells of news, and which ends by the rules of `mesh.runs`.
-`steps` stores what a run has finished, and `serving` calls a handler for many tasks at once.
+Sessions:
 
-The submitter's side is `mapping` and `results`. `values` converts what passes between the two,
-`trace` writes and reads logs, and `events` is a resumable event stream.
+- `connection` has `connect`, and reconnects while a node restarts.
+- `session` acts as one agent, and `state` is what a session keeps in memory.
+- `verbs` has the operations as methods, and `documents` has the objects that they return.
+- `errors` has the SDK's exceptions, and converts a node's errors.
+- `events` is a resumable event stream.
+- `blocking` and the generated `blocking_verbs` offer a session without `await`, on an event loop
+  from `portals`.
+- `link` is what the other modules need from a session.
+- `helpers` runs background tasks, and masks the secrets in a call.
+- `sqlite` implements the task methods on a file, without a node.
+
+Submitting tasks:
+
+- `mapping` has `m.map`, and the keys by which a repeated call finds the same tasks.
+- `results` waits for tasks to end, and reads their results.
+- `values` converts inputs and results to JSON.
+
+Taking tasks:
+
+- `work` has `m.work()`, and the task object that a block or a handler gets.
+- `serving` calls a handler for many tasks at once, and `termination` ends it on SIGTERM.
+- `loop` takes tasks for both, and slows or pauses as the pacer decides.
+- `queues` waits for tasks in the node, or polls where that is not possible.
+- `claims` watches a session's claims, and tells their runs of any news.
+
+One run:
+
+- `run` drives the attempt, and reports its outcome.
+- `interruption` decides how async code is cancelled, under trio and under asyncio.
+- `failures` decides what an exception means for the task and for the loop.
+- `responses` reads the usage in a provider's response, and `spending` adds it up.
+- `trace` writes and reads the run's log.
+- `handler_context` knows to which handler or block the calling code belongs.
+- `current` has `current_task`, which gives that code the task in a form that it can call.
+
+Steps:
+
+- `steps` returns a step's stored result, or else computes and stores it.
+- `step_scopes` decides by which name and number a later run knows a step again.
+- `step_line` holds what earlier runs have stored, and what this run adds.
+- `step_returns` converts a result to the class in `returns=`.
+- `step_checks` decides what happens if calls could get each other's results.
+- `step_digests` tells whether two calls are for the same thing.
+- `step_branches` tells whether two concurrent calls could swap places.
+- `step_coverage` decides what happens if a run with `replay=True` departs from the stored steps.
+- `step_catches` decides which errors later runs get again, and `step_errors` rebuilds those errors.
+- `step_questions` has `task.ask` and `task.confirm`, and `step_maps` has `task.map`.
+- `step_traffic` keeps a question, which ends the run, from cutting off a step that is under way.
 """

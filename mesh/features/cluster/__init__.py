@@ -1,8 +1,16 @@
 """
 Membership: status, invite, approve, leave, recover and upgrade.
 
-A node joins with a ticket, which contains a single-use key and the grant that lets that key admit
-one member. `invite` issues tickets; `approve` delivers one over the local network after two people
-have compared a code. `leave` waits until other members have this node's writes and files. `recover`
-uses the recovery code to replace the founder, if its key is lost or stolen.
+No server keeps a list of members or a copy of their work. So a node joins with a ticket, which
+contains a key and the grant that lets that key admit a member. And before a node leaves, other
+members must have its writes and files.
+
+- `handlers` issues tickets (`mesh invite`). It also has the operations `status`, `peers`, `sync`,
+  `forget`, `network` and `down`.
+- `approve` delivers a ticket over the local network, after two people have compared a code.
+- `leave` waits until other members have this node's writes and files. It also has `mesh rename`.
+- `handover` makes a node that is about to vanish wait until a permanent member has its work.
+- `parting` decides whether `mesh down` gives back this machine's shares under `when_apart=share`.
+- `recover` uses the recovery code to replace the founder, if its key is lost or stolen.
+- `upgrade` lists the members' versions, and how each is incompatible with this node's.
 """

@@ -1,10 +1,46 @@
 """
 What people read about unattended work: why tasks wait, and how they landed.
 
-`waits` explains one task, and `causes` groups the explanations, so that twenty tasks behind one
-refused login are one line and one alert. `survey` finds which tasks hold up which, and `work`
-counts them. `outcomes` says what is known of a landing. `handlers` adds all this to `show`, `why`,
-`report`, `inbox` and `audit`, whose other parts are in lower features.
+A person who returns to unattended work must see quickly what needs them, and which results to
+trust. So waits are grouped by cause: twenty tasks behind one refused login are one line and one
+alert. Waits and outcomes are derived on read. `handlers` adds them to the commands `show`, `why`,
+`diff`, `report`, `inbox` and `audit`, whose other parts are in lower features.
 
-Everything is derived on read.
+Why tasks wait:
+
+- `waits` explains one task, and gives the next step.
+- `untaken` says why no running worker takes a ready task.
+- `takeovers` says when another machine may take over the task of a silent one.
+- `survey` finds which tasks hold up which.
+- `causes` groups the waits, and decides which causes raise an alert.
+- `result_waits` tells a program why the tasks that it awaits have not ended.
+
+How far the work is:
+
+- `work` counts the tasks that are done, wait for a person, or are unfinished.
+- `queues` shows each merge queue and the state of its target.
+- `batches` shows each batch's counts, pace, cost and failures.
+- `step_views` lists a task's steps and the children of its maps.
+
+Finished work:
+
+- `outcomes` says what is known of a landing, and which flags a task has.
+- `account` sums up how a period's tasks landed, and which were flagged or returned.
+- `remarks` extracts the gist of a summary, the agents' assumptions and the reviewers' notes.
+- `incidents` decides which finished tasks need a person, and for how long.
+- `responses` is the guard that records to which incidents a person has responded.
+- `late_writes` lists the stubs that a person has yet to look at.
+- `commits` finds the task behind a commit.
+
+Problems of machines and of the mesh:
+
+- `warnings` collects what `mesh health`, `mesh doctor` and `mesh setup` warn of.
+- `setup_needed` publishes and lists what is amiss in each machine's set-up.
+- `slowed_workers` lists the Python workers that a rate limit has slowed.
+- `suspended_triggers` says why a trigger has stopped firing.
+- `reused_tickets` finds the ordinary tickets with which two machines have joined.
+- `late_machines` finds the machines that have joined with a reusable ticket after its revocation.
+
+A report also says what it may lack: other machines' latest writes (`staleness`), and work that has
+been pruned (`pruned_work`).
 """

@@ -1,9 +1,26 @@
 """
 The node's side of runs, the same for `mesh work` and the SDK's loops.
 
-Idle jobs wait in `worker_queue`. While a task runs, `running_tasks` watches its claim, `run_stops`
-says whether it must stop, and `metering` counts what it spends. `attempt_end` records the outcome,
-and `claim_reaper` ends the claims of a worker that has died. `loops` offers all this to a session
-that holds many tasks, and `steps` stores what its runs have finished.
-`takers` and `paused_workers` know the workers of every machine.
+A worker must learn quickly that there is a task for it, or that a run must stop, and it can die at
+any time. If every job polled, the node's load would grow with the number of jobs. So jobs wait in
+the node, which wakes only those that a change concerns, and cleans up after a worker that has died.
+The worker's own rules are in `mesh.runs`.
+
+A run, from start to end:
+
+- `worker_queue` holds idle jobs until each has a claim.
+- `running_tasks` watches the claims, and keeps a task from running twice at once on this machine.
+- `claim_status` tells `mesh work` whether a claim still holds.
+- `run_stops` decides whether a run must stop although its claim holds: for the brake, or a hard
+  budget.
+- `metering` takes the readings of what a run spends, gossips them, and decides when to log them.
+- `attempt_end` records the outcome and the job's next claim in one entry.
+- `claim_reaper` ends the claims of a worker that has died, and `own_claims` indexes the claims that
+  it may have to end.
+
+`loops` offers all this to a Python session, which holds many tasks. `steps` loads and stores the
+steps of that session's runs.
+
+Each node publishes its workers in its profile. From the profiles, `takers` tells whether any worker
+would take a ready task, and `paused_workers` lists the workers that are paused or slowed.
 """

@@ -1,4 +1,39 @@
-"""The registry of operations. Every interface is built from it, so they all behave alike."""
+"""
+The registry of operations. Every interface is built from it, so they all behave alike.
+
+Every command loads the registry at start-up, and must not load trio or the replica with it. So the
+specs are kept apart from their handlers, and name them by string. Look here for a command's
+options, defaults and help, and for the module of its handler. `OPERATIONS` has every spec by name.
+
+Items and tasks:
+
+- `tree`: editing, listing, searching, exporting and watching items; kinds and redaction.
+- `tasks`: claiming, finishing, reviewing, assigning and pausing tasks; dependencies and goals.
+- `policy`: gates, plans, budgets, rates and usage.
+- `voting`: voters and consistency levels.
+- `automation`: triggers, escalations, questions, and a task's brief.
+- `memory`: `mesh prime`, decisions, errors, notes, messages, hooks, custom events and MCP.
+- `events`: membranes.
+- `files`: attached files and the logs of attempts.
+- `imports`: imports from lists and other trackers.
+- `query`: reports, saved views, SQL and the views of the web UI.
+
+What workers and landers call, mostly without a command of its own:
+
+- `workers`: the claims and runs of `mesh work`.
+- `programs`: the SDK's loops, inputs and results.
+- `steps`: the steps and confirmations of Python runs.
+- `landing`: a task's commits and the merge queue. Its family includes the next two modules.
+- `landing_policy`: who may land, and whether a delivery may be pushed.
+- `pull_requests`: the calls of `--pull-request` and `--issues`.
+
+Running a mesh:
+
+- `cluster`: status, peers, invitations, leaving, backups, upgrades and pruning.
+- `access`: roles, grants, pairing, revocation, recovery, audit and HTTP tokens.
+- `monitoring`: metrics and health checks.
+- `processes`: supervised processes and their logs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,38 @@
-"""Readers for tables, Markdown lists, JSON exports of other tools, and exports of another mesh."""
+"""
+Readers for tables, Markdown lists, JSON exports of other tools, and exports of another mesh.
+
+A task list is usually written for people or for another tool, and follows no one schema. So the
+readers are lenient: they keep what has no field of its own, and report what they skip. `read_list`
+detects the format and calls its reader.
+
+For all formats:
+
+- `texts` decodes the file, and removes invisible characters.
+- `vocabulary` translates other tools' column headings, statuses and priorities.
+- `parsed` is a reader's result: the items, the warnings and the skipped parts.
+- `ordering` decides which steps wait for which, if the list is read as a plan.
+
+Tables:
+
+- `tables` finds the delimiter and the header.
+- `table_rows` turns rows into tasks, also those of Jira and Linear.
+- `table_dates` parses dates, and infers whether the day or the month comes first.
+
+Markdown:
+
+- `markdown` splits the text into headings and bullets.
+- `outlines` decides which of those become tasks, folders or descriptions.
+- `checkboxes` reads a task's status from its checkbox.
+- `criteria` finds the checkboxes that are acceptance criteria instead of steps.
+- `headings` makes one task of the steps below a heading, for `--by-heading`.
+- `failing_tests` finds a step that writes tests before their code, and so cannot pass the check.
+
+JSON:
+
+- `github`, `trello` and `task_master` each read the export of that tool.
+- `json_record` tracks the keys that a reader has not used, so that their values can be kept.
+- `exported` reads the output of `mesh export`, and leaves out what belongs to the original mesh.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,12 @@
-"""Tasks that a program creates from values, and waits for."""
+"""
+Tasks that a program creates from values, and waits for.
+
+One `m.map` may have thousands of inputs, so a request or a poll for each task would cost too much.
+The node therefore creates many tasks in one call, and a waiting call reads only the tasks that have
+changed.
+
+`values` creates the tasks with their inputs, and returns the results as the tasks end. `item_watch`
+wakes a waiting call when one of its tasks changes. `batches` finds a batch by its key and cancels
+it, including the tasks that another machine adds late. `mapped_tasks` passes a task's cancellation
+or redrive on to the children of its `task.map`, which lie outside its subtree.
+"""

@@ -1,1 +1,29 @@
-"""Who may start which task, and the claim that records the start."""
+"""
+Who may start which task, and the claim that records the start.
+
+The backlog knows what keeps a task from everyone, but much depends on the caller, such as
+permissions and assignment. Every offer goes through one eligibility rule, so that a listing and a
+worker agree on what may start. The rule sees only the local replica; `mesh.worknode.task_state`
+chooses the winner of concurrent claims.
+
+From an offer to a claim:
+
+- `eligibility` decides whether this caller may start this task now, and if not, why.
+- `ready` lists and counts the tasks that can start, and explains the others.
+- `refusals` remembers the tasks that a worker cannot take, so that its searches skip them.
+- `claims` selects a task, and writes, confirms, renews and releases its claim.
+- `progress` records a holder's progress, and lists the agents that are at work.
+
+Particular rules:
+
+- `hard_budgets` decides whether a task may start below a hard budget, and whether it is costly.
+- `precedence` lets a costly task wait for cheaper work, and a stopped task for the machine that has
+  its conversation.
+- `rates` decides whether a rate has room, and how much of that room one node may take at once.
+- `stacking` decides whether a task may start on prerequisites that have not landed.
+- `delegation` lets idle nodes of other regions help a swarm that has opted in, and `regions` counts
+  each region's nodes, agents and tasks.
+
+Two modules warn of likely mistakes: `outside_project` of tasks that a linked clone's workers leave
+alone, and `stray_handlers` of a `serve` that has taken a coding project's task.
+"""

@@ -1,1 +1,15 @@
-"""The commands with which people assign, pause, cancel and reopen tasks."""
+"""
+The commands with which people assign, pause, cancel and reopen tasks.
+
+People change their minds while agents are at work, often on other machines. A command here writes
+to the local replica, and takes effect on another machine when the write arrives there. So a pause
+or a revocation also reports the work that it does not stop.
+
+- `shortcuts` has the commands `close`, `cancel`, `reopen`, `defer`, `unarchive` and `why`.
+- `queue` has the commands `assign`, `handoff`, `redrive` and `wait`.
+- `dependencies` adds, removes and waives dependencies, and lists what prerequisites have produced.
+- `pause` pauses and resumes a subtree.
+- `brake` reports what `mesh pause --now` stops, what goes on, and which machines may not know.
+- `revoked_tasks` lists the open tasks that a revoked member wrote, and pauses them on request.
+- `unattended` makes a project unattended, and says what will still wait for someone.
+"""
