@@ -1,6 +1,9 @@
 """
 Authorization without a server: keys, signed entries, grant chains and validation.
 
+No server checks a write, so every replica must decide for itself whether the author was allowed to
+make it, and all replicas must reach the same verdict.
+
 Every write is an *entry* in its author's hash-chained log (`entry`). An author has two logs, called
 *lanes* (`lane`): the authority lane holds grants, pins and revocations, and the data lane holds
 operations on items (`ops`, `data_body`).
@@ -30,7 +33,27 @@ An exclusive task's voters sign each claim (`permit`) and each handover to new v
 (`succession`). A *seat* is one such group of voters, and a *lot* is the id that ties its signatures
 to the task.
 
-`Keyring` issues, attenuates, verifies and revokes grants in programs that run no node.
+The other files, by subject:
+
+- Keys: `keys` signs and verifies, and rejects a library that misjudges the `edge_cases`. `verifier`
+  lets the simulator replace verification. `recovery` derives the recovery key from its code, and
+  `passphrase` encrypts files.
+- Formats: `ids` derives identifiers, and `genesis` builds the first entry. `bodies` encodes the
+  genesis, grants and pins, and `reserved` the other authority entries. `values` says what a field
+  may hold, and `limits` how large signed data may be. `form` has the checks that all decoders
+  share, and `columns` checks register writes in bulk.
+- Validity: `permissions` has the bits of a grant, and `links` indexes the grant chains.
+  `validation` takes an entry to its `verdict`, and `revalidation` repeats that after a cut or a
+  fork.
+- Joining: `ticket` is the text that admits a node, and `join_keys` decides how long that node is
+  provisional.
+- Stored logs: `frontier` sums up how much of each lane is stored, and `lane_prefix` stands for a
+  lane's older entries. `pruning` is the keeper's signed order and manifest, against which
+  `pruned_log` checks a log.
+- Consensus fields: `decision` verifies a value that a majority of voters has signed.
+
+`keyring` issues, attenuates, verifies and revokes grants in programs that run no node. `errors` has
+the exceptions.
 
 The package does no I/O and reads no clock. docs/development/formats/log.md specifies the format and
 the rules.

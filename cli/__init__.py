@@ -1,8 +1,17 @@
 """
 The `mesh` command.
 
-Most commands are generated from operation specs: `parsing` turns the command line into arguments,
-`client` sends them to the running node (or opens the home directly if none is running), and
-`output` renders the result. `commands` has the hand-written ones, and `daemon` starts the node.
-Start-up time matters, so anything slow is imported late.
+Agents call the command for every step of their work, so it must start quickly, and must offer the
+same operations as the other interfaces. Most commands are therefore generated from operation specs
+and only call the node, and anything slow is imported late.
+
+- Starting: `start` is the entry point, also for `__main__`. `interrupts` decides what Ctrl-C does,
+  and `main` maps errors to exit codes. `group` lists the commands, and `app` has the global options
+  and prints text or JSON.
+- A generated command: `parsing` turns the command line into arguments, `client` sends them to the
+  running node (or opens the home directly if none is running), and `output` renders the result.
+- Other commands: `commands` has the hand-written ones, and `worker` the options of `mesh work` and
+  `mesh land`. `overview` is `mesh` without arguments, and `repeating` the loop of `--watch`.
+- `daemon` starts and runs the node's process, `coding_agents` has hooks and MCP, and `demo` is
+  `make demo`.
 """

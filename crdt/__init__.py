@@ -20,12 +20,25 @@ Removal works through *dots*, unique ids of writes. A state stores its live dots
 context*, the set of all dots it has seen. A dot that is in the context but not in the store has
 been removed. Above, the second add survives because the removal had not seen its dot.
 
-- `registers`, `sets`, `counters`, `logs`, `maps`: the lattices, built on `causal` and `dotstore`.
-- `cells`: their compact, mutable equivalents, which a running node uses. Unlike a lattice, a cell
-  must receive each operation exactly once.
-- `tree`: a tree with concurrent moves, which converges by ordered replay instead of a join.
-- `hlc`: the hybrid logical clock that orders writes.
-- `codec`, `states`: the canonical encodings of values and of lattices. Equal ones have equal bytes.
+The lattices:
+
+- `lattice` defines what every lattice provides.
+- `causal` has dots and causal contexts, and `dotstore` the joins that apply the rule above.
+- `registers`, `sets`, `counters`, `logs` and `maps` decide the outcome of concurrent writes to each
+  type.
+
+What a running node uses:
+
+- `hlc` is the hybrid logical clock that orders writes.
+- `cells` has the compact, mutable equivalents of the lattices. Unlike a lattice, a cell must
+  receive each operation exactly once.
+- `tree` is a tree with concurrent moves, which converges by ordered replay instead of a join.
+  `ancestry` keeps its test for cycles fast in a deep tree.
+- `text` merges concurrent edits of a text by line, and marks conflicts.
+
+`codec` and `states` are the canonical encodings of values and of lattices: equal ones have equal
+bytes. `encoded` reads the values that a lattice stores in that form. `errors` has the exceptions,
+and `classes` makes attrs classes faster to define and construct.
 """
 
 from crdt import codec, hlc, lattice

@@ -1,6 +1,38 @@
 """
 A mesh node: the replicated tree of tasks, its peer protocols, and the code that runs them.
 
+Agents on several machines must share one backlog, without a server and also while the machines are
+apart. So each node has a full replica, signs its writes, and exchanges them with its peers. The
+protocols are state machines without I/O, so the simulator runs the same code as a real node.
+
+From the bottom up, these packages do no I/O:
+
+- `core`: the inputs, effects, writes and errors that all others share.
+- `worknode`: the tree of items, who holds each task, and which tasks are ready.
+- `runs`: when a run ends, and what its outcome is.
+- `channel`: the encryption and authentication of a connection.
+- `replica`: which entries are accepted, and how a local write becomes an entry.
+- `gossip`: how entries reach every member.
+- `swarm`: which members are alive, and which node takes which task.
+- `consensus`: majority decisions, for exclusive tasks and consensus fields.
+- `triggers`: when triggers fire and stuck work is escalated.
+- `transfer`: how files travel between members.
+- `engine`: the routing between a node's state machines.
+
+These make a running node:
+
+- `storage`, `transport` and `observe`: the home, the network, and logs and processes.
+- `node`: the driver, which executes the engine's effects.
+- `operations`: the spec of each operation, and its dispatch.
+- `features`: the handlers of the operations, and the background services.
+- `api`: the socket, HTTP, MCP and the Python SDK.
+
+These use a node:
+
+- `worker`: `mesh work` and `mesh land`.
+- `integrations`: the calls of agent frameworks as stored steps.
+- `testing`: `Cluster`, with which users test their agents under faults.
+
 `import mesh` is cheap. Names that need trio are imported on first use.
 """
 

@@ -1,13 +1,17 @@
 """
 The secure channel between two nodes: Noise XX, framing, and node identity.
 
+Nodes connect over networks that others can read and alter, and an address does not say which node
+answers. The channel encrypts a connection, and proves which key is at its other end.
+
 A connection starts with a three-message handshake (`noise`) that gives each direction its own key.
 Inside it, each side proves which node it is by signing its channel key with its node key
 (`identity`). After that, messages travel as encrypted, length-prefixed `frames`. `pairing` lets two
 machines without a ticket authenticate a channel by comparing a short code.
 
 The package is pure and synchronous: it has no sockets, clock or randomness. `channel.Channel` takes
-received bytes and returns `events` and bytes to send, and the caller does the I/O.
+received bytes and returns `events` and bytes to send, and the caller does the I/O. `errors`
+separates a peer's faults, which end the channel, from the caller's.
 """
 
 from mesh.channel.channel import (

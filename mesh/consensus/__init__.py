@@ -10,6 +10,11 @@ certificate, called a permit, which the requester writes to the ordinary log, so
 verify it without asking the voters. `voting` connects groups and requests to the engine. A *lot* is
 the key by which the voters identify a task or field. A decision's *index* is its position in the
 group's Raft log, which is separate from the mesh's log.
+
+`state` combines the holders and the fields into that state machine. `effects` has Raft's own
+messages and effects, and `validation` rejects malformed messages and proposals. `messages` has what
+voters and requesters send each other, `persistence` what a voter stores, and `codec` the encoding
+of both. `errors` has the error of a voter that is not the leader.
 """
 
 from mesh.consensus.effects import (

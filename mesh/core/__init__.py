@@ -1,9 +1,42 @@
 """
 Shared types of the state machines, drivers and interfaces.
 
+The state machines must not import each other or their driver, and a command must start without
+loading any of them. What these parts have to agree on is therefore defined here, below all of them.
+
 A state machine receives an input (`inputs`) and returns effects (`effects`); it performs no I/O
 itself. A local request carries `writes`, and a `Persist` effect carries storage `records`. `ports`
-defines the protocols through which state machines reach each other and the log.
+defines the protocols through which state machines reach each other and the log. `events` has the
+changes that subscribers see, and `event_types` their names. `errors` separates what did not happen
+from what may have, and `limits` bounds the resources of one node.
 
-The package also holds the error hierarchy (`errors`) and the per-node resource limits (`limits`).
+Names:
+
+- `sessions`: the session name of a person or an agent that has not chosen one.
+- `workers`: the names of a worker's jobs, and the states of their claims.
+- `branches`: the names of a task's git branches.
+- `step_keys`: the keys of the records in a line that are not steps, such as errors and questions.
+- `addresses` and `relays`: how the addresses of peers, SSH hosts and relays are written.
+- `regions` and `file_names`: the normal form of a region, and a safe local name for an attachment.
+- `version`: the program's name and version.
+
+Data:
+
+- `json_values`: a task's input as JSON, and how a stored result gets its type back.
+- `waits`: the record of why a task waits.
+- `tariffs`: what decides the price of a model request.
+- `reflog`: which commits were made in a checkout, and which only arrived there.
+- `chunks`: the format in which a new member receives the log.
+- `compression` and `decoding`: zlib for the data that shrinks, and text that is not valid UTF-8.
+
+Texts that several layers print or recognize:
+
+- `checks`: what is said of a lander's check.
+- `excerpts`: which lines of a command's output explain its failure.
+- `report_texts`: the phrases that `mesh report` shares with notices.
+- `status_texts` and `tunnel_problems`: the problems of a node, and of its relays and SSH hosts.
+- `durations`: spans of time.
+
+`progress` reports how far a long pass over the log is, and `timing` counts calls and their
+durations. `bounded` keeps a dictionary within a size by dropping its oldest keys.
 """

@@ -1,9 +1,14 @@
 """
 The I/O-free engine: routes inputs to the state machines and collects their effects.
 
-`engine.Engine` combines the replica, gossip and the other peer protocols (`machines`) of one node.
+A node runs several protocols over the same links, and their state machines do not import each
+other. `engine.Engine` is where the replica, gossip and the other peer protocols (`machines`) meet.
 It reads no clock and opens no socket, so the real driver and the simulator run the same code.
 
-`wire` encodes peer messages, `hello` decides whether a peer is a member, `peer_exchange` spreads
-addresses, and `status` reports what the node has measured.
+- Peers: `wire` encodes their messages, and `hello` decides whether a peer is a member. `hints`
+  keeps what only others can tell a node, such as its public address. `peer_exchange` spreads the
+  addresses of members.
+- Working apart: `claimants` finds the machines that share the backlog. `absences` decides which
+  tasks a node leaves to unreachable members under `when_apart=share`.
+- `status` reports what the node has measured, including whether a peer is in sync.
 """

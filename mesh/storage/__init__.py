@@ -1,10 +1,43 @@
 """
 A node's persistent data: the home folder, its key and lock, and the SQLite database.
 
-`home` lays out the folder and ensures that only one process runs a node in it. `sqlite` commits
-each engine batch as one durable transaction, and `memory` has the same contract for tests and the
-simulator. Old entries are packed into `bundles`; `wal` detects lost commits and `salvage` reads a
-damaged database. Attachments (`blobs`), attempt logs and the workers' spool are plain files.
+A node that forgets an entry which it has sent would sign another at the same position, and fork its
+log. So each engine batch is one durable transaction, damage must be detected, and only one process
+may run a node in a home. What workers and commands need while the node is down is kept in ordinary
+files.
+
+The home:
+
+- `home`: the layout, the permissions and the lock. `errors` says why a home cannot be opened.
+- `keyfile`: the node's key. `fsync` makes a file survive a power failure.
+- `encryption`: encryption at rest, through the system calls in `fscrypt`.
+- `erase` and `redacted_files`: what `mesh leave` deletes, and erasing redacted text from files.
+
+The database:
+
+- `sqlite`: the durable store. `memory` has the same contract for tests and the simulator, and
+  `rules` has the checksums and the trimming of events for both.
+- `schema`: the tables and their migrations. `transaction` writes records, and `log` reads entries.
+- `bundles` and `packing`: many old entries, or many events, in one row. `sizes` measures the
+  tables.
+- `bootstrap`: the export and import of a log for a new member.
+- `side_readers`: the lock that keeps a pruning from swapping the database under another reader.
+- `wal` and `salvage`: detecting lost commits, and reading a damaged database.
+- `index_file`: the second database, which has only derived data and is replaced if damaged.
+
+The files of tasks and runs:
+
+- `blobs`: the contents of attachments, by hash.
+- `attempt_logs`: the masked output of each run.
+- `spool`: the outcomes that the node has not acknowledged yet.
+- `agent_sessions`: the conversations that coding agents can resume.
+
+What runs on this machine:
+
+- `worker_registry` and `loop_registry`: the workers and Python loops, and whether each is paused or
+  draining. `registry_file` is the file that lists one of them, and that `mesh drain` renames.
+- `local_agents`: the agents of a node that may not write to the agents folder.
+- `setup_notices`: project files that await acceptance, and failing services and alert channels.
 
 Exported names are imported lazily, so that a command can use `Home` without loading the stores and
 the entry format.

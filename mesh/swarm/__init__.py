@@ -1,11 +1,20 @@
 """
 Liveness and task distribution, using soft state outside the log.
 
-`heartbeats` tell each node which members are alive, their regions and their idle agents. From that,
-`offers`, `selection`, `head_starts` and `regions` choose tasks so that nodes rarely claim the same
-one, and tasks with an unresponsive holder become claimable again. `confirmations` detects a
-competing claim before work starts, `progress` gossips percentages, and `delegation` gives idle
-nodes of other regions, the *helpers*, a temporary grant on a busy swarm that has opted in.
+No scheduler assigns tasks. Every node sees the same backlog, so all would claim the same first
+task, and a dead machine would hold its tasks for ever. Nodes therefore tell each other that they
+are alive and have idle agents, and divide the tasks by hashing.
 
 Nodes may disagree about this soft state. That can waste work, but never makes replicas diverge.
+
+- Liveness: `heartbeats` decides which members are alive, and `relays` on which links a heartbeat is
+  passed on.
+- Choosing a task: `offers` lists what a node's agents can claim, including the tasks of an
+  unresponsive holder. `selection` divides the best tasks among competing nodes, `head_starts` deals
+  out new tasks, and `shares` divides the backlog among machines that are apart. `confirmations`
+  detects a competing claim before work starts.
+- Regions: `regions` decides which need help. `delegation` gives idle nodes of other regions, the
+  *helpers*, a temporary grant on a busy swarm that has opted in.
+- Running work: `progress` gossips percentages, and `meters` what the runs below hard budgets have
+  used.
 """

@@ -1,4 +1,12 @@
-"""Byzantine attacks by kind: `begin` runs when one starts, and `act` once per round."""
+"""
+Byzantine attacks by kind: `begin` runs when one starts, and `act` once per round.
+
+A member's key can fall into the hands of software that ignores the protocol, and the honest hosts
+must still agree. Each attack is one thing that such a host (`simulations.byzantine`) can do.
+
+`logs` forks the host's log, forges signatures and writes far in the future. `messages` withholds
+entries and lies in well-formed messages. `noise` replays, floods and sends malformed messages.
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,45 @@
 """
 Checkers: watchers that verify the invariants of honest hosts under any faults.
 
+Equal replicas at the end of a run prove little: all of them may have lost the same write. So each
+guarantee has a checker of its own, built on the base class in `checker`.
+
 Each checker raises `Violation` when its invariant fails. Some check every step, some a sample, and
 some only *at rest*, after the faults are healed and the hosts have converged. The names of those in
 `CHECKERS` appear in JSON keys of `mesh sim`, so they must not change.
+
+State and logs:
+
+- `agreement`: hosts with the same entries have the same state.
+- `authority`: no host applies an operation that no grant covers.
+- `tree`: there is no cycle, and each item has one position.
+- `logs`: entries are stored in order, with plausible timestamps and without honest forks.
+- `heads`: an entry's causal past includes what its author had applied.
+- `pruning`: a pruned replica agrees with an unpruned one on what stays.
+
+Writes:
+
+- `writes`: no write that `acknowledgements` has recorded is lost or duplicated.
+- `durability`: nothing is visible before it is on disk.
+- `read_your_writes`: a host shows a write as soon as it acknowledges the write.
+- `events`: subscribers hear of every change.
+
+Peers:
+
+- `push`: each new entry is pushed or announced to every neighbour that may lack it.
+- `synced`: a link is reported as in sync only for roots that the peer has sent.
+- `files`: downloaded files are intact, and no byte is fetched twice.
+- `bounds`: every queue, buffer and cache stays within its limit.
+
+Tasks:
+
+- `task_state`: replay obeys its rules, such as that a lost claim stays lost.
+- `starts`: a task is started twice only during a partition.
+- `stale_claims`: a host hands out no task while it catches up.
+- `takeovers`: a host waits the right time before it gives up on another's claims.
+- `idle_agents`: no agent stays idle for long beside an available task.
+- `fresh_progress`: connected hosts show a task's progress within seconds.
+- `delegation`: the grants for helping another region are narrow and temporary.
 """
 
 from __future__ import annotations

@@ -1,4 +1,17 @@
-"""The fault kinds by name and group, from which `--faults` and the scenarios choose."""
+"""
+The fault kinds by name and group, from which `--faults` and the scenarios choose.
+
+A guarantee is tested only against the failures that a run contains. Each kind of failure is a
+`simulations.strike.Fault`, so a schedule can combine any of them.
+
+- The network: `paths` partitions it, and `links` cuts, slows or corrupts connections.
+- Machines: `processes` pauses and kills hosts, or cuts their power. `disks` fills, slows, damages
+  or restores a disk, and `clocks` makes a clock drift, jump or freeze.
+- Members: `members` adds one during the run, or runs one key twice. `byzantine` makes one attack
+  the others.
+
+`sampling` helps a fault draw its duration, hosts and network paths.
+"""
 
 from __future__ import annotations
 

@@ -11,4 +11,7 @@ entries again under it: those of the old key that peers lack or reject. `startup
 `rekeyed_rows` keep buffered writes, stored as *rows*, from being applied twice in either case.
 *Start-up rows* are those left by the node's last run. After a restore, that run may have sealed
 them already.
+
+In a pruned mesh, `kept_entries` decides what a repair keeps of the pruning. `settled` tells the
+set-aside entries that were pruned, and must not be repeated, from those that the mesh never had.
 """

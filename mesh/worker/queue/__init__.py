@@ -1,6 +1,9 @@
 """
 The merge queue's decisions, as state machines without I/O. `landing` carries them out.
 
+Each merge must pass the check before it lands, but checking one merge after another would limit the
+queue to one landing in the time of a check.
+
 A lander takes a *turn* at one delivery: it claims it, merges it, checks the merge and pushes it.
 Several landers work at once. Each merges the claimed deliveries ahead of its own first, and checks
 that *predicted* tree while they check theirs. If the prediction comes true, the real merge has a

@@ -1,8 +1,14 @@
 """
 Reading the steps of a repository's CI: the workflows of GitHub and Gitea, and GitLab's jobs.
 
+CI shows what a project checks, but a step belongs in a lander's check only if it runs for every
+change and does the same outside CI.
+
 Each reader lists the keys and conditions that it understands. Any other one may decide whether a
 step runs, or what it does, so that step gets an `Omission`.
+
+`model` defines a step, and `documents` loads YAML within limits. `github` reads workflows, for
+which `events` decides whether every change to the target starts them. `gitlab` reads GitLab's jobs.
 """
 
 from __future__ import annotations
