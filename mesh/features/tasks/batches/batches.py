@@ -72,7 +72,7 @@ async def cancel(
     parent, _ = await find(context, root, key)
     if stored_key(key) not in cancelled_batches(node.replica.store, parent):
         await context.submit([cancellation_write(parent, key)])
-    # No task is added here any more, so this list is complete.
+    # This node now refuses to add tasks to the batch, so a second search misses none of its own.
     _, tasks = await find(context, parent, key)
     for first in range(0, len(tasks), _CHUNK_TASKS):
         async with node.one_entry():
@@ -87,7 +87,7 @@ async def _cancel(context: Context, task: WorknodeId, reason: str) -> bool:
     stage = context.node.tasks.stage(task, context.node.now().wall_ms)
     if stage is None or (stage in END_STAGES.values() and stage is not Stage.FAILED):
         return False
-    # It may end meanwhile.
+    # The task may end before the cancellation is applied.
     with suppress(Conflict, Precondition):
         await context.submit(writer_for(context, task).cancelled(reason))
         return True
@@ -100,7 +100,7 @@ async def cancel_if_late(context: Context, task: WorknodeId, parent: WorknodeId)
     if not (keys := cancelled_batches(replica.store, parent)):
         return
     batch = batch_of(replica, task)
-    # A person may reopen a single task.
+    # A person may have reopened this task after the batch was cancelled; it must then stay open.
     is_untouched = not any(map(is_status_change, replica.store.worknodes[task].steps))
     if batch is not None and batch.key in keys and is_untouched:
         with suppress(Denied):

@@ -1,7 +1,8 @@
 """
-Waiting for a change of certain items, at no cost for a change of others.
+Waiting until certain items change, without being woken by changes of other items.
 
-One of the waiting calls compares the store's changes with the watched items, and wakes the rest.
+One waiting call at a time compares the store's changes with all watched items, and wakes the calls
+whose items have changed.
 """
 
 from __future__ import annotations
@@ -68,12 +69,12 @@ class ItemWatch:
             self.remove(item)
 
     def note(self, item: WorknodeId) -> None:
-        """Have `changes` return *item*."""
+        """Mark *item* as changed, so that `changes` returns it."""
         self._changed.add(item)
         self._sleep.cancel()
 
     def dismiss(self, item: WorknodeId) -> None:
-        """Have `changes` leave out the changes of *item* so far."""
+        """Forget the changes of *item* so far, so that `changes` does not report them."""
         self._all.distribute(self._node.replica.store)
         self._changed.discard(item)
 

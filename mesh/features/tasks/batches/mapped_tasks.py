@@ -1,7 +1,8 @@
 """
-What the children of `task.map` share with their task: its cancellation and its redrive.
+Passing a task's cancellation or redrive on to the children that it created with `task.map`.
 
-They lie outside the task's subtree, since subtasks would block it, so nothing else reaches them.
+The children are outside the task's subtree, since subtasks would block the task. So an operation on
+that subtree does not reach them.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def _stage(context: Context, task: WorknodeId) -> Stage | None:
 
 
 async def pass_cancellation_on(context: Context, task: WorknodeId) -> None:
-    """Cancel the open children of a task that is cancelled, archived or called off."""
+    """Cancel a task's open children if it is cancelled or archived, or `is_called_off` holds."""
     node = context.node
     record = node.replica.store.worknodes.get(task)
     if record is None or not has_mapped(record):
@@ -43,13 +44,14 @@ async def pass_cancellation_on(context: Context, task: WorknodeId) -> None:
         for child in mapped_tasks(record):
             await node.settled()
             if _stage(context, child) not in {None, *END_STAGES.values()}:
-                # Another node may have the right, and a child may end meanwhile.
+                # If this node lacks the permission, it leaves the cancellation to another node. The
+                # child may also end before the write is applied.
                 with suppress(Denied, Conflict, Precondition):
                     await context.submit(writer_for(context, child).cancelled(_PASSED_ON))
 
 
 async def reopen_passed_on(context: Context, children: Iterable[WorknodeId]) -> None:
-    """Reopen those children that were cancelled only with their task, which needs them again."""
+    """Reopen the *children* that `pass_cancellation_on` cancelled, as their task runs again."""
     for child in children:
         reason = register(context.node.replica, child, NS_PLAIN, REASON)
         if reason == _PASSED_ON and _stage(context, child) is Stage.CANCELLED:
@@ -65,7 +67,7 @@ def failed_children(context: Context, task: WorknodeId) -> list[WorknodeId]:
 
 
 def children_left_open(context: Context, task: WorknodeId) -> list[WorknodeId]:
-    """Return the children that go on although *task* has failed, and will not be retried."""
+    """Return the open children of a *task* that has failed and has no retry left."""
     record = context.node.replica.store.worknodes.get(task)
     if record is None or not has_mapped(record) or _stage(context, task) is not Stage.FAILED:
         return []

@@ -40,7 +40,8 @@ from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import kind_of
 
-#: Watches that are kept between calls. The owner of a dropped one names its tasks again.
+#: The most watches that are kept between calls. If a watch is dropped, its caller sends the list of
+#: its tasks again.
 _KEPT_MAX: Final = 64
 #: Results in one response, so that reading them does not hold up the node.
 _ENDED_MAX: Final = 200
@@ -87,7 +88,12 @@ class Results(TypedDict):
 
 @define
 class _Kept:
-    """Watches between two calls. A name is good for one call, whose response may be lost."""
+    """
+    The watches that are kept between calls of `results`, by name.
+
+    A name is valid for one call only. If a response is lost, the watch has already dropped the
+    ended tasks of that response, so the caller must start a new watch.
+    """
 
     by_name: dict[str, ItemWatch] = field(factory=dict)
 
@@ -176,8 +182,9 @@ async def results(
         while not (ended := _take_ended(context, watch, await watch.changes(deadline_s))):
             if trio.current_time() >= deadline_s:
                 break
-        # After a wait in vain the caller names its tasks again, since a task also ends without a
-        # change of its own: when it expires, or when an ancestor is archived.
+        # If the wait timed out, drop the watch, so that the caller sends its tasks again and all
+        # are reread. A watch misses a task that ends without a change of its own: one that expires,
+        # or whose ancestor is archived.
         if watch.items and (ended or not args["seconds"]):
             name = kept.keep(watch)
         elif watch.items:

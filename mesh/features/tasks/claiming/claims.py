@@ -2,7 +2,8 @@
 Claims: selecting a task, claiming it, checking that the claim is still valid, and releasing it.
 
 This module decides whether the caller may write a claim. Concurrent claims from different nodes are
-resolved by `mesh.worknode.task_state`; `claim_reaper` releases the claims of ended sessions.
+resolved by `mesh.worknode.task_state`; `mesh.features.runs.claim_reaper` releases the claims of
+ended sessions.
 """
 
 from __future__ import annotations
@@ -123,7 +124,8 @@ async def ready(
         except CatchingUp as error:
             if not args["waits"]:
                 raise
-            # A polling loop would end at an error. It asks `backlog` whether work remains.
+            # An error would end the caller's polling loop, so only warn. The caller then asks
+            # `backlog` whether work remains.
             context.warn(
                 why_claims_wait(context.node) if is_catching_up(context.node) else error.message
             )
@@ -152,10 +154,11 @@ async def claim_best(
     *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
     tasks meant for other regions are considered. With *on_head_start*, the call does not sleep
     while the tasks are left to other nodes: it reports the seconds that remain, and returns None.
-    Without *may_wait*, the caller handles provisional readings.
+    Without *may_wait*, the call does not wait for the node to catch up, and the caller must handle
+    provisional readings (`mesh.operations.provisional`).
 
     Raises:
-        CatchingUp: The node lacks what it has missed, even after a wait if *may_wait*.
+        CatchingUp: The node has not caught up yet, even after a wait if *may_wait*.
     """
     node = context.node
     session = context.session
@@ -199,8 +202,9 @@ async def _claim_selected(
     """
     Begin a new attempt at a task and have that confirmed; False if something now prevents it.
 
-    Many jobs may share a session, for which a repeated claim would succeed and name the same
-    attempt. So one job at a time claims a task, and never one that this node holds.
+    Several jobs may use one session. If two of them claimed the same task, both claims would
+    succeed and name the same attempt. So only one job at a time claims a task, and no job claims a
+    task that this node already holds.
     """
     node = context.node
     promised = context.node.tasks.promised
@@ -239,7 +243,8 @@ def _is_held_here(context: Context, task: WorknodeId) -> bool:
 
 async def confirm(context: Context) -> None:
     """Wait until peers have received our task claim, and their competing claims have arrived."""
-    # The claim is durable, so the caller must learn of it even if the node is too busy to ask.
+    # The claim is already durable, so the caller must learn of it even if the node is too busy to
+    # ask its peers for confirmation.
     with suppress(MeshError):
         await context.node.request(Confirm)
     await context.node.settled()
@@ -261,7 +266,7 @@ def _select(
         if not accept(task):
             return False
         if not will_retry:
-            # This caller would conclude that no work is left.
+            # A caller that does not retry would conclude that no work is left, so postpone nothing.
             return True
         return not ((has_budgets and work_ahead(node, task)) or awaits_its_machine(context, task))
 
@@ -402,7 +407,7 @@ def prepare_claim(
     if holder is not None and not is_lease_expired(context, task_id):
         raise already_claimed_error(context, task_id, suggest_force=context.is_person)
     obstacle = backlog.obstacle(task_id, context.node.now().wall_ms)
-    # A takeover ignores dependencies, since the work has begun, but not a delivery.
+    # A takeover ignores dependencies, since the work has begun. A delivery still prevents it.
     if (
         obstacle
         and not obstacle.may_claim

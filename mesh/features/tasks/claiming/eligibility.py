@@ -104,7 +104,7 @@ class TaskFilter:
 REPOSITORY: Final = "_repository"
 #: The register that marks a repair task which a lander created.
 REPAIR: Final = "_repair"
-#: The register with the landing that a task takes back.
+#: The register that marks a revert task, and names the landing to revert.
 REVERT: Final = "_revert"
 ALL_TASKS: Final = TaskFilter()
 _TaskPredicate = Callable[[WorknodeId], bool]
@@ -180,7 +180,8 @@ class Eligibility:
     def _known_refusals(self) -> Refusals:
         node = self.context.node
         session = self.context.session
-        # A named session may have a grant of its own.
+        # The jobs of workers use one record of refusals for each filter. Any other session may have
+        # a grant of its own, so it gets a separate record.
         group = None if is_job_session(session) else session
         shared = evolve(self.task_filter, accept=None), group
         return node.services.get(RefusalIndex).of(
@@ -213,7 +214,7 @@ class Eligibility:
             return False
         row = self.context.node.tasks.row(task_id)
         reason = None
-        # Thousands of subtasks may wait for one rate, so spare them the other rules.
+        # Thousands of subtasks may wait for one rate, so test the rate before the other rules.
         parent = row.parent if row is not None and VALIDATE not in row.skills else None
         if parent is not None and self._rates is not None and self._rates.on(parent):
             return False
@@ -225,7 +226,8 @@ class Eligibility:
             if (obstacle := self._for_caller(task_id)) is None:
                 return True
             reason = obstacle.reason
-        # A goal is freed by changes to its subtasks.
+        # Do not remember the refusal of a goal: a change of its subtasks can make the goal
+        # eligible, and such a change does not clear the refusal.
         if refusals is not None and row is not None and not row.is_goal:
             refusals.add(task_id, reason)
         return False
@@ -288,7 +290,7 @@ class Eligibility:
         mark = next((name for name in (REPAIR, REVERT) if fields.register(NS_PLAIN, name)), None)
         if mark == REVERT and is_unprepared_revert(self.context.node.replica, task_id):
             return Obstacle(WaitReason.ROLE, "is a revert, whose commit a lander makes")
-        # A plain command does one kind of work, and would take these for more of the same.
+        # A command worker does one kind of work, and would treat a repair or revert as such work.
         if mark is None or self.task_filter.repairs or is_person(self.context):
             return None
         why = f"is a {mark.lstrip('_')}, for people and `mesh work --agent --land`"

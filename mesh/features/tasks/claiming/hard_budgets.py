@@ -22,11 +22,13 @@ from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 
-#: The register by which `mesh resume` lets a task use a whole limit once more.
+#: The register that `mesh resume` writes on a task that has used a whole limit by itself. The
+#: task's own usage is then counted from that write.
 ALLOWED: Final = (NS_PLAN, "_budget_allowed")
-#: A task that has used this much of a limit, or of its machine's share, lets the others go first.
+#: A task is *costly* once it has used this fraction of a limit, or of its machine's budget share. A
+#: costly task lets other tasks go first.
 COSTLY_SHARE: Final = 0.25
-#: New work waits this long for a review that no reviewer takes. A guess.
+#: Near the end of a budget, new work waits this long for an unclaimed review. A guess.
 _REVIEWER_MS: Final = 600_000
 USED_WHOLE: Final = "has used all that one task may, and waits for a person; the budget is that of"
 _AFTER_REVIEWS: Final = "waits for reviews, since little is left of the budget of"
@@ -34,7 +36,7 @@ _APART: Final = "waits for machines that are out of reach, which may be spending
 
 
 def is_free(context: Context, task: WorknodeId) -> bool:
-    """Whether a task only runs the commands of gates, on work that has been paid for."""
+    """Whether a task is exempt from limits, as it only runs gates' commands on paid-for work."""
     checked = checked_task(context.node.replica.store, task)
     return checked is not None and not review_gates(context, checked)
 
@@ -53,7 +55,9 @@ def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
     more = [it for it in unlogged(node) if it.task == task] if has_run else []
     tokens = sum(run.reported.tokens or 0 for run in runs) + sum(it.tokens for it in more)
     cost = sum(run.reported.charged_micros for run in runs) + sum(it.cost_micros for it in more)
-    # A run is not stopped for having started, and a stop counts against no limit on reruns.
+    # Count only ended runs, so that a run is not interrupted because its own start reached the
+    # limit. An interrupted run is left out if it has used tokens. Without tokens it counts, since
+    # the limits on reruns do not apply to these interruptions.
     ended = sum(
         run.end is not None and not (run.reported.stopped and run.reported.tokens) for run in runs
     )
@@ -73,7 +77,7 @@ def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
 
 
 def is_costly(node: Node, task: WorknodeId) -> bool:
-    """Whether a task runs only while nothing else can."""
+    """Whether a task has used `COSTLY_SHARE` of a hard budget, so that other tasks go first."""
     return bool(costly_for(node, task))
 
 

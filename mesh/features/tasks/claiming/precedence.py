@@ -4,7 +4,7 @@ When a worker leaves a ready task alone for now, because starting it would waste
 A costly task waits for the cheaper work that is under way below its budget. Tasks that wait for
 that work need no rule: once they are ready, workers select them before any costly task.
 
-A stopped task waits for the machine that has its agent's session.
+An interrupted task waits for the machine that has its agent's conversation.
 
 The task stays ready in both cases. So it keeps `--until-empty` workers running, and can be claimed
 by id.
@@ -36,7 +36,7 @@ from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 
-#: A reviewer, a lander or the machine with the session gets this long to take a task.
+#: A reviewer, a lander or the machine with the conversation gets this long to take a task.
 HANDOVER_MS: Final = 60_000
 #: A run that has spent nothing for this long may be waiting for the costly task itself. A guess.
 QUIET_MS: Final = 600_000
@@ -44,10 +44,10 @@ _OFFERED_MAX: Final = 4_096
 
 
 def work_ahead(node: Node, task: WorknodeId) -> WorknodeId | None:
-    """Return a task under way for which *task* waits; None unless it is costly."""
+    """Return a cheaper task under way for which *task* waits; None if *task* is not costly."""
     store = node.replica.store
     budgets = costly_for(node, task)
-    # No other work can land before a repair.
+    # A repair never waits, since no other work can land before it.
     if not budgets or read_fields(node.replica, task).register(NS_PLAIN, REPAIR):
         return None
     for other in chain(sorted(node.tasks.promised), _running(node), _delivered(node)):
@@ -95,13 +95,13 @@ def _is_present(node: Node, member: NodeKey) -> bool:
 
 @define
 class _Offered:
-    """When this node could first have continued each stopped run of another, in monotonic ms."""
+    """When this node could first have taken each task interrupted elsewhere, in monotonic ms."""
 
     since_ms: dict[tuple[WorknodeId, int], int] = field(factory=dict)
 
 
 def awaits_its_machine(context: Context, task: WorknodeId) -> bool:
-    """Whether a task was stopped on another machine, which has an idle job to continue it."""
+    """Whether a task was interrupted on another machine, which has an idle job to continue it."""
     node = context.node
     if not node.beats.links or not (claims := node.replica.store.task_state(task).claims):
         return False
@@ -114,7 +114,7 @@ def awaits_its_machine(context: Context, task: WorknodeId) -> bool:
     beat = node.beats.last_beat(author)
     if beat is None or not is_near(node, author):
         return False
-    # A heartbeat from before the stop cannot show the job that the stop has freed.
+    # The interruption has freed a job, so only a later heartbeat can show that the machine is busy.
     is_busy = not beat.idle and beat.wall_ms > runs[run].at_ms
     if is_busy or over_budget(context, task):
         return False

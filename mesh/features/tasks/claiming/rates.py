@@ -1,9 +1,10 @@
 """
 What a rate means for one task: whether it may start, and when its claim may be written.
 
-All nodes see the same room in a rate, and each could fill it before it hears of the others' claims.
-So a node has at most an equal part of that room in unconfirmed claims. Their confirmation brings
-the claims of the others, and the node then divides what is still left.
+A rate's *room* is the number of runs that may still start. All nodes see the same room, and each
+could fill it before it hears of the others' claims. So a node limits its unconfirmed claims to the
+room divided by the number of machines. The other nodes' claims arrive with the confirmation, and
+the node then divides the room that is left.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class ReachedRates:
     _by_item: dict[WorknodeId, Rate | None] = field(factory=dict)
 
     def on(self, item: WorknodeId) -> Rate | None:
-        """Return the nearest such rate of an item and its ancestors."""
+        """Return the nearest rate without room, on *item* or an ancestor."""
         if item not in self._by_item:
             rates = rates_on(self.context.node.replica.store, item)
             self._by_item[item] = next(filter(self._is_reached, rates), None)
@@ -60,7 +61,7 @@ class ReachedRates:
         return self._rooms[rate] <= 0
 
     def obstacle(self, task: WorknodeId) -> Obstacle | None:
-        """Return why *task* waits for a rate. As with budgets, the commands of gates do not."""
+        """Return why *task* waits for a rate. As with budgets, the tasks of `is_free` never do."""
         if (rate := self.on(task)) is None or is_free(self.context, task):
             return None
         if not self.context.can_see(rate.subtree):
@@ -88,7 +89,8 @@ async def paced(node: Node, task: WorknodeId) -> AsyncIterator[None]:
     """
     Wait until this node may have one more unconfirmed claim below the rates of *task*.
 
-    The block writes and confirms that claim. It must first check that the rates still have room.
+    The body of the `async with` must check that the rates still have room, and then write and
+    confirm that claim.
     """
     rates = rates_on(node.replica.store, task)
     unconfirmed = node.services.get(_Unconfirmed)

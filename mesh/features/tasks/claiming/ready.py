@@ -93,7 +93,11 @@ async def list_ready(
 
 
 def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
-    """Reports count such tasks as ready, so an empty list needs its reason."""
+    """
+    Warn if a budget or an absent member holds back the next ready task.
+
+    Reports count such a task as ready, so an empty list needs an explanation.
+    """
     node = context.node
     eligibility = Eligibility(context, task_filter)
     ready = node.tasks.ready(node.now().wall_ms, under=eligibility.under)
@@ -145,7 +149,8 @@ async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
     warn_if_unable_to_validate(context, task_filter)
     counts = count(context, task_filter)
     if missing_entries(context.node) or context.node.prunings.holds_claims():
-        # Workers, also released ones, end when nothing is ready, claimed or deferred.
+        # More tasks may become available. Workers, including released ones, exit when nothing is
+        # ready, claimed or deferred, so report at least one deferred task.
         counts["later"] = max(counts["later"], 1)
         context.warn(why_claims_wait(context.node))
     return counts

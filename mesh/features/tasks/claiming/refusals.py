@@ -24,7 +24,7 @@ from mesh.worknode.store import Store
 REREAD_MAX: Final = 16
 #: A record that no search has used for this long is dropped. Idle jobs search every 10 s.
 _UNUSED_MS: Final = 60_000
-#: These end when other tasks change, or with time.
+#: The reasons that are never remembered, since they end with time or when other tasks change.
 _PASSING: Final = frozenset(
     {WaitReason.TURN, WaitReason.SUBTASKS, WaitReason.OWN_DELIVERY, WaitReason.RATE}
 )
@@ -63,7 +63,12 @@ class _Record:
 
 @frozen
 class Refusals:
-    """What one caller is known to be refused: like all jobs with its filter, or as itself."""
+    """
+    The tasks that one caller is known to be refused.
+
+    `shared` has the refusals of all jobs with the same filter. `own` has those that depend on the
+    caller's session: the tasks that are assigned to others.
+    """
 
     store: Store
     shared: _Record

@@ -29,7 +29,7 @@ _STACKED: Final = "_stacked"
 
 
 class Layer(NamedTuple):
-    """The *attempt* at some task was started on *commit*, the delivery of the task *task*."""
+    """A stacked *attempt* started on *commit*, which its prerequisite *task* had delivered."""
 
     attempt: int
     task: str
@@ -55,7 +55,8 @@ def stackable_commit(context: Context, task_id: WorknodeId, target: str | None) 
     delivery = current_delivery(node.replica, task_id)
     if delivery is None or node.tasks.stage(task_id, node.now().wall_ms) is not Stage.LANDING:
         return None
-    # A reverted task must start from a target that lacks its change, and be told so.
+    # Never stack on a revert. The reverted task must start from a target that no longer has its
+    # change, and must be told so.
     if read_fields(node.replica, task_id).register(NS_PLAIN, REVERT):
         return None
     commit = delivery.document.get("commit")
@@ -98,7 +99,7 @@ class _Awaited:
     _tasks: set[WorknodeId] = field(factory=set)
 
     def read(self, backlog: Backlog) -> set[WorknodeId]:
-        """Return them, and perhaps some that nothing waits for any more."""
+        """Return the indexed deliveries. Some of them may no longer be awaited."""
         backlog.refresh()
         if self._feed.attach(backlog.store, rarely=True):
             self._feed.changed.update(backlog.parked(Stage.LANDING))

@@ -67,7 +67,7 @@ async def note_taken(context: Context, loop: Hashable, tasks: Sequence[WorknodeI
 
 
 def empty_stray_results(replica: Replica, task: WorknodeId) -> list[int]:
-    """Return when a stray handler took *task*, if the result is its own and has no commit."""
+    """Return the HLCs at which a stray handler took *task*, if it completed it without a commit."""
     noted = log(replica, task, NS_WORK, _ATTEMPTS)
     result = replica.store.task_state(task).result if noted else None
     if result is None:

@@ -62,7 +62,7 @@ from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED, FAILED, Step
 from mesh.worknode.text import id_text
 
-#: Of a result that is kept as a comment while its task waits for subtasks.
+#: The longest comment in which a result is kept while its task waits for subtasks.
 _NOTE_CHARACTERS_MAX: Final = 4_000
 
 
@@ -148,7 +148,11 @@ async def _checked_change(context: Context, task_id: WorknodeId, args: DoneArgs)
 
 
 def _reject_unseen_change(context: Context, task_id: WorknodeId) -> None:
-    """Refuse to let a confined command finish work to be checked: its commits are private."""
+    """
+    Raise Precondition if a confined command finishes a task whose changes must be checked.
+
+    The command's commits are private to its sandbox, so the node cannot check them.
+    """
     if isinstance(context.token, AttemptToken) and (
         any(plans_over(context.node.replica, task_id)) or needs_delivery(context, task_id)
     ):
@@ -166,7 +170,8 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     if store.task_state(task_id).is_ended or current_delivery(context.node.replica, task_id):
         return []
     awaited = context.node.tasks.prerequisites(task_id)
-    # A delivered subtask lands first in any case, if the task is stacked on it.
+    # If the task is stacked on a delivered subtask, that subtask lands first in any case, so the
+    # task need not wait for it here.
     stacked = {layer.task for layer in layers_of(context, task_id)}
     return [
         other
@@ -181,7 +186,8 @@ async def _waiting_writes(context: Context, task_id: WorknodeId, result: str | N
     """
     Return the writes that release a task until its open subtasks have ended, using no attempt.
 
-    There are none if it has no such subtasks, or has waited too often, which is recorded.
+    There are none if the task has no such subtasks. There are also none if it has waited too often;
+    this function then records that the task did not wait.
     """
     replica = context.node.replica
     subtasks = _open_subtasks(context, task_id)
@@ -255,7 +261,8 @@ async def _complete_failed(
     """Complete a failed task without queueing it, since a worker would take it at once."""
     finish = FinishTask(task_id, ok=True, account=await store_result(context, task_id, text))
     if context.node.replica.store.task_state(task_id).is_ended:
-        # An ended task cannot be claimed, and one with this status is offered to nobody.
+        # An ended task cannot be claimed. The status `in_progress` allows the claim, without
+        # offering the task to workers.
         await context.submit(writer_for(context, task_id).decided("in_progress"))
     await finish_as_reviewer(context, finish, record)
 

@@ -1,8 +1,9 @@
 """
 The reconciler: it writes what follows from histories and stops, and needs nobody's decision.
 
-Every node runs it, and leaves to others what it may not write. Nothing is due once its writes have
-arrived, and none of them lifts a person's decision.
+Every node runs the reconciler, and leaves to other nodes the writes for which it lacks permission.
+Once one node's writes have arrived, the others have nothing left to write. No such write undoes a
+person's decision.
 """
 
 from __future__ import annotations
@@ -49,9 +50,10 @@ from mesh.worknode.task import Row
 from mesh.worknode.task_state import CANCELLED, COMPLETED
 
 RECONCILE_S: Final = 1.0
-#: Without any change it still runs this often, since a deferred goal falls due by the clock.
+#: The interval between passes while nothing changes. A goal's deferral ends without any write.
 _QUIET_S: Final = 10.0
-#: Steps on one task in one pass. No task needs more than a few, and the next pass would go on.
+#: The most batches of writes on one task in one pass. No task needs more than a few, and the next
+#: pass would continue.
 _STEPS_MAX: Final = 8
 
 
@@ -101,7 +103,8 @@ def _affected_parents(store: Store, changed: set[WorknodeId]) -> set[WorknodeId]
     """
     Return the parents of *changed* items on which something may have become due.
 
-    A file or result makes nothing due on an evicted task, so a late log causes no read from disk.
+    A new file or result makes nothing due on an evicted task. Such a parent is left out, so that a
+    run's log that arrives late does not cause the task to be read from disk.
     """
     parents = set()
     for item in changed:
@@ -189,14 +192,20 @@ def due(context: Context, task: WorknodeId) -> list[Write]:
 
 
 def _check_writes(context: Context, task: WorknodeId) -> list[Write]:
-    """Offer a check again that has ended for another delivery with the same attempt number."""
+    """
+    Return the writes that reopen a completed check, if the current delivery lacks its verdict.
+
+    Rival deliveries with the same attempt number have the same check, so the check may have been
+    completed for the other delivery.
+    """
     store = context.node.replica.store
     history = history_of(store, task)
     if history.completion or history.current is None or ATTESTED not in history.current.missing:
         return []
     check = check_id(task, history.current.attempt)
     state = store.task_state(check)
-    # Once for each fact, in case a validator keeps ending it without a verdict.
+    # Reopen the check at most once for each new fact of the history. Otherwise a validator that
+    # completes it without a verdict would cause an endless loop.
     is_due = state.status == COMPLETED and reopened_hlc(state) < history.facts[-1].hlc
     return writer_for(context, check).queued() if is_due else []
 

@@ -73,7 +73,7 @@ from mesh.worknode.view import WorknodeSummary
 CHECKS: Final = "_checks"
 #: Files listed per delivery, so that they fit in one field. Gates ask git for the rest.
 FILES_MAX: Final = 200
-#: Of the findings of one verdict, so that four bytes each stay below a field's limit.
+#: The limit on the findings of one verdict. They fit in a field even at four bytes per character.
 FINDINGS_CHARACTERS_MAX: Final = 7_000
 _FINDING_CHARACTERS: Final = 1_000
 _CHECK_DESCRIPTION: Final = (
@@ -215,7 +215,7 @@ def _delivery_writes(
 
 
 def check_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Write]:
-    """Return the writes that offer validators the check of a delivery, again if it has ended."""
+    """Return the writes that create the check of a delivery, or reopen it if it has ended."""
     replica = context.node.replica
     check = check_id(task_id, attempt)
     if replica.store.exists(check):
@@ -519,7 +519,8 @@ def _awaiting(context: Context, root: WorknodeId | None) -> Iterator[WorknodeId]
     asking = (t for t in backlog.parked(Stage.NEEDS_ANSWER) if file_requests.requested(context, t))
     tasks = list(filter(context.can_see, (*backlog.parked(Stage.REVIEW), *asking)))
     for task in tasks:
-        # Only a list of one shows its details, and a goal's follow-ups are other decisions.
+        # `mesh review` shows details only if it lists a single task. So if *root* itself awaits a
+        # decision, leave out the follow-ups below it, which are decided separately.
         is_aside = root in tasks and task != root and follow_ups.is_pending(context.node, task)
         if root is None or (root in lineage(store, task) and not is_aside):
             yield task
@@ -577,7 +578,8 @@ def _verdict(context: Context, task_id: WorknodeId, delivery: Delivery) -> Check
     check = check_id(task_id, delivery.attempt)
     text = None
     result = replica.store.task_state(check).result
-    # Rival deliveries share a check, whose result may be of the other one.
+    # Rival deliveries can have the same check, so its result may be about the other delivery. Use
+    # the result only if it comes from the node that approved this delivery.
     if result and replica.author_of(result.at) == approval.author:
         text = summary_of(replica, check)
     return {"by": approval.by or context.labels()(approval.author), "text": text}

@@ -23,9 +23,10 @@ from mesh.worknode.text import to_json
 FILES: Final = "_proposed_files"
 #: A PLAN register of any item: whether breakdowns below it need a person's approval.
 SETTING: Final = "_breakdown_approval"
-#: A third value of it. Released nodes pass over it, and so approve nothing that they cannot stop.
+#: The third value of `SETTING`, besides True and False. Released nodes ignore this value, so they
+#: do not approve work that they could not interrupt at the hard budget.
 UNATTENDED: Final = "unattended"
-#: The title of the plan that an approval makes of a subtask's files.
+#: The title of the plan that an approval creates from a subtask's proposed files.
 PLAN_TITLE: Final = "Files of this subtask"
 
 
@@ -74,7 +75,11 @@ def is_unattended(replica: Replica, item: WorknodeId) -> bool:
 
 
 def _setting(replica: Replica, item: WorknodeId) -> bool | str:
-    """Return the nearest setting. Without its hard budget, a project needs approvals again."""
+    """
+    Return the value of `SETTING` on *item*, or on the nearest ancestor that has one.
+
+    An unattended project whose hard budget has been removed needs approvals again.
+    """
     for above in lineage(replica.store, item):
         setting = read_fields(replica, above).register(NS_PLAN, SETTING)
         if setting == UNATTENDED:

@@ -91,7 +91,8 @@ def proposed(context: Context, goal: WorknodeId) -> tuple[WorknodeId, ...]:
     delivery = current_delivery(node.replica, goal)
     if delivery is None or node.tasks.stage(goal, node.now().wall_ms) is not Stage.REVIEW:
         return ()
-    # The deliverer wrote this list, and a decision changes the tasks in it.
+    # The deliverer could have listed any task, and a decision changes the listed tasks. So accept
+    # only those that were proposed below this goal.
     return tuple(task for task in subtasks_in(delivery.document) if _is_from(node, goal, task))
 
 
@@ -142,7 +143,8 @@ def planning_of(context: Context, task: WorknodeId) -> Planning | None:
     if record is None or not is_goal(record):
         return None
     decisions = history_of(context.node.replica.store, task).of(Planned)
-    # An approval from the other side of a partition does not answer a rejection.
+    # Consider every decision that no other decision has seen. The planner then learns of a
+    # rejection even if someone approved on the other side of a partition.
     last = (it for it in reversed(decisions) if not any(other.saw(it) for other in decisions))
     decision = next((it for it in last if isinstance(it, PlanRejected)), None)
     rejected = decision.subtasks if decision else ()
@@ -260,16 +262,17 @@ def _decision_writes(
             yield from stops.lift(writer_for(context, task), stops.Proposed)
         elif task in subtasks:
             yield from writer_for(context, task).rejected()
-            # One grant must cover the whole entry.
+            # One grant must cover the whole entry, so archive the subtask only if a single grant
+            # has ARCHIVE as well as the permissions for the decision.
             if permission_filter(context, ARCHIVE | PLAN | WRITE)(task):
                 yield Move(task, TRASH)
         elif stops.Proposed() in row.stops:
-            # It was proposed at the same time, on the other side of a partition.
+            # This subtask belongs to a rival breakdown, from the other side of a partition.
             yield from writer_for(context, task).dropped(is_stray=True)
 
 
 async def set_files(context: Context, args: BreakdownFilesArgs) -> ProposedSubtask:
-    """Give a proposed subtask its plan now, which an approval then leaves as it is."""
+    """Create or change the plan of a proposed subtask. A later approval keeps that plan."""
     replica = context.node.replica
     short = short_id(replica, task := resolve(replica, args["node"]))
     require_planner(context, task, f"change the files of {short}")
@@ -317,7 +320,8 @@ def goal_obstacle(context: Context, task: WorknodeId, *, runs_agent: bool) -> Ob
     if row is None or not row.is_goal:
         return None
     if below := open_subtasks(context.node, task):
-        # Other tasks may start once these are delivered.
+        # Stacking lets an ordinary task start once its subtasks are delivered. A goal must wait
+        # until its subtasks have ended.
         return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below)
     if completion_writes(context.node, task):
         return Obstacle(WaitReason.ROLE, "is being completed, since its subtasks are done")

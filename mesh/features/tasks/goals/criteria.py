@@ -21,10 +21,11 @@ class Criterion(TypedDict):
 
 def criteria_in(text: str, evidence: str, *, default: bool | None) -> list[Criterion]:
     """
-    Return the items of the list *text*, or else all of it, with their boxes in *evidence*.
+    Return the criteria in *text*, each with the state of its checkbox in *evidence*.
 
-    A box belongs to the longest criterion with which its line starts. Nothing is guessed from the
-    order or the prose: a criterion without a box gets *default*.
+    Each list item of *text* is a criterion; a text without a list is one criterion. A checkbox
+    belongs to the longest criterion with which its line starts. Nothing is guessed from the order
+    or the prose: a criterion without a checkbox gets *default*.
     """
     preface, *items = (part.strip() for part in _ITEM.split(text))
     texts = [item for item in items or [preface] if item][:CRITERIA_MAX]
@@ -37,5 +38,5 @@ def criteria_in(text: str, evidence: str, *, default: bool | None) -> list[Crite
 
 
 def _key(text: str) -> str:
-    """Return the words of the first line, which survive a change of case or emphasis."""
+    """Return the words of the first line, for a comparison that ignores case and emphasis."""
     return " ".join(re.findall(r"[^\W_]+", text.partition("\n")[0].casefold())) + " "

@@ -38,9 +38,10 @@ from mesh.worknode.text import from_json, to_json
 
 #: Requests of one task that are granted without a person, where approval is off.
 ROUTINE_MAX: Final = 2
-#: The same in an unattended project, where those that go back to the agent count too.
+#: The limit in an unattended project. A request that is sent back to the agent counts too.
 UNATTENDED_MAX: Final = 10
-#: A wildcard, a folder, or words without a dot or a slash.
+#: Matches a pattern that names no single file: a wildcard, a folder, or several words without a dot
+#: or a slash.
 _UNNAMED: Final = re.compile(r"[*?]|/$|^[^./]* [^./]*$")
 HOW_TO_ASK: Final = (
     "If you need a file that is not listed, leave it unchanged and ask: end with `QUESTION:`, the "
@@ -96,14 +97,18 @@ def is_routine(context: Context, task: WorknodeId) -> bool:
         return requests <= UNATTENDED_MAX and is_planners and is_decided
     return (
         requests <= ROUTINE_MAX
-        # With a wildcard an agent could lift its plan, and words are probably not a path.
+        # A wildcard could give the agent every file, and text with a space is probably not a path.
         and not any(set(path) & set("*? ") for path in files)
         and _obstacle(replica, task, files) is None
     )
 
 
 def _unnamed(context: Context, task: WorknodeId) -> list[str]:
-    """Return the parts of a request for which it goes back to its unattended agent."""
+    """
+    Return the requested patterns that name no single file; none outside an unattended project.
+
+    If there are any, the agent is told to ask for each file by its path.
+    """
     files = requested(context, task) if is_unattended(context.node.replica, task) else ()
     return list(filter(_UNNAMED.search, files))
 

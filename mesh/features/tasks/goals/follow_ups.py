@@ -49,7 +49,12 @@ def _goal_of(replica: Replica, task: WorknodeId) -> WorknodeId | None:
 
 
 def needs_person(replica: Replica, task: WorknodeId) -> bool:
-    """Where approval is off, only the first follow-ups of a goal's own subtasks need nobody."""
+    """
+    Return whether a person must decide on the follow-up *task*.
+
+    No person is needed if approval is off, the follow-up is among the first `SUBTASKS_MAX` of a
+    goal, and it was not discovered during the work on another follow-up.
+    """
     store = replica.store
     folder = replica.store.parent(task)
     finders = finders_of(replica, task)

@@ -56,7 +56,7 @@ from mesh.worknode.view import kind_of
 
 #: After this many verdicts of "not met" in a row, a person decides.
 ROUNDS_MAX: Final = 3
-#: Of a verdict's text, so that four bytes each stay below a field's limit.
+#: The longest text of a verdict. It fits in a field even at four bytes per character.
 _EVIDENCE_CHARACTERS_MAX: Final = 7_000
 _SUMMARY_CHARACTERS_MAX: Final = 4_000
 
@@ -65,7 +65,8 @@ class Judgement(TypedDict):
     """
     Whether a goal is met; `summary` says so in words.
 
-    `commit` is what the judge read. It, `by`, `at` and `evidence` are None without a valid verdict.
+    `commit` is the commit that the judge read. Without a valid verdict, `commit`, `by`, `at` and
+    `evidence` are None.
     """
 
     verdict: Literal["met", "not_met", "not_judged"]
@@ -87,7 +88,11 @@ class EndedSubtask(WorknodeRef):
 
 
 class Judging(TypedDict):
-    """What the judge of a goal needs. `objection` is a person's, to the work as it now is."""
+    """
+    What the judge of a goal needs.
+
+    `objection` is a person's reason for rejecting the goal, if no later work has answered it.
+    """
 
     basis: str
     round: int
@@ -169,7 +174,7 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
 
 
 def has_results(replica: Replica, goal: WorknodeId) -> bool:
-    """Return whether a subtask of a goal's breakdowns was done, or is in the stage `failed`."""
+    """Return whether a goal has a completed subtask of a breakdown, or has been replanned."""
     return replanning.was_replanned(replica, goal) or any(
         proposed_files(replica, task) is not None
         and replica.store.task_state(task).status == COMPLETED
@@ -200,7 +205,8 @@ def _objection(replica: Replica, goal: WorknodeId) -> str | None:
     def stands(verdict: Judged) -> bool:
         if isinstance(verdict, Met) or any(other.saw(verdict) for other in verdicts):
             return False
-        # Work that was planned without knowing of it changes the basis, but is no answer.
+        # Subtasks that were proposed concurrently with the rejection change the basis. Their
+        # planner had not seen the rejection, so the rejection still stands.
         is_missed = any(not it.saw(verdict) and not verdict.saw(it) for it in proposals)
         return is_missed or verdict.basis == basis_of(replica, goal)
 
@@ -264,7 +270,11 @@ def _verdict_writes(
 def not_met_writes(
     context: Context, goal: WorknodeId, evidence: str | None, commit: str | None
 ) -> list[Write]:
-    """Return the verdict that a proposal of further subtasks amounts to, if the goal is judged."""
+    """
+    Return the writes of the verdict "not met", for a judge that proposes further subtasks.
+
+    There are none if the run breaks the goal down rather than judges it.
+    """
     if not is_due(context.node.replica, goal):
         return []
     number = _next_round(context.node.replica, goal)
@@ -312,8 +322,9 @@ async def record_met(
 async def _complete(context: Context, goal: WorknodeId, verdict: list[Write], reason: str) -> None:
     replica = context.node.replica
     holder = replica.store.task_state(goal).holder
-    # From its holder the status would be a result, and gates and plans apply to those. For the
-    # same reason this does not pass the guards: the goal has no work of its own.
+    # If the holder of a claim sets the status, the write counts as a result, to which gates and
+    # plans apply. A goal has no work of its own to check. So release the claim first, and submit
+    # directly to the node, which skips the guards.
     is_holder = holder is not None and Caller.of(context).has_made(replica, holder)
     writes = [
         *([ReleaseTask(goal)] if is_holder else []),

@@ -20,7 +20,7 @@ SUBTASKS_MAX: Final = 30
 TEXT_CHARACTERS_MAX: Final = 8_000
 #: All subtasks are created by one call, which takes 128 KiB.
 PROPOSAL_BYTES_MAX: Final = 100_000
-#: Goals within goals, including the outermost.
+#: How deeply goals may nest, counting the outermost goal.
 DEPTH_MAX: Final = 3
 _ERRORS_MAX: Final = 10
 _KEYS: Final = ("ref", "title", "description", "acceptance_criteria", "after", "files", "breakdown")

@@ -52,7 +52,8 @@ def _doomed(node: Node, goal: WorknodeId) -> dict[WorknodeId, str]:
     doomed = dict.fromkeys(todo, _FAILED)
     while todo:
         task = todo.pop()
-        # Cancelling frees a task's dependants, and an exclusive task may have had its effects.
+        # Leave the decision to a person if the task is not a planned subtask, since cancelling its
+        # prerequisite would let it start; or if it is exclusive, since it may have had its effects.
         is_planned = task in subtasks and proposed_files(replica, task) is not None
         if not is_planned or store.worknodes[task].is_exclusive:
             return {}
@@ -88,14 +89,18 @@ def replanning_writes(context: Context, goal: WorknodeId) -> list[Write]:
 
 
 def replaced_gates(context: Context, goal: WorknodeId) -> list[Gate]:
-    """Return the own gates of the subtasks that went back to the planner, for their successors."""
+    """
+    Return the gates set directly on the subtasks that replanning has cancelled.
+
+    The subtasks that replace them get copies of these gates.
+    """
     replica = context.node.replica
     found = list[Gate]()
     for task in replica.store.siblings(goal) if was_replanned(replica, goal) else ():
         cancellation = history_of(replica.store, task).cancellation
         if cancellation is None or (isinstance(cancellation, Dropped) and cancellation.is_stray):
             continue
-        # A node of 0.4.0 leaves only the reason.
+        # A node of 0.4.0 writes no `Dropped` fact, so only `close_reason` shows its replanning.
         reason = read_fields(replica, task).register(NS_PLAIN, "close_reason")
         if isinstance(cancellation, Dropped) or reason in (_FAILED, _WAITED):
             own = (gate for gate in gates_of(context, task) if gate.defined_on == task)

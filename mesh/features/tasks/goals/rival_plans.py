@@ -1,8 +1,8 @@
 """
 Which breakdown runs, if machines that were apart have each planned a round of a goal.
 
-The choice follows from the subtasks' claims, so a node may revise it when it learns of more. It
-then takes back what it has cancelled.
+The choice follows from the subtasks' claims, so a node may revise its choice when more claims
+arrive. The node then reopens the subtasks that were cancelled for the earlier choice.
 """
 
 from __future__ import annotations
@@ -31,7 +31,12 @@ def _started_hlc(store: Store, task: WorknodeId) -> float:
 
 
 def running_plans(store: Store, goal: WorknodeId) -> list[PlanApproved]:
-    """Return of each round the breakdown with nothing left to start, or else the first begun."""
+    """
+    Return the breakdown that runs in each round of a goal.
+
+    Among rivals, a breakdown whose subtasks have all started is preferred, and then the breakdown
+    that started first.
+    """
 
     def rank(plan: PlanApproved) -> tuple[bool, float]:
         starts = [_started_hlc(store, task) for task in plan.subtasks]
@@ -42,7 +47,11 @@ def running_plans(store: Store, goal: WorknodeId) -> list[PlanApproved]:
 
 
 def built_twice(store: Store, goal: WorknodeId) -> dict[WorknodeId, int]:
-    """Return the done subtasks of rival breakdowns, if several have any, and when each ended."""
+    """
+    Return the completed subtasks of rival breakdowns, each with the HLC of its completion.
+
+    A round is included only if at least two of its breakdowns have completed work.
+    """
     record = store.worknodes.get(goal)
     if record is None or not is_goal(record):
         return {}
@@ -70,7 +79,11 @@ def _work_of(store: Store, subtasks: Iterable[WorknodeId]) -> dict[WorknodeId, i
 
 
 def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
-    """Yield the writes that cancel the unstarted subtasks of the breakdowns that do not run."""
+    """
+    Yield the writes that cancel the unstarted subtasks of the breakdowns that do not run.
+
+    A subtask that was cancelled in this way is reopened if its breakdown now runs.
+    """
     store = context.node.replica.store
     history = history_of(store, goal)
     done = history.completion
@@ -95,7 +108,9 @@ def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
                 yield from writer.undropped()
             continue
         is_unapprovable = (done or proposal is None) and stops.Proposed() in row.stops
-        # If an open task has a drop that no node took back, a person has reopened it.
+        # A node records `Dropped` when it cancels a subtask, and `Undone` when it reverses that.
+        # This subtask is open, so a `Dropped` without an `Undone` means that a person has reopened
+        # it. Do not cancel it again.
         is_reopened = any(not is_ended(drop, own.of(Undone)) for drop in own.of(Dropped))
         is_untouched = not own.state.claims and not is_reopened
         if (task in listed or is_unapprovable) and is_untouched:
@@ -103,7 +118,7 @@ def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
 
 
 def rescue_writes(store: Store, task: WorknodeId) -> list[Write]:
-    """Return the move that shows a finished subtask again, if a rejection has archived it."""
+    """Return the move that unarchives a completed subtask, if a rejection has archived it."""
     goal = lineage(store, task)[1]
     moved_hlc = max((move.key[0] for move in store.worknodes[task].moves.values()), default=0)
     decisions = history_of(store, goal).of(Planned) if store.parent(task) == TRASH else ()

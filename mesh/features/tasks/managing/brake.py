@@ -51,7 +51,8 @@ async def braking(context: Context, claimed: Sequence[WorknodeId]) -> Braking:
     reasons = {task: _reason(node, task, claim) for task, claim in claims.items()}
     names = {task: holder_name(context, claim) for task, claim in claims.items()}
     missed = await unreached(node, {*current_members(replica, authors.values())} - {node.node_key})
-    # Only a neighbour can confirm. A machine behind one shows that it knows by stopping a run.
+    # Only a directly connected peer can confirm the brake. Any other live machine is taken to know
+    # of the brake once one of its claims ends.
     behind = node.beats.alive(node.now()).keys() - node.hellos().keys()
     awaited = {task: key for task, key in authors.items() if key in behind and not reasons[task]}
     with trio.move_on_after(_STOP_S_MAX):

@@ -81,7 +81,8 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
     if (row := context.node.tasks.row(other)) and task_id in row.blocks:
         await update_sets(context, other, remove=(("blocks", id_text(task_id)),))
     if is_step(context.node.replica.store, task_id) and other in context.node.tasks.needs(task_id):
-        # A skipped step passes it on, so there is no link to remove.
+        # The dependency is inherited from a skipped step of an imported plan. No stored link can be
+        # removed, so waive the dependency.
         await _add_waiver(context, task_id, other)
     return await show(context, {"node": args["node"], "work_log": False})
 

@@ -60,7 +60,8 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     lifted = [kind for kind in own if stops.RULES[kind].lifted_by == "resume"]
     if not lifted:
         require_approved(context, target)
-        # No review can lift the stop of a proposal that awaits no decision any more.
+        # `mesh review` cannot lift the stop of a proposal that no longer awaits a decision, so
+        # `mesh resume` lifts it.
         lifted = [stops.Proposed, stops.FollowUp]
     if backlog.barrier(target, stops.RUN, stops.Braked) and not is_person:
         raise Denied(

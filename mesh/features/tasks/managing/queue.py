@@ -126,14 +126,15 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
         if args["fresh"]:
             await context.submit([fresh_start_write(task_id)])
             await withdraw_other_lines(context, task_id)
-        # Before their task, which would otherwise find them failed and fail again.
+        # Requeue failed children before their task, which would otherwise fail on them again.
         children = [] if args["fresh"] else failed_children(context, task_id)
         for child in sorted(set(children) - {it for it, *_ in requeued}) if children else ():
             row = context.node.tasks.row(child)
             has_expired = context.node.tasks.has_expired(child, now_ms)
             requeued.insert(0, (child, has_expired, row.since_ms if row else now_ms))
     for task_id, has_expired, since_ms in requeued:
-        # The swarm's default counts from the creation, so the task needs a later time of its own.
+        # A lifetime counts from the task's creation, so under the swarm's default an expired task
+        # would expire again at once. Give the task its own lifetime: its age plus the default.
         lifetime_s = context.node.tasks.default_lifetime_s(task_id)
         age_s = (now_ms - since_ms) // 1_000 + 1
         own = "" if lifetime_s is None else f"{age_s + lifetime_s}s"

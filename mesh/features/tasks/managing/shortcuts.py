@@ -178,7 +178,8 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
         return context.response(item)
     is_paused = fields.register(*STATUS) == "paused"
     if is_paused and stops.CancelledSwarm() in context.node.tasks.stops(item):
-        # The status `active` would also lift the pause or brake that has followed.
+        # The swarm was paused or braked after its cancellation. Setting the status `active` would
+        # lift that stop too, so lift only the cancellation.
         writes = cancelled_swarms.lift(replica.store.worknodes[item], item)
         context.warn(f"{short} is still paused; to go on: mesh resume {short}")
     await context.submit(writes)
@@ -195,7 +196,9 @@ def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> lis
     writes = [*_decision_writes(context, item, _OPEN), *note_writes(context, item, reason)]
     if read_fields(replica, item).register(NS_PLAIN, _REASON) is not None:
         writes.append(SetRegister(item, NS_PLAIN, _REASON, None))
-    # Other reopenings show in the task's history. This one looks like a redrive there.
+    # A reopened task starts afresh, without its stored steps and children. That usually follows
+    # from its history. But reopening a failed task looks like a redrive there, which keeps them, so
+    # record the fresh start explicitly.
     if context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.FAILED:
         record = replica.store.worknodes[item]
         if has_steps(replica.store, item) or has_mapped(record):

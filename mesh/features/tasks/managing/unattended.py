@@ -62,7 +62,7 @@ def _left_to_others(replica: Replica, project: WorknodeId, perms: int) -> str:
 
 
 def warn_of_lesser_role(context: Context, role: Role, under: WorknodeId) -> None:
-    """Say what a working member with *role* would wait for in the linked projects at *under*."""
+    """Warn if a worker with *role* would wait for a coordinator in a linked project in *under*."""
     replica = context.node.replica
     for item in context.node.tasks.with_rules() if role.perms & CLAIM else ():
         is_linked = read_fields(replica, item).register(NS_PLAIN, REPOSITORY)

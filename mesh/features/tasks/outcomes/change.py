@@ -54,7 +54,7 @@ async def submitted(context: Context, task_id: WorknodeId, args: DoneArgs) -> Su
     if commit is not None and recorded.get("commit") == commit:
         bases = _texts(recorded.get("bases") or [recorded.get("base")])
         if folder and not files:
-            # There may be too many to pass.
+            # The changed files may be too many for a request, so ask git for them.
             files = await commits.changed_files(folder, str(recorded.get("base")), commit)
     elif folder and not files:
         branch = read_fields(context.node.replica, task_id).register(NS_PLAIN, "branch")
@@ -75,7 +75,11 @@ async def submitted(context: Context, task_id: WorknodeId, args: DoneArgs) -> Su
 
 
 def _spans(context: Context, task_id: WorknodeId) -> list[commits.Span]:
-    """Return when this node's agents held the task; without a claim, its whole life."""
+    """
+    Return the periods in which this node's agents held the task.
+
+    Without such a claim, return the whole period since the task was created or last reopened.
+    """
     replica = context.node.replica
     caller = Caller.of(context)
     state = replica.store.task_state(task_id)

@@ -72,7 +72,8 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
         for step in replica.store.worknodes[task].steps
         if step.hlc >= claim.hlc and caller.has_made(replica, step)
     ]
-    # The reaper ends an overdue attempt in its session's name.
+    # The reaper ends an overdue attempt under the session of its holder. So only a release or
+    # result from before the deadline is taken to be the holder's own.
     limit_ms = deadline_ms(context.node, task, claim)
     before_deadline = {
         step.code for step in own_steps if limit_ms is None or milliseconds(step.hlc) < limit_ms
@@ -102,7 +103,7 @@ def deadline_ms(node: Node, task: WorknodeId, claim: Step) -> int | None:
     """
     Return the wall time at which a claim of this node exceeds `max_duration`; None if unset.
 
-    The machine's sleeps since the claim put that off.
+    The time for which the machine has slept since the claim is added to the deadline.
     """
     duration_s = max_duration_s(node.replica, task)
     if duration_s is None:
@@ -137,7 +138,8 @@ async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
     if args["stopped"]:
         note = {"stopped": args["stopped"]}
         as_validator = not permission_filter(context, WRITE)(task)
-        # A member that may only claim must still be able to release.
+        # Writing the note needs more than CLAIM. A member that may only claim must still be able to
+        # release the task, so it goes without the note.
         with suppress(Denied):
             await context.submit(
                 [report_write(task, holder.attempt, note, as_validator=as_validator)]

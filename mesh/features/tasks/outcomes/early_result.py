@@ -19,9 +19,9 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import from_json, to_json
 
-#: The register: the claim to which it applies, and the agent's result once there is one.
+#: The register that names the claim whose commit is awaited, and the agent's result, if any.
 _PENDING: Final = "_awaits_commit"
-#: Of the result and the worker's notes together, so that they fit in one field.
+#: The limit on the result and the worker's notes together, so that they fit in one field.
 RESULT_CHARACTERS_MAX: Final = 15_000
 
 

@@ -1,4 +1,8 @@
-"""Runs that end without using an attempt although nobody asked for that, and their limits."""
+"""
+Counting and limiting reruns: further runs of a task that use no attempt.
+
+A task is rerun after it has waited for new subtasks, or after its worker was interrupted or died.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +27,11 @@ INTERRUPTED: Final = "interrupted"
 CRASHED: Final = "crashed"
 #: Marks the attempt that finished its task although it had open subtasks.
 _CUT_OFF: Final = "cut_off"
-#: Guesses. A task may itself have its worker stopped, as systemd does when memory runs out.
+#: The most reruns for each cause. Guesses. Interruptions need a limit too, because the task itself
+#: may cause them: systemd, for example, terminates a worker whose task exhausts the memory.
 RERUNS_MAX: Final = {SUBTASKS: 49, INTERRUPTED: 10, CRASHED: 2}
-#: A script that adds the same subtasks again repeats its other effects too, so this is low.
+#: The most reruns after identical subtasks. This is low, because a script that adds the same
+#: subtasks again repeats its other effects too.
 REPEATS_MAX: Final = 2
 
 
@@ -73,13 +79,14 @@ def was_cut_off(replica: Replica, task_id: WorknodeId, attempt: int) -> bool:
 
 
 def _record(context: Context, task_id: WorknodeId, text: str) -> list[Write]:
-    # A member that may only claim must still be able to release.
+    # The record needs WRITE. A member that may only claim must still be able to release the task,
+    # so its reruns are not counted.
     may_count = permission_filter(context, WRITE)(task_id)
     return [Append(task_id, NS_WORK, _LOG, text)] if may_count else []
 
 
 def _digest(replica: Replica, subtasks: Collection[WorknodeId]) -> str:
-    """Return a word that is equal for subtasks with the same titles and descriptions."""
+    """Return a digest of the titles and descriptions of *subtasks*, ignoring their order."""
     texts = {
         encode(tuple(register(replica, task, NS_PLAIN, name) for name in ("title", "description")))
         for task in subtasks

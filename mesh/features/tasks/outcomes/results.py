@@ -22,7 +22,8 @@ from mesh.worknode.view import Views
 
 #: A longer text becomes a document. Inline results stay in memory, while documents are packed.
 LINE_BYTES_MAX: Final = 1_024
-#: A hidden log of `ATTEMPT MARK`. Each mark is about the result of its own author's attempt.
+#: A hidden log of `ATTEMPT MARK` records, where the mark gives the type of a result. A record
+#: applies only to an attempt of the node that wrote the record.
 _MARKS: Final = "_result_marks"
 #: The fields of a document's text: `body`, `body_2`, `body_3` …
 BODY: Final = "body"
@@ -81,7 +82,7 @@ async def mark_result(
 
 
 def _imported_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool]:
-    """A task from `mesh migrate` has no attempts, and its result is a document."""
+    """Return the result of a task from `mesh migrate`, which has a document but no attempts."""
     mark = register(replica, task_id, NS_PLAIN, RESULT_MARK)
     text = None
     for child in replica.store.siblings(task_id):

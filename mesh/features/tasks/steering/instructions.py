@@ -86,9 +86,9 @@ class Version:
     What a worker has recorded of one run.
 
     Attributes:
-        left_out: The corrections that `--trust` has kept from it.
-        turns_left: The further turns that its agent can still be given.
-        commit: What it has delivered.
+        left_out: The keys of the corrections that `--trust` has kept from the run.
+        turns_left: The further turns that the run's agent can still be given.
+        commit: The commit that the run has delivered.
     """
 
     seen: set[str] = field(factory=set)
@@ -153,7 +153,12 @@ def _files(replica: Replica, record: Worknode) -> Iterator[Correction]:
 
 
 def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:
-    """Yield the marked edits, and the last one of each field if a released node has made it."""
+    """
+    Yield the edits of a task's instructions that are recorded in `MARKS`.
+
+    A released node writes no mark. So the last write of a field also counts as an edit, unless its
+    entry has a mark or created the task.
+    """
     explained = set(map(dot_entry, record.creates))
     for at, hlc, mark in _mappings(record, NS_PLAIN, MARKS):
         explained.add(dot_entry(at))
@@ -225,14 +230,16 @@ def unseen_by(replica: Replica, task: WorknodeId, claim: Step) -> list[Correctio
     """
     Return the corrections that the run of *claim* has not been given.
 
-    Without a record, as from a released worker, it is taken to have those from before its claim.
+    A released worker does not record what a run has been given. Without such a record, the run is
+    assumed to have the corrections from before its claim.
     """
     corrections = corrections_of(replica, task)
     version = version_of(replica, task, claim) if corrections else None
     if version is not None:
         return [one for one in corrections if one.key not in version.seen]
     later = (one for one in corrections if one.hlc > claim.hlc)
-    # The readers of an inherited message may be those of other tasks.
+    # A message that is marked as read counts as given. An inherited message is an exception for a
+    # worker's run, since the agent of another task may have marked it.
     return [
         it for it in later if not it.is_read or (it.is_inherited and is_workers(replica, claim))
     ]

@@ -95,7 +95,7 @@ async def instructions(context: Context, args: WorkerInstructionsArgs) -> Instru
 
 
 async def seen(context: Context, args: WorkerSeenArgs) -> None:
-    """Add to the version of one of this node's runs. A repetition writes nothing."""
+    """Record which corrections a run of this node has been given. A repetition writes nothing."""
     replica = context.node.replica
     attempt = args["attempt"]
     task = resolve(replica, args["node"])
@@ -119,7 +119,7 @@ async def seen(context: Context, args: WorkerSeenArgs) -> None:
         value = from_json({name: value for name, value in record.items() if value})
         writes: list[Write] = [Append(task, NS_WORK, SEEN, value)]
         if news["seen"] and args["turns_left"] < known.turns_left and not args["commit"]:
-            # A result that the agent gave in an earlier turn is of the old instructions.
+            # A result from an earlier turn follows the old instructions, so discard it.
             writes += [expect_commit(task, claim)] if has_result(context, task) else []
         await context.submit(writes)
 

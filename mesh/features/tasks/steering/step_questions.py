@@ -1,9 +1,9 @@
 """
-What the answers to a step question amount to, and its deadline.
+The outcome and the deadline of a step question: one from `task.ask` or `task.confirm`.
 
-A yes lets a program act, so whatever is doubtful is no yes. It counts only if a person has given it
-to that question alone, before its deadline. If people on different machines have said yes and no,
-the answer is no.
+A yes lets a program act, so a doubtful answer never counts as yes. A yes counts only if a person
+has given it to that question alone, before its deadline. If people on different machines have said
+yes and no, the answer is no.
 """
 
 from __future__ import annotations
@@ -41,8 +41,9 @@ from mesh.worknode.steps import (
 YES: Final = "yes"
 NO: Final = "no"
 _WORDS: Final = {YES: YES, "y": YES, NO: NO, "n": NO}
-#: The node that has asked closes a question at its deadline. Each other node waits the first time
-#: and a share of the second, so that one of them is usually seen before the next writes. Guesses.
+#: The node that asked a question closes it at its deadline. Each other node waits a further
+#: `_OTHERS_AFTER_MS` plus its own fraction of `_OTHERS_WITHIN_MS`, so that one node's write usually
+#: arrives before the next node writes. Guesses.
 _OTHERS_AFTER_MS: Final = 2_000
 _OTHERS_WITHIN_MS: Final = 6_000
 
@@ -58,7 +59,7 @@ def yes_or_no(text: str) -> str | None:
 
 
 def outcome_of(replica: Replica, task: WorknodeId, step: str) -> Outcome | None:
-    """Return the outcome of the question *step*; None if it is still to be asked, or again."""
+    """Return the outcome of the question *step*; None without a valid answer or a timeout."""
     all_threads = threads_of(replica, task)
     threads = [thread for thread in all_threads if thread.step == step]
     answers = [answer for thread in threads for answer in _timely_answers(thread)]
@@ -66,7 +67,8 @@ def outcome_of(replica: Replica, task: WorknodeId, step: str) -> Outcome | None:
         return Outcome(None) if any(map(_has_timed_out, threads)) else None
     if not threads[0].is_confirmation:
         return Outcome(answers[0])
-    # A worker of 0.7.0 that has continued the line has asked again, without the line's ticket.
+    # A question's key ends with a ticket that ties it to one line. If a worker of 0.7.0 has
+    # continued the line, it has asked again without the ticket. Those answers count too.
     repeated = [thread for thread in all_threads if thread.step == threads[0].call]
     answers += [answer for thread in repeated for answer in _timely_answers(thread)]
     return Outcome(NO if NO in answers else YES)
@@ -85,7 +87,7 @@ def _timely_answers(thread: Thread) -> Iterator[str]:
 
 
 def _answers(thread: Thread) -> Iterator[tuple[str, int]]:
-    """Yield the well-formed answers with their times. An older node checks none of this."""
+    """Yield the well-formed answers with their times. An older node accepts any answer."""
     for answer, is_alone, at_ms in thread.replies:
         if answer.get("timed_out") or answer.get("withdrawn"):
             continue
@@ -121,7 +123,7 @@ def _differs(thread: Thread, read: Step) -> bool:
 
 
 def discarded_yeses(replica: Replica, task: WorknodeId, *, is_over: bool) -> list[str]:
-    """Return the confirmations whose yes a line has read that was not continued."""
+    """Return the names of the confirmations whose yes is stored in a discarded line."""
     if not (confirmations := confirmation_steps(replica, task)):
         return []
     line = (final_line if is_over else continued_line)(replica, task, confirmations)
@@ -139,8 +141,8 @@ async def withdraw_other_lines(
     """
     Close the open questions that no run will read.
 
-    Those are the ones from before a fresh start; and, for a run that asks, the ones with a ticket
-    that is not among its *own_questions*.
+    These are the questions from before the task's last fresh start. A run that asks passes its
+    *own_questions*; any other question with a ticket belongs to another line, and is closed too.
     """
     replica = context.node.replica
     threads = [thread for thread in open_threads(replica, task) if thread.step is not None]
@@ -163,7 +165,7 @@ async def withdraw_other_lines(
 
 @define
 class _Deadlines:
-    """For each task that waits for an answer: its number of comments, and when one is due here."""
+    """For each task that waits for an answer: its comment count, and when to look at it again."""
 
     by_task: dict[WorknodeId, tuple[int, float]] = field(factory=dict)
 
@@ -199,9 +201,10 @@ async def _close_overdue_of(node: Node, task: WorknodeId) -> float:
 
 async def _resume_if_answered(node: Node, task: WorknodeId, *, is_due: bool) -> float:
     """
-    Resume a task whose last questions were closed at once on two machines; return when that is due.
+    Resume a task whose last questions were closed concurrently on two machines.
 
-    Each machine saw the other's question still open, so neither has let the task go on.
+    Each machine saw the other's question still open, so neither has resumed the task. Returns the
+    wall time at which to call again with *is_due*, or infinity if nothing is left to do.
     """
     threads = threads_of(node.replica, task)
     texts = {thread.question["text"] for thread in threads if thread.step is not None}

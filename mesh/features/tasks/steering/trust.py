@@ -1,9 +1,9 @@
 """
 The trust rule of `mesh work --trust`: take a task only if trusted people wrote its instructions.
 
-Those are its own text, the titles and descriptions above it, and the results that it waits for. A
-result, and anything else that an agent wrote, also needs the trust of that agent's task. The rule
-is a filter of one machine's workers. Nothing in the mesh can widen it.
+The instructions are the task's own text, the titles and descriptions above it, and the results that
+it waits for. A result, or anything else that an agent wrote, is trusted only if that agent's task
+is trusted too. The rule is a filter of one machine's workers. Nothing in the mesh can widen it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from mesh.worknode.view import kind_of
 _AUTHOR: Final = "author:"
 #: `--trust me` names nobody but this machine's owner, who is always trusted.
 _OWNER: Final = "me"
-#: An item, and whether only the text that it passes down matters.
+#: An item to check, and whether to check only the text that the tasks below it inherit.
 _Visit = tuple[WorknodeId, bool]
 
 
