@@ -60,7 +60,7 @@ class GraftRequest:
     link: int
     lane: Lane
     after: int
-    #: The hop count that its entries will have.
+    #: The hop count that entries from this peer will have.
     hops: int
 
 

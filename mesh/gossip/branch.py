@@ -28,10 +28,10 @@ class BranchFetch:
     """
     The download from one peer of a forked lane's selected branch.
 
-    It walks the entry headers from that branch's newest entry back to one that is stored locally,
-    and is abandoned if that is incomplete at *until_ms*. Only the oldest `BRANCH_IDS_MAX` entry ids
-    are kept; once those entries are stored, the walk restarts. These limits are needed because a
-    malicious author can sign a branch of any length.
+    The download walks the entry headers from the branch's newest entry back to one that is stored
+    locally, and is abandoned if the walk is incomplete at *until_ms*. Only the oldest
+    `BRANCH_IDS_MAX` entry ids are kept; once those entries are stored, the walk restarts. These
+    limits are needed because a malicious author can sign a branch of any length.
     """
 
     key: LaneKey

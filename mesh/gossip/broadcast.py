@@ -6,7 +6,8 @@ about once. Announcements route around breaks in the tree. Anti-entropy delivers
 (a full send buffer, a peer far behind), so correctness never depends on broadcast.
 
 In a large mesh, flooding each author's first entry to find its tree would cost several copies per
-node. The author's heartbeats have already found one (`BeatTrees`), so entries start on that.
+node. The author's heartbeats already follow a tree (`BeatTrees`), so its entries start on that
+tree.
 
 A peer's position is one number per lane. Lanes have no gaps, so a peer that has an entry also has,
 or will request, its predecessors. An announcement therefore means "up to here", and a graft means
@@ -126,7 +127,7 @@ class Broadcast:
         self._awaited = MissingEntries()
         # When to send the queued announcements; None if there are none.
         self._announce_ms: int | None = None
-        # In a large mesh, routine announcements wait until then.
+        # In a large mesh, routine announcements (those of new data entries) wait until this time.
         self._next_round_ms = 0
         self._rotation = 0
 
@@ -182,8 +183,8 @@ class Broadcast:
             source: The link that delivered them, or None for local entries.
             now: Both clocks.
             hops: The hop count of the push that delivered them, or None if it was not a push.
-            received: Those that *source* sent. The others were buffered, and are announced to it
-                too.
+            received: The entries that *source* sent. The rest of *entries* were buffered here
+                earlier, so they are announced to *source* too.
         """
         effects: list[Effect] = []
         positions = [position_of(entry) for entry in entries]
@@ -230,7 +231,8 @@ class Broadcast:
             state.dropped += is_eager and state.blocked
             state.announcements.add((author, lane), seq, hops)
             if not state.blocked:
-                # A grant or revocation decides on other entries, so it never waits for a round.
+                # The validity of other entries depends on a grant or revocation, so its
+                # announcement never waits for the next round.
                 self._announce_soon(now, is_routine=lane == LANE_DATA)
 
     def _starts_eager(self, link: int, author: NodeKey) -> bool:
@@ -259,7 +261,8 @@ class Broadcast:
             put_newest(self._origins, author, _Origin(source, hops), TREES_MAX)
             if nearest is not None and hops - nearest[0] >= OPTIMIZE_HOPS_MIN:
                 nearer[author] = GraftRequest(nearest[1], (author, lane), seq, nearest[0])
-        # A peer with unanswered grafts might attract the tree and then starve it.
+        # Graft only peers that have answered earlier grafts. Another peer might replace a working
+        # link in the tree, and then push nothing.
         responsive = {link for link, state in self._links.items() if not state.unanswered} - {
             source
         }
@@ -285,7 +288,8 @@ class Broadcast:
         self.peer_has(link, already_stored)
         new_authors = {author for author, _, _ in stored}
         relayed = new_authors - {state.peer}
-        # A relayed entry clears the count; the peer's own entries reduce it by one.
+        # A new entry that the peer relayed clears its count of unanswered grafts. A push of only
+        # its own new entries reduces the count by one.
         state.unanswered = 0 if relayed else max(state.unanswered - bool(new_authors), 0)
         rows = {
             (author, lane): self._replica.row(author, lane) for author, lane, _ in already_stored
@@ -323,7 +327,8 @@ class Broadcast:
         origin = self._origins.get(author)
         first = self._links.get(origin.link) if origin is not None else None
         if origin is None or first is None or origin.link == link or author in first.refused:
-            # There is no other link, or this one's prune is still in flight.
+            # No other link pushes this author's entries: either there is none, or the link that
+            # delivered first has been pruned already.
             return None
         return origin.link if author == peer else link
 
@@ -405,7 +410,7 @@ class Broadcast:
             lane = item.lane
             after = item.after
             state.set_eager(author, to=True)
-            # Anything sent beyond its reported position was lost.
+            # Anything that was sent beyond the position that the peer reports was lost.
             put_newest(state.known, (author, lane), after, KNOWN_LANES_MAX)
             seq = self._replica.row(author, lane).seq
             entries: Sequence[bytes] = ()

@@ -1,12 +1,14 @@
 """
 Catching up: fetching what a peer had when it connected.
 
-Logs arrive author by author, so meanwhile a node may have a task without its result, and must not
-hand out tasks. The peer's first list of rows fixes the targets, so later writes do not prolong the
-wait. The wait also ends when nothing arrives, and resumes when something does.
+Logs arrive author by author, so meanwhile a node may have a task without its result, and claims
+must wait. The peer's first list of rows fixes the *targets*, the positions to reach, so later
+writes do not prolong the wait. Claims also stop waiting if no missed entry arrives for `STALL_MS`,
+and wait again when one does.
 
-An unfinished catch-up outlives its link. So a reset does not release half-known tasks, and a peer
-that keeps reconnecting without delivering does not renew the wait.
+An unfinished catch-up outlives its link. So a brief loss of the connection does not let agents
+claim tasks whose entries are incomplete, and a peer that keeps reconnecting without delivering does
+not renew the wait.
 """
 
 from __future__ import annotations
@@ -41,11 +43,13 @@ class CatchUp:
     #: When the peer first connected, or last delivered a missed entry.
     advanced_ms: int = 0
     closed_ms: int | None = None
-    #: This node had no lasting link, so it presumes that it is behind until it has the peer's rows.
+    #: When the peer connected, none of this node's links had been open for `REPAIR_INTERVAL_MS`.
+    #: The node then presumes that it is behind until it has the peer's rows.
     was_away: bool = True
     #: The last missed seq of each lane; at most `WANTS_MAX`.
     targets: dict[LaneKey, int] = field(factory=dict)
-    #: The current round of anti-entropy fetches all of the targets.
+    #: The peer's list of rows has arrived, so the current round of anti-entropy fetches all of the
+    #: targets.
     is_listed: bool = False
     is_complete: bool = False
 
@@ -96,12 +100,13 @@ class CatchUps:
             return
         catch_up.advanced_ms = now_ms
         for other in self._unfinished.values():
-            # Links take turns at a lane, so the others have had no chance to deliver.
+            # A lane is fetched on one link at a time, so the other peers may have had no chance to
+            # deliver. Renew the waits for them too.
             if other is catch_up or (other.targets and other.holds_claims(now_ms)):
                 other.stalls_ms = now_ms + STALL_MS
 
     def arriving(self, catch_up: CatchUp, now_ms: int) -> None:
-        """Renew a wait while a message arrives slowly, since the missed entries cannot pass it."""
+        """Keep claims waiting while a message arrives slowly: missed entries queue behind it."""
         if catch_up.holds_claims(now_ms) and now_ms < catch_up.advanced_ms + CONGESTED_MS_MAX:
             catch_up.stalls_ms = now_ms + STALL_MS
 

@@ -95,7 +95,8 @@ class Comparison:
         self, session: Session, roots: tuple[bytes, bytes], version: int, now: Now
     ) -> None:
         self._common.remember(session.peer, roots, version)
-        # Compare less often after two equal results; a node that changes compares promptly.
+        # If this node has not changed since the last equal result, compare less often. A local
+        # change brings the next comparison forward (`Session.frontier_changed`).
         has_changed = session.equal_version != version
         session.equal_version = version
         session.catch_up.complete()
@@ -118,13 +119,14 @@ class Comparison:
         session.own_exchange = PartSequence(session.exchange_number())
         session.initiated = True
         session.mark_progress(now.mono_ms)
-        # The peer responds with any unlisted rows. Sending all at once would overflow a send buffer
-        # on every attempt, and the last rows would never be compared.
+        # List at most `ROWS_LISTED_MAX` rows; the peer responds with its rows for the unlisted
+        # lanes. A list of any length could overflow the send buffer on every attempt, and the last
+        # rows would never be compared.
         parts = parts_of(session.own_exchange.exchange, base, rows[:ROWS_LISTED_MAX])
         return [self._send(session, part) for part in parts]
 
     def on_need_full(self, session: Session, exchange: int, now: Now) -> list[Effect]:
-        """Send a peer the latest position of every log, after it rejected a partial list."""
+        """Send the peer all rows, after it has rejected a list of only the changed ones."""
         if (
             session.own_exchange is None
             or session.own_exchange.exchange != exchange
@@ -139,8 +141,8 @@ class Comparison:
         Handle one message of a peer's rows, whether a request or a response.
 
         Returns:
-            Fork proofs, and the parts of the response. Requests must be sent between the two, so
-            that the peer knows of them by the time it has the whole response.
+            Fork proofs, and the parts of the response. The caller must send its requests for
+            entries between the two, so that the peer has the requests before the response ends.
         """
         if rows.exchange & 1 == session.parity:
             return self._on_response(session, rows, now), []
@@ -208,7 +210,8 @@ class Comparison:
         if not mine.proof:
             end = self._replica.end(mine.author, mine.lane)
             return theirs.seq if end is None else min(theirs.seq, end)
-        # The peer will also consider its entries after the fork invalid once it has the proof.
+        # Fetch only up to the fork. Once the peer has the proof, it too will treat the entries from
+        # there on as invalid.
         proof = self._replica.fork_proof(mine.author, mine.lane)
         return theirs.seq if proof is None else min(theirs.seq, proof[0].header.seq - 1)
 

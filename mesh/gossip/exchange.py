@@ -60,14 +60,15 @@ def compare(mine: FrontierRow, theirs: FrontierRow) -> Difference:
         offer=mine.seq > theirs.seq or differ or branch or mine.proof != theirs.proof,
         proof=bool(mine.proof) and mine.proof != theirs.proof,
         branch=branch,
-        # Differing proofs are exchanged first, and change the rows. Below a shared proof the copies
-        # are equal, because its two headers hash them.
+        # A lane with a fork proof needs no bisection. If the proofs differ, they are exchanged
+        # first, which changes the rows. If both sides have the same proof, their copies are equal
+        # below the fork, because the proof's headers hash the earlier entries.
         split=differ and not mine.proof and not theirs.proof,
     )
 
 
 def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterator[Rows]:
-    """Split a list of logs' latest positions into peer messages, always at least one."""
+    """Split a list of rows into peer messages, always at least one."""
     for part, start in enumerate(range(0, max(len(rows), 1), ROWS_MAX)):
         chunk = tuple(rows[start : start + ROWS_MAX])
         yield Rows(exchange, base, part, start + ROWS_MAX >= len(rows), chunk)
@@ -113,7 +114,8 @@ class RowMerge:
         ):
             row = self.mine[self.position]
             self.position += 1
-            # An unlisted row is unchanged since the base, or absent.
+            # If the peer has not listed the lane, its row is unchanged since the base, absent, or
+            # beyond `ROWS_LISTED_MAX`.
             if key_of(row) not in theirs:
                 offered[key_of(row)] = row
         for key, their_row in theirs.items():

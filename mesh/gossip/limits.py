@@ -63,7 +63,7 @@ HAVE_LINKS_MAX: Final = 6
 #: enough to merge a burst, and for one side's announcement to make the other's unnecessary.
 HAVE_DELAY_MS: Final = 50
 #: In a mesh of more than `ALL_PAIRS_MAX` nodes, the least time between two rounds of announcements
-#: of data entries, in ms. It delays the repair of a tree; 1,000 saves only 1 % more bytes.
+#: of data entries, in ms. It delays the repair of a tree; 1,000 ms saves only 1 % more bytes.
 HAVE_INTERVAL_MS: Final = 250
 #: Delay before an announced entry that has not arrived is requested, in ms. An estimate: the paper
 #: (§3.7) suggests the latency of the diameter, here five hops of 40 ms.
@@ -71,8 +71,8 @@ GRAFT_MS: Final = 250
 #: Delay before the next announcer is asked, in ms. An estimate: the paper (§3.7) suggests less than
 #: the first delay, about one round trip.
 REGRAFT_MS: Final = 125
-#: Unanswered grafts after which a peer's announcements are ignored. A new entry that it authored
-#: restores one credit, and one that it relayed restores all. An estimate.
+#: Unanswered grafts after which a peer's announcements are ignored. A push of the peer's own new
+#: entries lowers the count by one, and a new entry that it relayed clears the count. An estimate.
 UNANSWERED_MAX: Final = 16
 #: An announcer this many hops closer to the author replaces the current pusher. The paper (§3.8)
 #: uses 7 for one tree of 10,000 nodes.
@@ -83,8 +83,8 @@ OPTIMIZE_HOPS_MIN: Final = 3
 DUPLICATE_PUSHES_MAX: Final = 3
 #: Lanes wanted from one link at once, to bound memory. The next exchange finds the rest.
 WANTS_MAX: Final = 8192
-#: Retries of a stalled lane after others have advanced. Authority lanes introduce each other up to
-#: `capability.limits.CHAIN_DEPTH_MAX` deep; this is twice that.
+#: Retries of a stalled lane after others have advanced. One authority lane may need a grant from
+#: another, in a chain of up to `capability.limits.CHAIN_DEPTH_MAX`; this is twice that depth.
 PASSES_MAX: Final = 16
 #: Lanes queued for bisection, per link.
 BISECTIONS_MAX: Final = 64
@@ -105,8 +105,8 @@ COMMON_ROOTS_MAX: Final = 1024
 #: A lane requested on one link is not requested on another for this long, in ms. An estimate: a
 #: window takes 2 s at 1 Mbit/s.
 IN_FLIGHT_MS_MAX: Final = 10_000
-#: While data arrives on the first link, that time is renewed for this long, in ms. A window takes
-#: 21 s at 100 kbit/s.
+#: While a link is receiving a large transfer, its reservation of lanes is renewed, until this long
+#: after the request, in ms. A window takes 21 s at 100 kbit/s.
 SLOW_WINDOW_MS_MAX: Final = 30_000
 #: Roots are compared this long after the last change, ahead of the regular interval, so that "in
 #: sync" is current when users check. A burst costs one comparison.
@@ -129,17 +129,19 @@ DIAL_MS_MAX: Final = 30_000
 #: If two nodes dial each other simultaneously, both links open within this time, in ms: a dial
 #: takes at most 3 s and its handshake 5 s.
 SIMULTANEOUS_DIAL_MS_MAX: Final = 10_000
-#: Addresses with no known node, and this node's own addresses, which must not be dialled.
+#: How many addresses are kept that belong to no verified member, and how many of this node's own
+#: addresses, which must not be dialled.
 HINTS_MAX: Final = 64
 OWN_ADDRESSES_MAX: Final = 64
 #: Size of one encoded peer record.
 PEER_BYTES_MAX: Final = 4096
-#: In a large mesh, a node in a dense region dials local peers until it has the first number of
-#: links, and no node keeps more than the second. An estimate: a dozen idle links cost little.
+#: In a large mesh, a node in a region of up to `ALL_PAIRS_MAX` nodes dials peers of that region
+#: until it has `DENSE_MIN` links. No node keeps more than `LINKS_KEPT_MAX`. An estimate: a dozen
+#: idle links cost little.
 DENSE_MIN: Final = 10
 LINKS_KEPT_MAX: Final = 12
-#: In a larger region, a node dials until it has the first number of local links, and drops links
-#: above the second.
+#: In a larger region, a node dials until it has `VIEW_MIN` links within the region, and drops those
+#: above `VIEW_MAX`.
 #: Source: HyParView's active view is 5 for 10,000 nodes. The slack admits newcomers without churn.
 VIEW_MIN: Final = 5
 VIEW_MAX: Final = 8
@@ -147,7 +149,8 @@ VIEW_MAX: Final = 8
 GATEWAYS: Final = 3
 #: Links to other regions that one node of a small region may have. Leaves room for local links.
 GATEWAY_LINKS_MAX: Final = 8
-#: Up to this many regions, every two are linked; beyond, those a power of two apart.
+#: Up to this many regions, every two are linked. With more, two regions are linked if their
+#: distance in the sorted, circular list of names is a power of two.
 REGIONS_ALL_MAX: Final = 8
 #: How often a node reviews its links, in ms. An estimate.
 REVIEW_MS: Final = 5_000

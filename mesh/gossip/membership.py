@@ -133,8 +133,9 @@ class Membership:
                 if is_other:
                     self._other_answered(address, dialled, now)
                 if is_own and dialled is not None and not dialled.node:
-                    # Another machine has the same address on its own network, as Docker hosts do. A
-                    # peer's address is kept, because this machine may move and stop sharing it.
+                    # The dial has reached this node itself: another machine has the same address on
+                    # its own network, as Docker hosts do. Forget the address only if it belongs to
+                    # no known peer, because this machine may move and get another address.
                     del self.targets[address]
             case Found(address, source, node):
                 self._add_address(address, node, now, source)
@@ -326,13 +327,14 @@ class Membership:
         """
         Return the record of a peer or address to dial, creating it if necessary.
 
-        At the limit on unverified ones, creating one evicts the oldest of them.
+        With `HINTS_MAX` unverified records, creating another evicts the oldest of them.
         """
         if (target := self.targets.get(key)) is not None:
             return target
         hints = [o for o, known in self.targets.items() if self._is_hint(o) and not known.is_member]
         if len(hints) >= HINTS_MAX:
-            # Strangers can announce any number, but the user or a ticket names one only once.
+            # Evict configured addresses last. Strangers can announce any number of addresses, but
+            # one that the user or a ticket has named would not be named again.
             rank = {o: (bool(self.targets[o].configured), self.targets[o].order) for o in hints}
             del self.targets[min(rank, key=rank.__getitem__)]
         node = key if isinstance(key, bytes) else NodeKey(b"")
@@ -389,7 +391,7 @@ class Membership:
     # Dials
 
     def _may_dial(self) -> bool:
-        # Unverified links also make room for outgoing dials.
+        # At the limit on links, a dial is still allowed if an unverified link can be evicted.
         has_room = len(self._links) < LINKS_MAX or self._oldest_unverified() is not None
         return has_room and len(self._dials) < DIALS_MAX
 

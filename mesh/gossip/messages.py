@@ -18,8 +18,8 @@ from mesh.core.inputs import Address
 
 #: Key of the hello's extension pair that holds the node's name.
 EXT_NAME: Final = 1
-#: Key of the pair that says that the node can follow a pruning. It is no feature bit or protocol
-#: version, for which earlier releases would ask to be upgraded in a mesh that never prunes.
+#: Key of the pair that says that the node can follow a pruning. A feature bit or a new protocol
+#: version would make earlier releases ask for an upgrade, even in a mesh that never prunes.
 EXT_PRUNES: Final = 3
 #: Keys of the address at which the sender dialled the receiver, and of the founder's name.
 EXT_DIALLED: Final = 4

@@ -125,7 +125,7 @@ class Pull:
         return True
 
     def keep_lanes(self, session: Session, now: Now) -> None:
-        """Renew the reservations of a window that may be arriving, so that it comes only once."""
+        """Keep the lanes of a slow response reserved, so that no other link fetches them too."""
         window = session.window
         if window is None or now.mono_ms >= window.since_ms + SLOW_WINDOW_MS_MAX:
             return
@@ -210,7 +210,7 @@ class Pull:
             message.headers, lambda seq, entry_id: self._replica.holds(author, lane, seq, entry_id)
         )
         if failed is not None:
-            # Its row may have changed; the next comparison will find it again.
+            # The peer's row may have changed; the next comparison will find the branch again.
             session.branch = None
             session.failed(now.mono_ms)
             return [_warn(session, "repair.no_branch", ("reason", failed.reason), now)]

@@ -72,9 +72,9 @@ class Wants:
         return dict(self._targets)
 
     def add(self, key: LaneKey, target: int) -> None:
-        """Queue a lane for fetching up to *target*. If the queue is full, a later sync finds it."""
+        """Queue a lane to fetch up to *target*. If the queue is full, a later round finds it."""
         if not self._targets:
-            # Further wants belong to a new session.
+            # Nothing is queued, so the retries counted for earlier lanes no longer apply.
             self.clear()
         if key in self._targets:
             self._targets[key] = max(target, self._targets[key])
@@ -111,7 +111,8 @@ class Wants:
         """
         Make the stalled lanes eligible again, and return whether a retry is allowed.
 
-        It is only if other lanes have advanced since the last retry, and a limited number of times.
+        A retry is allowed only if some lane has advanced since the last retry, and at most
+        `PASSES_MAX` times.
         """
         if not self._has_advanced or self._passes >= PASSES_MAX:
             return False

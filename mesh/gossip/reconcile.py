@@ -202,7 +202,7 @@ class Reconcile:
             case Headers():
                 effects, fork = self._pull.on_headers(session, message, now)
                 if fork is not None:
-                    # The session continues in `forks_done`, once the proof is verified.
+                    # The round continues in `forks_done`, once the proof is verified.
                     return Reconciled(effects, forks=(fork,))
                 return Reconciled(effects + self._resume(session, now))
             case Rows():
@@ -274,7 +274,8 @@ class Reconcile:
             return effects + self._resume(session, now)
         session.progress_ms = now.mono_ms
         if now.mono_ms >= session.reserved_until_ms:
-            # Otherwise a peer that trickles entries could keep all lanes from the others.
+            # This link's turn is over, so the other links choose their lanes first. Otherwise a
+            # peer that trickles entries could keep all lanes reserved.
             effects = self._resume_others(link, now)
             return effects + self._resume(session, now)
         effects = self._resume(session, now)
@@ -353,7 +354,7 @@ class Reconcile:
         return min(self._deadlines.values(), default=None)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Start the log comparisons with peers that are due, and abandon stalled syncs."""
+        """Start the comparisons that are due, and abandon stalled rounds of anti-entropy."""
         effects: list[Effect] = []
         for link, session in self._all_sessions():
             if now.mono_ms < session.deadline:
@@ -398,7 +399,7 @@ class Reconcile:
         return tuple(self._sessions[link].status(version) for link in sorted(self._sessions))
 
     def _all_sessions(self) -> list[tuple[int, Session]]:
-        """Return the sessions of all links, least recently served first, invalidating deadlines."""
+        """Return each link's state, the least recently served first, and invalidate deadlines."""
         self._touched.update(dict.fromkeys(self._sessions))
         return sorted(self._sessions.items(), key=lambda item: (item[1].reserved_until_ms, item[0]))
 

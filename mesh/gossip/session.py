@@ -52,7 +52,7 @@ class LinkSync:
     in_sync: bool
     #: Wall clock of the last comparison, None before the first one.
     compared_ms: int | None
-    #: Whether a session is in progress.
+    #: Whether a round of anti-entropy is in progress.
     busy: bool
     #: Lanes in which the peer is known to have more.
     behind: int
@@ -89,20 +89,20 @@ class Session:
     #: The pinned branch being fetched, and the queued lanes with their wanted tips.
     branch: BranchFetch | None = None
     branches: dict[LaneKey, tuple[int, bytes]] = field(factory=dict)
-    #: How often each lane's branch walk timed out; bounded like the queue.
+    #: How often each lane's branch walk timed out; at most `BISECTIONS_MAX` lanes.
     branch_timeouts: dict[LaneKey, int] = field(factory=dict)
     #: Requests held until the link drains; at most one of each class.
     deferred_requests: dict[type, PullRequest] = field(factory=dict)
     #: Digests of fork proofs that the peer was sent or has shown.
     proofs: dict[LaneKey, bytes] = field(factory=dict)
     busy: bool = False
-    #: This node initiated an exchange in this session.
+    #: This node initiated an exchange in this round of anti-entropy.
     initiated: bool = False
-    #: The peer fetched from this node in this session.
+    #: The peer fetched from this node in this round.
     served: bool = False
-    #: This session has gained something.
+    #: This node has gained entries or a fork proof in this round.
     gained: bool = False
-    #: When the session last made progress.
+    #: When the round last made progress.
     progress_ms: int = 0
     #: When the link was last reported as congested.
     congested_ms: int = 0
@@ -144,8 +144,8 @@ class Session:
         return self.branch
 
     def branch_timed_out(self, key: LaneKey) -> None:
-        """Record a download's timeout: other branches go first, then it gets twice the time."""
-        # This many doublings already exceed the maximum.
+        """Record a branch's timeout. It is retried after the others, with twice the time."""
+        # Sixteen doublings already exceed `BRANCH_WALK_MS_MAX`.
         self.branch_timeouts[key] = min(self.branch_timeouts.pop(key, 0) + 1, 16)
         drop_oldest(self.branch_timeouts, BISECTIONS_MAX)
 
@@ -187,8 +187,8 @@ class Session:
         self.settle_ms = max(now_ms + SETTLE_MS + stagger_ms, self.exchange_ms)
 
     def mark_listed(self, now_ms: int) -> None:
-        """Note the end of a list of the peer's rows. The first shows what this node has missed."""
-        # During a backoff, rows add no wants.
+        """Note that a list of the peer's rows has ended. The first sets the catch-up's targets."""
+        # During a backoff, rows add no wants, so the targets would be incomplete.
         if not self.catch_up.is_listed and now_ms >= self.backoff_until_ms:
             self.catch_up.targets = self.wants.targets()
             self.catch_up.is_listed = True
@@ -230,7 +230,8 @@ class Session:
     @property
     def timeout_ms(self) -> int:
         """When to abandon this round of anti-entropy, in monotonic ms."""
-        # A peer's comparisons count as progress, although it may still owe a response.
+        # An exchange that the peer starts counts as progress, but must not postpone the timeout of
+        # a request for entries that the peer has not answered.
         since = (
             self.progress_ms if self.window is None else min(self.progress_ms, self.window.since_ms)
         )
@@ -246,8 +247,8 @@ class Session:
         """When the next anti-entropy timer for this peer expires, in monotonic ms."""
         if self.busy:
             if not self.has_work:
-                # Only a fork that the engine is verifying keeps the session open. If the engine
-                # does not report back, the next tick ends it.
+                # The round is open only because the engine is verifying a fork. If the engine does
+                # not report back, the next tick ends the round.
                 return self.progress_ms
             due = self.timeout_ms
             waits = self.window is None and self.wants.free_ms and not self.blocked

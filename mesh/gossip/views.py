@@ -53,8 +53,8 @@ from mesh.gossip.targets import Target
 #: How long the set of live nodes is cached, in ms. Many dials may need it at once.
 REGIONS_CACHE_MS: Final = 1_000
 NOT_NEEDED: Final = "not needed: there are enough connections"
-#: How long a needed link is kept. An estimate: the next request follows soon, and a voter has room
-#: for `LINKS_MAX`.
+#: How long a link is kept after `pin_link`, in ms. An estimate: the next request to that peer
+#: follows soon, and a voter has room for `LINKS_MAX` links.
 PIN_MS: Final = 5_000
 
 
@@ -65,7 +65,7 @@ class LinkInfo:
     key: NodeKey
     region: str
     since_ms: int
-    #: Whether the peer can do without it.
+    #: Whether the peer also selects its links, and so will not redial at once if this one closes.
     is_closable: bool
     #: The peer may know no other node, or redialled soon after being evicted.
     is_urgent: bool = False
@@ -107,7 +107,7 @@ class Views:
         regions = self._regions(now)
         if len(regions) <= ALL_PAIRS_MAX and not self._may_be_large(now):
             return self._postpone_others(due, due, regions, now)
-        # A postponed target may be needed early.
+        # Consider the postponed targets too, since one may be needed before it is due.
         orders = {target.order for target in due}
         postponed = [
             target
@@ -230,8 +230,8 @@ class Views:
         """
         Whether a link is worth keeping in a large mesh.
 
-        It is if it is within this region, if it is designated to join two regions, or if this node
-        should have such a link and has no other to that region.
+        A link is kept if it is within this region, if it joins a pair of gateways, or if this node
+        is a gateway to the peer's region and has no other link to that region.
         """
         if info.region == self.region:
             return True
@@ -263,7 +263,7 @@ class Views:
         return effects + self._disconnect(excess)
 
     def _dispensable(self, now: Now) -> dict[int, LinkInfo]:
-        """Return the connections that may be closed because neither side has asked to keep them."""
+        """Return the links that are closable, and that no local component has pinned."""
         return {
             link: info
             for link, info in self.links.items()
@@ -357,7 +357,8 @@ def gateways(
     )
     if not ours or not theirs:
         return set()
-    # Each node is in one pair per other region, and in more only if there are few regions.
+    # Two regions have no more pairs than the smaller one has nodes, so that a node is in at most
+    # one of the pairs. If there are few regions to link to, a node may be in several.
     limit = max(min(len(ours), len(theirs)), GATEWAY_LINKS_MAX // len(adjacent))
     slots = range(min(GATEWAYS, limit))
     return {theirs[n % len(theirs)] for n in slots if ours[n % len(ours)] == node}
@@ -425,7 +426,7 @@ def _link_value(
 ) -> int:
     is_local = info.region == own_region
     if info.is_urgent and now_ms < info.since_ms + CROSS_REGION_GRACE_MS:
-        # It first needs time to learn other addresses or to send its entries.
+        # The newcomer needs time to learn other addresses or to send its entries.
         return 2
     if is_local:
         return 1 if counts[own_region] > VIEW_MIN else 4
