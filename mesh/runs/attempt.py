@@ -84,7 +84,7 @@ class Concluded:
 
 @frozen
 class Noticed:
-    """Event: cooperative code has read that it is to end, so it may have skipped some work."""
+    """Event: cooperative code has seen that it is asked to end, so it may have skipped work."""
 
 
 @frozen
@@ -94,7 +94,12 @@ class Interrupted:
 
 @frozen
 class Paid:
-    """Event: the run has paid for a model call. After its last, a stop would save nothing."""
+    """
+    Event: the run has paid for a model call.
+
+    If the call *is_last*, an interruption would save no money, so the brake and hard budgets let
+    the run finish.
+    """
 
     is_last: bool
 
@@ -140,7 +145,7 @@ class Attempt:
 
     @property
     def stop_reason(self) -> str | None:
-        """Why the brake or a hard budget has stopped the run, if it has."""
+        """Why the brake or a hard budget has interrupted the run, if one has."""
         reason = self._termination
         return reason.text if reason and reason.outcome is Outcome.STOPPED else None
 
@@ -151,7 +156,7 @@ class Attempt:
     @property
     def was_cut_short(self) -> bool:
         """
-        Whether the task's command was killed or lost its model midway, and so failed.
+        Whether the command failed midway because it was killed or its model became unavailable.
 
         Its side effects are then unknown.
         """
@@ -223,7 +228,8 @@ class Attempt:
             return False
         if self.stop_reason is None:
             return True
-        # Another run would be paid for, and reach the same verdict.
+        # The brake or a hard budget has asked the run to end. A success or a final failure stands,
+        # unless the code saw the request: another run would cost money and end the same way.
         has_verdict = self._exit.outcome is Outcome.DONE or self._exit.is_final
         return has_verdict and not self._has_noticed
 

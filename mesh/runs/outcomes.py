@@ -17,9 +17,9 @@ class Outcome(Enum):
     TASK_FAILED = auto()
     #: The worker is at fault. The task is released and the worker pauses.
     WORKER_FAILED = auto()
-    #: The worker was stopped before the command had finished.
+    #: The worker was shut down before the command had finished.
     INTERRUPTED = auto()
-    #: A hard budget or the brake has stopped the command. No limit on reruns counts this.
+    #: A hard budget or the brake has interrupted the run. This counts against no limit on reruns.
     STOPPED = auto()
     #: The task was cancelled, archived or taken over.
     LOST = auto()
@@ -62,7 +62,7 @@ class Call:
 
 
 def as_pairs(arguments: Mapping[str, Any]) -> list[list[Any]]:
-    """Return one operation's *arguments* in the form in which another operation takes them."""
+    """Return an operation's *arguments* as [name, value] pairs, to nest in another request."""
     return [[name, value] for name, value in arguments.items()]
 
 

@@ -24,7 +24,8 @@ from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve, resolve_run
 from mesh.worknode.text import id_bytes
 
-#: These only write to the log once they have submitted anything, so they may share an entry.
+#: The operations that may end an attempt. After its first write, each does nothing but write to the
+#: log, so they can all go into one entry.
 _ENDING: Final = frozenset(
     {"usage_record", "change_record", "gate_verdict", "file_upload", "worker_note"}
     | {"worker_seen", "done", "fail", "ask", "release", "worker_abandon"}
@@ -37,8 +38,9 @@ class Finished(TypedDict):
 
     Attributes:
         is_performed: False if the claim was no longer held, so that nothing was written.
-        state: That of the attempt's claim afterwards.
-        next: The job's next claim. One that an earlier, unanswered call made is always returned.
+        state: The state of the attempt's claim after the call.
+        next: The job's next claim. If an earlier call made a claim and its response was lost, that
+            claim is always returned.
     """
 
     is_performed: bool
@@ -60,11 +62,12 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
         state = finished_state(context, task, args["attempt"])
         claim = worker_queue.held_claim(context, besides=task)
         if claim is None and wanted is not None and is_held and state is not ClaimState.HELD:
-            # The result stands in any case, and the worker's own call will meet the error again.
+            # A failure to claim the next task must not fail this call, whose result stands. The
+            # worker's next request for a task will meet the error again.
             with suppress(MeshError):
                 claim = await worker_queue.claim_at_once(context, wanted)
-                # With peers this is a second entry, after their confirmation: a claim that loses
-                # must not set the target of the winner's task.
+                # With peers, `change_begin` goes into a second entry, after they have confirmed the
+                # claim. A claim that loses a race must not set the task's target.
                 if claim is not None and args["begin"]:
                     await _begin(context, claim, args["begin"])
     return {"is_performed": is_held, "state": state, "next": claim}

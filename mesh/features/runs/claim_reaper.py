@@ -2,8 +2,9 @@
 The claim reaper: it ends the claims of this machine's sessions whose process has died.
 
 Peers assume that a node's agents are alive while the node sends heartbeats, so the node has to
-check. For a dead worker it first kills what is left of the commands and delivers the spooled
-results. A session that is not tied to a process keeps its claims until `mesh release`.
+check. If a worker has died, the reaper submits the results that the worker had saved to disk (the
+*spool*) and kills what is left of its commands, before it ends the claims. A session that is not
+tied to a process keeps its claims until `mesh release`.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ class _LanderDeaths:
 
 @define
 class _Reaping:
-    """A program's first call also reaps, and two passes must not end the same claim."""
+    """Keeps two passes from ending the same claim: a program's first call also starts a pass."""
 
     lock: trio.Lock = field(factory=trio.Lock)
 
@@ -112,7 +113,7 @@ async def _repeat(node: Node, work: Callable[[Node], Awaitable[object]], period_
         await work(node)
         return period_s
 
-    # After an error, the next pass comes early.
+    # After an error, the next pass comes after `REAP_S` instead of *period_s*.
     report = partial(_log_not_released, node)
     await poll(node, "sessions", step, REAP_S, starts_now=True, report=report)
 
@@ -137,7 +138,7 @@ async def _forget_departed_peers(node: Node) -> None:
 
 async def archive_ended_agents(node: Node) -> None:
     """
-    Archive the agents of past ephemeral members, and this node's ended ones once a week old.
+    Archive the agents of departed ephemeral members, and this node's ended agents over a week old.
 
     Every runner, and every shell that claims a task, gets such a record, so a month leaves
     thousands. Task results still show the archived agents' names.
@@ -187,7 +188,7 @@ async def release_dead_claims(node: Node) -> None:
 
 
 async def release_claims_of(node: Node, pid: int) -> None:
-    """End the claims of a process that has outlived its agents, as in a test that kills a node."""
+    """End the claims of the live process *pid* as if it had died, for a test that kills a node."""
     await refresh_backlog(node, TimeSlices(node))
     for task, claim in node.tasks.claims_of(node.node_key).items():
         process = local_agent(node, claim.session).process
@@ -198,7 +199,8 @@ async def release_claims_of(node: Node, pid: int) -> None:
 
 async def _end_suspects(node: Node) -> None:
     claims = await node.services.get(ClaimWatch).suspects(node)
-    # Deaths are noted before the spool is read: a live worker could still add its result.
+    # Find the dead sessions before reading the spool. In the other order, a worker could save its
+    # result and die in between, and its claim would end without the result.
     dead = await _dead_sessions(node, {claim.session for claim in claims.values()})
     await _deliver_spool(node)
     for task, claim in claims.items():
@@ -250,8 +252,9 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
             return
     node.services.get(RunningTasks).finish((task, claim.attempt))
     if is_job_session(context.session) or has_loop(node.replica, node.node_key, claim.session):
-        # The task may be the cause, for example by exhausting the machine's memory. A member that
-        # may not count the crashes has only the number of all releases.
+        # The task may have killed the worker, for example by exhausting the machine's memory, so it
+        # fails after too many crashes. If this member may not write the count of crashes, the
+        # number of all the task's releases is used instead.
         rerun = rerun_writes(context, task, CRASHED, claim.attempt)
         if rerun is None or (not rerun and release_count(node.replica, task) >= FREE_RELEASES_MAX):
             failure = "the worker died while running this task"
@@ -266,7 +269,11 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
 
 
 async def _hold_if_deadly(context: Context, task: WorknodeId, claim: Step) -> None:
-    """Take a delivery out of the queue if its check may be what kills each restarted lander."""
+    """
+    Count a lander's death on a delivery, and hold the delivery after `LANDER_DEATHS_MAX` deaths.
+
+    The delivery's check may be what kills each restarted lander.
+    """
     if (delivery := current_delivery(context.node.replica, task)) is None:
         return
     counts = context.services.get(_LanderDeaths).counts
@@ -276,14 +283,15 @@ async def _hold_if_deadly(context: Context, task: WorknodeId, claim: Step) -> No
         reason = (
             f"a lander on {context.node.name} has died {counts.pop(key)} times while landing it"
         )
-        # No earlier approval covers a patch of this name.
+        # Name the patch after this claim, so that no earlier approval covers the hold.
         hold = {"node": id_text(task), "reason": reason, "patch": f"claim {claim.attempt}"}
         with suppress(Conflict):
             await perform(context, OPERATIONS["landing_hold"], hold)
 
 
 async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
-    # The clock is read first, so that a sleep in between cannot count.
+    # Read the clock before the deadline. If the machine is suspended between the two readings, that
+    # time then does not count against the task.
     now_ms = node.now().wall_ms
     limit_ms = deadline_ms(node, task, claim)
     if limit_ms is None or now_ms <= limit_ms or not _holds(node, task, claim):

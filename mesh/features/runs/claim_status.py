@@ -1,4 +1,4 @@
-"""What `mesh work` is told about a claim while its command runs, and when that has exited."""
+"""What `mesh work` is told about a claim, while the task's command runs and after it exits."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ from mesh.operations.args import WorkerStatusArgs, WorkerWatchArgs
 from mesh.operations.context import Context
 from mesh.worknode.resolve import resolve_run
 
-#: A costly run makes way for other work, which its watch does not follow. It is read this often.
+#: A run that has used much of a hard budget (`is_costly`) must make way for other tasks. Changes to
+#: those tasks do not wake the run's watch, so the watch polls this often.
 _COSTLY_S: Final = 1.0
 
 
@@ -46,7 +47,8 @@ def finished_state(context: Context, task: WorknodeId, attempt: int) -> ClaimSta
     if _has_claimed(context, task):
         context.services.get(RunningTasks).finish((task, attempt))
     state = claim_state(context, task, attempt)
-    # While the command ran, it could still unblock its task.
+    # A running command may still unblock its task, so a claim counts as blocked only after the
+    # command has exited.
     is_blocked = context.node.replica.store.task_state(task).status == "blocked"
     return ClaimState.BLOCKED if state is ClaimState.HELD and is_blocked else state
 
@@ -87,8 +89,9 @@ async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
             state = claim_state(context, *run)
             found = _status(context, task, state)
             if state is ClaimState.HELD and (why := stop_reason(context, task)):
-                # A released worker reads only the state. It then ends the command, and gives the
-                # claim up when its next request returns it.
+                # A worker of an earlier release ignores `stop`, so report the claim as withdrawn.
+                # That worker then ends the command, and gives the claim up when its next request
+                # for a task returns the same claim.
                 found = {"state": ClaimState.WITHDRAWN, "stop": why}
             if found != told:
                 told = found

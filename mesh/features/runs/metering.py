@@ -1,8 +1,8 @@
 """
 The node's part in metering: it takes its workers' readings, gossips them, and logs them rarely.
 
-It also publishes where its workers work, which gives this machine its shares of hard budgets,
-and of the swarms with `when_apart=share`.
+The node also publishes the subtrees in which its workers work. These give this machine its budget
+shares, and its share of each swarm with `when_apart=share`.
 """
 
 from __future__ import annotations
@@ -46,12 +46,17 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
 
 _PASS_S: Final = 1.0
-#: Workers of one machine, so that they fit in one field.
+#: The most workers that one machine publishes, so that they fit in one field.
 _WORKERS_MAX: Final = 64
 
 
 class Allowance(TypedDict):
-    """Why a run must stop, if so, and how long it may go on without its node; None is for ever."""
+    """
+    The response to a worker's reading: whether its run may go on.
+
+    `stop` is why the run must end, if it must. `alone_s` is how long the run may go on without
+    reaching its node; None means no limit.
+    """
 
     stop: str | None
     alone_s: float | None
@@ -70,7 +75,7 @@ def _workers(node: Node) -> dict[str, WorknodeId]:
 
 async def note_worker(context: Context, under: str | None, process: Process | None = None) -> None:
     """
-    Give the caller's machine its shares, before the caller can start anything.
+    Publish the caller's subtree, so that its machine has its shares before any run starts.
 
     A Python program names its *process*, whose loops may work in several subtrees.
     """
@@ -81,7 +86,7 @@ async def note_worker(context: Context, under: str | None, process: Process | No
         if process is None or process.text() in workers:
             return
     elif process.text() not in workers and _is_taken_for_dead(context.session):
-        # The claim reaper would end each of its claims within a second.
+        # The claim reaper would end each claim of this worker within a second.
         raise Precondition(
             f"the node finds neither the worker's process, {process.pid}, nor its lock in the home",
             hint="in another container, a worker needs 0.8.0 or later, and a writable home",
@@ -113,7 +118,7 @@ async def leave(context: Context, _: WorkerLeaveArgs) -> None:
 
 
 async def give_back_shares(node: Node) -> None:
-    """Give back all shares of this machine. A worker that outlasts the node gets its own again."""
+    """Give back this machine's shares. A worker that outlives the node regains its share later."""
     _workers(node).clear()
     await _publish_workers(node)
 
@@ -137,7 +142,8 @@ async def _publish_workers(node: Node) -> None:
         except Denied:
             BudgetShares.of(node).is_unpublished = True
         await node.settled()
-        # The others may learn at once that a share was given back, so it no longer counts.
+        # Peers may learn at once that this machine has given a share back, so update the local view
+        # now, in which that share must no longer count.
         absences(node)
 
 
@@ -154,7 +160,8 @@ async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:
     await node.metered(totals.own)
     await node.settled()
     may_stop = reading.is_hard and not node.replica.store.worknodes[task].is_exclusive
-    # A command that has ended its claim by itself may go on spending.
+    # A command that has ended its claim by itself may go on spending, so it can still be
+    # interrupted. Only a withdrawn claim gets no reason.
     is_lost = claim_state(context, task, attempt) is ClaimState.WITHDRAWN
     return {
         "stop": None if is_lost else stop_reason(context, task),
@@ -163,7 +170,7 @@ async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:
 
 
 async def keep_metering(node: Node) -> None:
-    """Run until cancelled. This also finishes adding up budgets for which no call waits."""
+    """Call `settle` until cancelled, and finish adding up the budgets for which no call waits."""
 
     async def step() -> float | None:
         await settle(node)
@@ -177,9 +184,13 @@ async def keep_metering(node: Node) -> None:
 
 
 async def settle(node: Node) -> None:
-    """Make one pass. Cost: O(this machine's runs, and members for each hard budget)."""
+    """
+    Check the hard budgets, publish this machine's workers, and log the readings that are due.
+
+    Cost: O(this machine's runs, and members for each hard budget).
+    """
     running = node.services.get(RunningTasks)
-    # First, since the rest gives way to calls.
+    # Check the budgets first, because the rest of the pass yields to calls and may be delayed.
     await node.settled()
     running.look_at_budgets(node)
     await refresh_backlog(node, TimeSlices(node, is_background=True))
@@ -202,7 +213,7 @@ async def settle(node: Node) -> None:
             if has_ended and not is_last:
                 totals.readings.pop((task, attempt), None)
     for subtree in hard_budgets(node):
-        # This notes the contacts with other machines.
+        # Called for its side effect: it records which other machines are in contact.
         spending_on(node, subtree)
     absences(node)
     await node.metered(totals.own)

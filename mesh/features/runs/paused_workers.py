@@ -1,8 +1,9 @@
 """
-The paused workers of every machine, and those that are slowed, have held jobs or gave up.
+The workers in trouble on every machine: paused, slowed, with held jobs, or having given up.
 
-Each node reads its own from the registries, and copies them to its profile for the others. It
-writes when a worker pauses or resumes, and seldom when only the reason changes.
+A job is *held* while its interrupted handler has not returned. Each node reads the state of its own
+workers from the registries, and copies it to its profile for the other nodes. The node writes when
+a worker pauses or resumes, and at most every `REWORD_MS` when only the reason changes.
 """
 
 from __future__ import annotations
@@ -28,12 +29,14 @@ _PAUSED: Final = "_paused_workers"
 _HELD_JOBS: Final = "_held_jobs"
 _SLOWED: Final = "_slowed_workers"
 _STOPPED: Final = "_stopped_worker"
-#: Workers of one machine, and the characters of a reason, so that they fit in one field.
+#: Limits on one machine's workers and on the length of a reason, so that all fit in one field.
 WORKERS_MAX: Final = 16
 _REASON_CHARACTERS_MAX: Final = 300
-#: Each probe of a paused worker may word its error differently.
+#: If only a reason's text has changed, it is published at most this often, because each probe of a
+#: paused worker may word its error differently.
 REWORD_MS: Final = 30 * 60_000
-#: A machine may never run a worker again, so a stop is shown only for a long weekend.
+#: How long a worker that gave up is shown: a long weekend. Its machine may never run a worker
+#: again, and so never clear the record.
 STOPPED_MS: Final = 3 * 86_400_000
 
 
@@ -101,7 +104,7 @@ async def _publish_stop(node: Node) -> None:
 
 
 def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
-    """Yield the node id, name and last stop of each machine that has one, even if it is down."""
+    """Yield the node id, name and `Stop` of each machine, up or down, whose worker gave up."""
     node = context.node
     replica = context.node.replica
     for author in publishers(node, _STOPPED):
@@ -120,7 +123,7 @@ def paused_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
 
 
 def machines_with_held_jobs(context: Context) -> Iterator[tuple[str, str, list[str]]]:
-    """Like `paused_machines`, for jobs whose stopped handlers have not returned."""
+    """Like `paused_machines`, for jobs whose interrupted handlers have not returned."""
     return _machines(context, _HELD_JOBS)
 
 

@@ -1,5 +1,5 @@
 """
-Why a run must stop although its claim holds: the brake, or a hard budget.
+Why a run must be interrupted although its claim holds: the brake, or a hard budget.
 
 `_STOPS` is the table of these causes, for every kind of worker. A cancellation is not among them,
 because it ends the claim; see `mesh.features.tasks.outcomes.claim_outcomes`.
@@ -35,10 +35,11 @@ from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.names import short_id
 
-#: Idle jobs get this long to take a task, before a costly run makes way for it.
+#: A run that has used much of a hard budget (`is_costly`) makes way for a cheaper task only after
+#: this time, in which an idle job may take that task.
 MAKE_WAY_MS: Final = 3_000
-#: A coding agent that reports no usage for this long goes on in a new run, which a limit on runs
-#: then counts. A guess.
+#: Under a hard budget, a coding agent that reports no usage for this long is interrupted. It
+#: continues in a new run, so that at least a budget's limit on runs applies to it. A guess.
 UNMETERED_MS_MAX: Final = 3_600_000
 _JOBS_MAX: Final = 4_096
 
@@ -58,10 +59,11 @@ class Jobs:
 def stop_reason(
     context: Context, task: WorknodeId, *, is_between_steps: bool = False
 ) -> str | None:
-    """Return why the caller's run of *task* must stop now. Exclusive tasks finish."""
+    """Return why the caller's run of *task* must end now; always None for an exclusive task."""
     if context.node.replica.store.worknodes[task].is_exclusive:
         return None
-    # A worker that waited for exact spending could not learn of the brake meanwhile.
+    # Use provisional figures: while a worker waited for the exact spending, it could not learn of
+    # the brake.
     with provisional.readings(), one_reading():
         is_budgeted = bool(hard_spending(context.node, task)) and not is_free(context, task)
         for stop in _STOPS:
@@ -75,10 +77,11 @@ def stop_reason(
 
 
 def _is_resumable(context: Context) -> bool:
-    """Whether the next run goes on from the caller's work: an agent's session, or a worktree."""
+    """Whether the next run can continue the caller's work, from a conversation or a worktree."""
     if not is_job_session(context.session):
         return False
-    # After a restart, the node knows a job only from its next request.
+    # After a restart, the node knows a job only from its next request. Until then, the job counts
+    # as resumable.
     job = context.services.get(Jobs).by_session.get(context.session)
     return job is None or job.runs_agent or job.repository is not None
 
@@ -119,7 +122,8 @@ def _making_way(context: Context, task: WorknodeId) -> str | None:
 class _Stop(NamedTuple):
     reason: Callable[[Context, WorknodeId], str | None]
     needs_hard_budget: bool
-    #: Any other run would start again from its beginning, and be paid for twice.
+    #: Whether the cause applies only to a run that can be resumed. Any other run would start again
+    #: from its beginning, and be paid for twice.
     needs_resumable_run: bool
 
 
@@ -145,7 +149,7 @@ def is_unmetered(node: Node, task: WorknodeId) -> bool:
 
 
 def _is_in_the_way(context: Context, task: WorknodeId) -> bool:
-    """Whether cheaper work has been under way for a moment, or waiting for the caller's job."""
+    """Whether, for `MAKE_WAY_MS`, cheaper work has been under way or ready for the caller's job."""
     jobs = context.services.get(Jobs)
     claim = task, context.node.replica.store.task_state(task).highest_attempt
     rival = work_ahead(context.node, task)
@@ -165,7 +169,7 @@ def _ready_rival(context: Context, task_filter: TaskFilter) -> WorknodeId | None
     records = context.node.replica.store.worknodes
 
     def is_rival(task: WorknodeId) -> bool:
-        # The claim of an exclusive task may fail each time, for lack of a quorum.
+        # No run makes way for an exclusive task, whose claim may keep failing for lack of a quorum.
         return (accept is None or accept(task)) and not (
             records[task].is_exclusive or is_costly(node, task)
         )

@@ -1,12 +1,13 @@
 """
 The tasks that this node's workers are running, and the one watcher of their claims.
 
-A run goes on for a moment after its claim has ended. Until its worker reports that it is over, the
-node offers its task to none of its own jobs, so that no task runs beside itself on one machine.
+A run goes on for a moment after its claim has ended. Until the worker reports the run's end, the
+node offers the task to none of its own jobs, so that one machine never runs a task twice at once.
 
 A watch sleeps until a task or an ancestor has changed, or has a new message, and then reads only
-the runs that this concerns. Spending grows without a write to the runs that it stops, so the node
-looks at each hard budget once for all of them (`look_at_budgets`). A waiting run causes no work.
+the affected runs. A hard budget can be used up without any write to a watched task, so the node
+also checks each hard budget, once for all runs below it (`look_at_budgets`). A run for which
+nothing changes costs the node no work.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from mesh.operations.context import Context
 from mesh.worknode.gates import lineage
 
 #: A run counts as going on for this long after its worker last asked about the claim. That is
-#: longer than a stopped command or handler gets to clean up.
+#: longer than an interrupted command or handler gets to clean up.
 RUNNING_S: Final = 12.0
 _KEPT_MIN: Final = 1_024
 
@@ -43,7 +44,8 @@ class _Run:
     session: str
     attempt: int
     until_s: float
-    #: Whether its worker is known to report its end. A program need not enter a task's block.
+    #: Whether the worker is sure to report the run's end. A Python program may take a task and
+    #: never enter its block, and then reports nothing.
     is_supervised: bool
     watches: set[RunWatch] = field(factory=set)
 
@@ -59,7 +61,8 @@ class RunWatch(ItemWatch):
     Attributes:
         budgets: The items whose hard budgets cover, or have covered, any of the tasks.
         finished: The tasks whose worker has reported the end of its run meanwhile.
-        reporting: The tasks whose worker is making a report, the response to which has any news.
+        reporting: The tasks for which a worker's report is being handled. The response to the
+            report carries any news, so the watch skips these tasks.
     """
 
     def __init__(self, node: Node, tasks: Sequence[WorknodeId]) -> None:
@@ -94,7 +97,8 @@ class RunWatch(ItemWatch):
         if changed.isdisjoint(self._ancestors) and trio.current_time() < deadline_s:
             due = changed - self.finished - self.reporting
         else:
-            # An ancestor that changes all the time would otherwise keep the node busy.
+            # All runs must be read again. Sleep 1 ms for each first, so that an ancestor that
+            # changes all the time does not keep the node busy.
             await trio.sleep(len(self._tasks) / 1_000)
             await self._node.settled()
             due = set(self._tasks - self.finished)
@@ -144,9 +148,10 @@ class RunningTasks:
     @contextmanager
     def reporting(self, runs: Iterable[RunId]) -> Iterator[set[WorknodeId]]:
         """
-        Spare the watches from reading *runs* again for what their own report writes.
+        Keep the writes of a report on *runs* from making their watches read those runs again.
 
-        At the end of the block, with no await, the caller adds the tasks that have no news.
+        The caller adds the tasks that have no news to the yielded set. It must not await between
+        reading their state and leaving the `with` statement.
         """
         tasks = [task for task, _ in filter(self.has, runs)]
         watched = [(watch, task) for task in tasks for watch in self._by_task[task].watches]
@@ -161,12 +166,12 @@ class RunningTasks:
                     watch.end_report(task, has_no_news=task in without_news)
 
     def wake(self, task: WorknodeId) -> None:
-        """Have the run of *task* read again, because of news that is no write."""
+        """Wake the watches of *task* for a change that is not in the log, such as new usage."""
         for watch in self._by_task[task].watches if task in self._by_task else ():
             watch.note(task)
 
     def look_at_budgets(self, node: Node) -> None:
-        """Have the runs read again whose hard budget is used up, or is divided differently."""
+        """Wake the watches below each hard budget that is used up or has new budget shares."""
         earlier_shares = self._shares
         self._shares = {}
         for subtree in {subtree for watch in self._watches for subtree in watch.budgets}:
@@ -208,6 +213,7 @@ class RunningTasks:
                 self._watches.discard(watch)
                 for it in known:
                     it.watches.discard(watch)
-        # The worker has not hung up, so these go on until it watches them again.
+        # The watch has ended without the worker disconnecting. Count its runs as going on for
+        # another `RUNNING_S`, in which the worker can start its next watch.
         for run in filter(self.has, runs):
             self.note(context, run)

@@ -39,8 +39,8 @@ class Loaded(TypedDict):
 
     Attributes:
         results: Each step's result as JSON, by its key.
-        notes: The same for the line's notes, of which the last with each key counts.
-        arguments: The digests of the steps that have one.
+        notes: The text of each of the line's notes, by its key. The last note with a key counts.
+        arguments: The digest of each step's arguments, by the step's key, if it has a digest.
         members: The keys and names of the records within each step, or within the run.
         doubtful: The steps whose keys another run could have given to other calls.
         recovered: The steps whose result is newer than their error.
@@ -66,7 +66,7 @@ class Room(TypedDict):
 
 @define
 class _Resuming:
-    """Two tasks must not both find the same slot free."""
+    """Lets one waiting task resume at a time, so that two do not take a swarm's last slot."""
 
     lock: trio.Lock = field(factory=trio.Lock)
 
@@ -75,7 +75,7 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
     replica = context.node.replica
     task = resolve(replica, args["node"])
     require_unpruned(replica.store, task)
-    # A refusal after the step would lose what it has paid for.
+    # Check the permission before any step runs. A refusal afterwards would lose a paid result.
     if not permission_filter(context, WRITE)(task):
         raise Denied(
             f"you may not store steps on task {short_id(replica, task)}",
@@ -102,7 +102,7 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
 
 
 async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping[str, Any]) -> None:
-    """Store a step, also of a run that has lost its claim. Repeating this is safe."""
+    """Store a step, even if its run has lost the claim. Repeating this is safe."""
     args = check(STEP, dict(given))
     replica = context.node.replica
     is_own = (replica.author, attempt) in replica.store.task_state(task).claims
@@ -119,7 +119,7 @@ async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping
 
 
 async def wait(context: Context, args: StepsWaitArgs) -> Room:
-    """Give the task's slot in its swarm up while it waits for its children, or take one again."""
+    """Free the task's swarm slot while it waits for its children; without `under`, retake one."""
     node = context.node
     task = resolve_run(node.replica, args["node"])
     if args["under"] is None:

@@ -57,16 +57,18 @@ _POLL_S: Final = 1.0
 #: The others poll this often: a task may be assigned to one of them, and they count as idle only
 #: while they keep asking.
 _FOLLOWER_POLL_S: Final = 10.0
-#: Events within this time are handled together. The delay is random, so that a node that hears of
-#: another's claim in time can spare its own.
+#: Events within this time are handled together. The delay is random, so that one node usually
+#: claims first, and the others hear of that claim before they make a competing one.
 _DEBOUNCE_S_MAX: Final = 0.1
-#: Without such a rival, the delay only keeps searches in vain to a tenth of the node's time.
+#: If no other node competes for tasks, the delay is at most this multiple of the last search's
+#: duration, which keeps fruitless searches to a tenth of the node's time.
 _REST_PER_SEARCH: Final = 9
 #: A request that has waited this long for a catch-up returns, so that its worker shows the reason.
 _CATCH_UP_S: Final = 10.0
 #: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
 SKIP_S: Final = 30.0
-#: Further takeovers use an attempt each, since the task may be what brings machines down. A guess.
+#: After this many takeovers of a task, each further one uses an attempt, since the task may be what
+#: brings machines down. A guess.
 FREE_TAKEOVERS_MAX: Final = 5
 
 
@@ -94,7 +96,12 @@ class Recalled(TypedDict):
 
 @frozen
 class Loop:
-    """The request of an SDK loop: whom to tell of each task before its claim, and which to take."""
+    """
+    What an SDK loop adds to a request for tasks.
+
+    *on_selected* is called with each task before it is claimed. *accept*, if given, says which
+    tasks the loop takes.
+    """
 
     on_selected: Callable[[WorknodeId], None]
     accept: Callable[[WorknodeId], bool] | None
@@ -140,7 +147,8 @@ class _Waiter:
     may_ask_voters: bool = True
     #: Set for a loop of the SDK, which runs no command.
     loop: Loop | None = None
-    #: Whether it passes over the tasks that are left to other nodes, instead of sleeping on one.
+    #: Whether to pass over a task on which another node has a head start, instead of sleeping until
+    #: the head start ends.
     keeps_looking: bool = False
     #: When the first of those head starts ends.
     _head_start_end_s: float = math.inf
@@ -193,7 +201,7 @@ class _Waiter:
             await provisional.finish(missing)
 
     async def _claim_once_caught_up(self, task_filter: TaskFilter) -> WorkerClaim | None:
-        """Like `claim`, but wait a while for what the node has missed, or else end the request."""
+        """Like `claim`, but wait if the node is catching up; end the request if that takes long."""
         while not self._is_recalled:
             self._sleep = trio.CancelScope()
             with suppress(CatchingUp):
@@ -245,7 +253,8 @@ class _Waiter:
                     # The claim may yet be written; the worker's next call would then return it.
                     raise
             else:
-                # After a race, a ready task is refused until the reconciler has set its status.
+                # After a race, claims of a ready task are refused until the reconciler has set its
+                # status. So if one search has selected a task twice in vain, skip it briefly.
                 if view is None and self._selected and self._selected[-1] in self._selected[:-1]:
                     self.queue.withhold(self._selected[-1], _POLL_S)
                 if view is None:
@@ -259,7 +268,11 @@ class _Waiter:
                 return {"task": view, "empty": False}
 
     def _wake_named_agents(self) -> None:
-        """If the first in line leaves a task, wake those whose names may give them other rights."""
+        """
+        Wake others in this line if the first has claimed nothing although a task is ready.
+
+        A session that the user has named may have other rights, and so be able to claim the task.
+        """
         node = self.context.node
         own = self.context.session
         if not self._has_news:
@@ -333,7 +346,7 @@ class _Waiter:
 
 
 def _has_rival(node: Node) -> bool:
-    """Whether another node has agents, idle or busy, or has not said so yet."""
+    """Whether another node has agents, idle or busy, or has sent no heartbeat yet."""
     beats = node.beats
     return any(
         (beat := beats.last_beat(author)) is None or beat.idle or node.tasks.claims.count(author)
@@ -342,7 +355,7 @@ def _has_rival(node: Node) -> bool:
 
 
 def _require_not_revoked(context: Context) -> None:
-    """Raise Denied for a worker that would otherwise wait, or pass over every task, for ever."""
+    """Raise Denied if the caller's grant is revoked, or its worker would wait in vain for ever."""
     replica = context.node.replica
     if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
         raise Denied(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
@@ -368,7 +381,8 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     selects = Eligibility(context, task_filter).selects
     if backlog.promised or is_catching_up(context.node):
         return False
-    # An idle job usually waits for the others' tasks, and counting would read every open one.
+    # Look for a claimed task first. An idle job usually waits for other jobs' tasks to end, and
+    # `count` below reads every open task.
     for task in filter(selects, backlog.claimed()):
         row = backlog.row(task)
         if row and row.is_task and row.is_open and not is_lease_expired(context, task):
@@ -446,7 +460,8 @@ async def claim_several(
     """
     Wait in line for one task, and claim up to *most*. Also return whether no work remains.
 
-    The further claims are made beside the first, so they share its commit and its wait for peers.
+    The further claims run concurrently with the first, so all need only one commit and one wait for
+    peers.
     """
     node = context.node
     queue = context.services.get(WorkerQueue)
@@ -461,12 +476,13 @@ async def claim_several(
         waiter = _Waiter(
             context, args, queue, 0, may_ask_voters=False, loop=loop, keeps_looking=True
         )
-        # The caller's next request meets an error again.
+        # An error can be dropped here, because the caller's next request will meet it again.
         with suppress(MeshError, _NeedsVoters):
             claimed = None if is_dry else await waiter.claim(waiter.task_filter())
             if claimed is not None and claimed["task"] is not None:
                 tasks.append(claimed["task"])
-                # The first may have lost its task, and must not wait while these are held.
+                # The first waiter may have lost its task to a rival. End its wait, so that the
+                # tasks claimed here reach the caller without delay.
                 first.recall()
                 return
         is_dry = True
