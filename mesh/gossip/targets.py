@@ -181,12 +181,17 @@ class Target:
     def view(self) -> PeerView:
         waiting = self.link is None and self.dialing is None
         ranked = self._ranked()
-        idle_state = "spare" if self.is_spare else "waiting"
+        if self.accepted:
+            state = "connected"
+        elif waiting:
+            state = "spare" if self.is_spare else "waiting"
+        else:
+            state = "dialing"
         return PeerView(
             node=self.node,
             name=self.name,
             addresses=tuple(ranked),
-            state="connected" if self.accepted else idle_state if waiting else "dialing",
+            state=state,
             link=self.link,
             next_ms=self.next_ms if waiting and self.addresses and not self.is_postponed else None,
             last_error=self.last_error,
