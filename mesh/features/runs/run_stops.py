@@ -106,7 +106,9 @@ def _budget_used_up(context: Context, task: WorknodeId) -> str | None:
 
 
 def _limit_per_task(context: Context, task: WorknodeId) -> str | None:
-    return "it has used all that one task may" if whole_limits(context.node, task) else None
+    if whole_limits(context.node, task):
+        return "this task alone has used as much as a hard budget allows one task"
+    return None
 
 
 def _unmetered(context: Context, task: WorknodeId) -> str | None:
