@@ -14,6 +14,7 @@ from mesh.features.agents.questions import is_question_alert
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for
 from mesh.features.index.subtrees import inside
+from mesh.features.landing.records import change_of, landing_of
 from mesh.features.landing.target_state import Finding, TargetState, target_states
 from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST, troubled
@@ -65,6 +66,9 @@ _HINTS: Final = {
     "built_twice": "see mesh show TASK; then revert a subtask, or mesh comment TASK TEXT",
 }
 _HANDLED: Final = "see mesh diff TASK; then mesh reopen TASK --revert, or mesh comment TASK TEXT"
+_HANDLED_WITHOUT_COMMIT: Final = (
+    "see mesh show TASK; then mesh reopen TASK, or mesh comment TASK TEXT"
+)
 #: Causes that raise one alert, although each of their tasks needs a decision of its own.
 SEPARATE: Final = frozenset({HELD, "pruned_reopened", *_INCIDENTS})
 #: The latest alerts that are listed.
@@ -168,7 +172,8 @@ async def incident_waits(context: Context) -> list[tuple[WorknodeId, Found]]:
         at = iso(row.ended_ms if row else 0)
         # Those of one hour probably have one cause. A later one deserves another alert.
         hour = at.partition(":")[0]
-        hint = _HINTS.get(code, _HANDLED)
+        has_commit = change_of(context.node.replica, task) or landing_of(context.node.replica, task)
+        hint = _HINTS.get(code, _HANDLED if has_commit else _HANDLED_WITHOUT_COMMIT)
         found.append((task, Found(new_wait(code, _INCIDENTS[code], hint, since=at), hour)))
     return found
 
