@@ -18,7 +18,7 @@ from mesh.operations.arguments import ITEMS_MAX
 
 #: A block is watched once it has run this long, so a short one needs no call for that.
 WATCH_AFTER_S: Final = 0.5
-#: Tasks in one watch. The node reads all of them when it is renewed.
+#: How many tasks one watch request lists. The node reads them all at each new request.
 _WATCHED_MAX: Final = 64
 #: The operations by which a program ends its own claim.
 _ENDED_BY: Final = {
@@ -27,8 +27,9 @@ _ENDED_BY: Final = {
     "fail": ClaimState.FAILED,
     "release": ClaimState.RELEASED,
 }
-#: The attempts, by task, that the closed sessions of this process have kept. The key is that of
-#: `Claims._agent`. The node takes them for a living program's, so it has to be told otherwise.
+#: The claims that closed, named sessions of this process still hold: for each `Claims._agent`, the
+#: attempt number by task id. The process is alive, so the node assumes that it still works on these
+#: tasks until `disown_left` says otherwise.
 _left: Final[dict[tuple[object, ...], dict[str, int]]] = {}
 
 
@@ -47,14 +48,14 @@ class Running(Holder, Protocol):
     """A claim whose block or handler is running."""
 
     def holding_news(self) -> ExitStack:
-        """Keep news back during the block, in which the program itself changes the task."""
+        """Return a context manager that delays news while the program itself changes the task."""
 
     def conclude(self, state: ClaimState) -> None: ...
 
 
 @define(eq=False)
 class _Idle:
-    """A named session's claim outside any block. Its watch shows the node that we are alive."""
+    """A named session's claim outside any block. Watching it tells the node its owning process."""
 
     id: str
     attempt: int
@@ -91,7 +92,7 @@ class Claims:
         return self._queue if await self.link.has_loops() else self.polled
 
     async def note_claimed(self, view: dict[str, Any]) -> None:
-        """Record a claim that an ordinary operation has made, and tell the node whose it is."""
+        """Record a claim made outside `NodeQueue`. If the session is named, report its process."""
         self._claimed.add(view["id"])
         if self.keep(view) and await self.link.has_loops():
             owner = self.link.caller.owner
@@ -101,9 +102,10 @@ class Claims:
 
     def keep(self, view: dict[str, Any]) -> bool:
         """
-        Keep another process of the same name from taking a claim for a dead one's.
+        Watch a claim that has no run yet, so that the node knows that this process owns it.
 
-        Return False if no other process can have this session's name.
+        Otherwise another process with the same session name could release the claim, as if a dead
+        process had left it. Return False if no other process can have this session's name.
         """
         if not (self.link.caller.named and self.link.home and view.get("claim")):
             return False
@@ -128,13 +130,13 @@ class Claims:
             _left[self._agent] = dict([*left.items()][-ITEMS_MAX:])
 
     async def disown_left(self) -> None:
-        """Tell the node that no program works on what `close` has left, so that it is offered."""
+        """Tell the node that nobody works on the claims left by `close`, so they can be freed."""
         if (left := _left.pop(self._agent, None)) and await self.link.has_loops():
             with suppress(MeshError):
                 await self.link.repeated("loop_watch", claims=[[*it] for it in left.items()])
 
     def begin(self, run: Running) -> None:
-        """Have *run* told if its claim is lost or it must stop, until `end`."""
+        """Until `end`, tell *run* if its claim is lost or it must be interrupted."""
         self._drop_idle(run.id)
         self._running.setdefault(run.id, []).append(run)
         self._watch_soon(run)
@@ -145,14 +147,14 @@ class Claims:
             self._running[run.id] = others
 
     def forget(self, task: str) -> None:
-        """Note that a claim on *task* has ended. A later one may be running by now."""
+        """Note that a claim on *task* has ended. A newer claim on it may have a run by now."""
         self._drop_idle(task)
         if task not in self._running:
             self._claimed.discard(task)
 
     @contextmanager
     def performing(self, operation: str, task: str) -> Iterator[None]:
-        """If the program ends a claim by itself during the block, keep it from counting as lost."""
+        """Wrap an operation, so that a claim that the program ends itself is not seen as lost."""
         if operation not in _ENDED_BY:
             yield
             return
@@ -184,7 +186,7 @@ class Claims:
         try:
             news = await (await self.queue()).watch([watched for watched, _ in due])
         except MeshError:
-            # That is no evidence that a claim is lost.
+            # A failed request is no evidence that a claim is lost.
             await anyio.sleep(RETRY_S)
             news = {}
         for watched, holder in due:

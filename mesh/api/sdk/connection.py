@@ -39,7 +39,8 @@ _READ_BYTES: Final = 256 * 1024
 #: The calls that a session has under way, apart from those that wait in the node. Each takes a
 #: descriptor, or two in a program with its own node, and macOS allows 256.
 _CALLS_MAX: Final = 32
-#: These wait for peers or files, and must not keep other calls waiting. Runs end by `loop_report`.
+#: The operations that do not count towards `_CALLS_MAX`. Most wait for peers or files, and would
+#: hold up other calls. `loop_report` ends runs, and so must not be held up itself.
 _UNCOUNTED: Final = frozenset({"sync", "file_get", "artifacts", "loop_report"})
 
 
@@ -270,7 +271,7 @@ class SocketEvents:
 
 
 class Unopened:
-    """Explains the mistake of calling a session's method on what only opens the session."""
+    """Explains the mistake of calling a session's method on a context manager before `with`."""
 
     if not TYPE_CHECKING:
 
@@ -349,7 +350,7 @@ def connect(to: str = "", /, *, session: str = "", home: Path | str | None = Non
             async for task in mesh.work():
                 ...
 
-    With a plain `with`, in a program without an event loop, the same methods are synchronous.
+    Under `with`, in a program without an event loop, the same methods are synchronous.
 
     Args:
         to: `sqlite:PATH` opens a task file, which needs no node. Any other value is used as

@@ -2,9 +2,10 @@
 `current_task`, for code that a framework calls on a handler's behalf.
 
 A framework runs a synchronous tool in a thread, even for an async handler. For a synchronous
-handler it starts an event loop of its own. The handler's task would be wrong in both places: a
-thread cannot await `confirm`, and a blocking `confirm` would freeze the tools that it waits for. So
-such code gets a *twin*: the same task, with methods in the form that the code can call.
+handler it starts an event loop of its own. The handler's task object would not work in either case:
+a thread cannot await `confirm`, and a blocking `confirm` would freeze the event loop, including the
+tools for which `confirm` waits. So such code gets a *twin*: the same task, with methods in the form
+that the code can call.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from mesh.api.sdk.step_returns import NOT_COMPUTED
 from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
 
-#: An event loop that takes no call for this long is probably waiting for the caller. A guess.
+#: If the event loop accepts no call from a thread for this long, an async handler is probably
+#: blocking the event loop while it waits for that thread. A guess.
 BLOCKED_LOOP_S: Final = 20.0
 _T = TypeVar("_T")
 
@@ -134,8 +136,8 @@ class _TwinInOtherLoop(_Twin, Task):
     """
     A task for an event loop that is not its session's.
 
-    A call that records something blocks that loop briefly, so no cancellation can lose the record.
-    A call that may wait for other steps lets the loop go on.
+    A call that records something blocks the caller's event loop briefly, so no cancellation can
+    lose the record. A call that may wait for other steps does not block that event loop.
     """
 
     def _record(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:

@@ -50,14 +50,14 @@ _BY_STATUS: Final[Mapping[int, type[MeshError]]] = {
 
 class Stopped(Conflict):
     """
-    The run of this task is over: it has lost its claim, was stopped, or waits for an answer.
+    This task's run is over: it has lost its claim, was interrupted, or waits for an answer.
 
     Let it propagate. It ends the task's block or handler, and the loop goes on.
     """
 
 
 class Halted(BaseException):
-    """Ends the handler or block of *task* for certain, since `except Exception` lets it pass."""
+    """Ends the handler or block of *task*. Unlike `Stopped`, it escapes `except Exception`."""
 
     def __init__(self, task: str, message: str) -> None:
         super().__init__(message)
@@ -99,8 +99,8 @@ class TaskFailed(Precondition):
     Attributes:
         stage: `failed` or `cancelled`.
         reason: What its last attempt reported, if anything.
-        traceback: That of its Python handler, if its log is within reach. Python prints it below
-            this exception's own.
+        traceback: The traceback of the task's Python handler, if the log could be fetched. Python
+            prints it below this exception's own traceback.
     """
 
     stage: str
@@ -117,7 +117,7 @@ class TaskFailed(Precondition):
         *,
         swarm: str | None = None,
     ) -> TaskFailed:
-        """*swarm* is the cancelled one that the task is below."""
+        """Return the error for *task*. *swarm* is the id of a cancelled swarm above it, if any."""
         short = task[:8]
         what, command = (
             ("has failed", "redrive") if stage == "failed" else ("was cancelled", "reopen")

@@ -14,7 +14,7 @@ from mesh.api.sdk.errors import log_warning
 from mesh.core.errors import Precondition
 from mesh.observe.prose import masked_arguments
 
-#: The pause after a call that has failed for the moment.
+#: The delay before a call is repeated after a temporary failure.
 RETRY_S: Final = 0.5
 
 
@@ -44,9 +44,10 @@ class BackgroundTasks:
     """
     A task group that is cancelled when the block ends.
 
-    A plain task group would wrap the block's exception in an exception group, which the caller's
-    `except Conflict` would not catch. It must also end in the task that began it, while asyncio
-    lets any task leave a block. So under asyncio, a task of its own holds the group.
+    An ordinary task group would wrap the block's exception in an exception group, which the
+    caller's `except Conflict` would not catch. A task group must also be exited by the async task
+    that entered it, while asyncio programs may close a session from any task. So under asyncio, a
+    dedicated task holds the group.
 
     Attributes:
         portal: Lets other threads start such tasks.

@@ -1,9 +1,10 @@
 """
-How asynchronous code is made to end, by the custom of its event loop.
+Cancels an async handler or block in the way that is usual for its event loop.
 
-Trio cancels every `await` from then on. asyncio cancels a task once, and programs rely on that to
-clean up in a `finally`. So under asyncio the code is cancelled once, and only after `CLEAN_UP_S` as
-trio would do it. Either cancellation waits while the code is in a shielded scope of anyio.
+Under trio, every `await` in a cancelled scope raises. asyncio cancels a task once, and programs
+rely on that to clean up in a `finally`. So under asyncio the code is first cancelled once. If it is
+still running after `CLEAN_UP_S`, every `await` raises, as under trio. Either cancellation waits
+while the code is in a shielded scope of anyio.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import anyio
 from mesh.api.sdk.failures import contexts
 from mesh.api.sdk.helpers import asyncio_task
 
-#: How long stopped code may go on to clean up.
+#: How long interrupted code may go on to clean up.
 CLEAN_UP_S: Final = 10.0
 #: Tells this module's cancellation of a task from any other.
 _MESSAGE: Final = "the mesh has stopped this run"
@@ -31,7 +32,8 @@ class Interruption:
     A block that can be cancelled from another task, and then ends without an exception.
 
     Args:
-        is_due: Asked again just before the block is cancelled under asyncio.
+        is_due: Whether the run must still end. Under asyncio, it is checked just before the block
+            is cancelled.
         is_program_ending: Whether `asyncio.run` has cancelled each task already.
         on_long_shield: Is called if a shielded scope holds the cancellation off for `CLEAN_UP_S`.
         shield: Keep the cancel scopes around the block from reaching it.
@@ -58,7 +60,7 @@ class Interruption:
         self._task = asyncio_task()
         #: The cancellations of the task that were pending before the block began.
         self._earlier = self._task.cancelling() if self._task else 0
-        #: Those that were pending when this block cancelled the task; None until it has.
+        #: How many cancellations were pending when this object cancelled the task; None until then.
         self._before_ours: int | None = None
         self._call: asyncio.Handle | None = None
         self._shield_warning: asyncio.Handle | None = None
@@ -77,11 +79,12 @@ class Interruption:
         if self._task is None:
             self._scope.cancel()
         elif not self._is_given_time:
-            # The block itself may be calling. Its next `await` could then be its clean-up.
+            # Cancel from a callback, since the caller may be the block itself. A direct
+            # cancellation would hit the block's next `await`, which could be its clean-up.
             self._cancel_task_in(0)
 
     def cancel_later(self) -> None:
-        """Let an exception that was just raised end the block, and cancel it if that fails."""
+        """Give the block `CLEAN_UP_S` to end by itself, as by an exception; then cancel it."""
         if self._is_given_time or self.has_begun:
             return
         self._is_given_time = True
@@ -91,7 +94,12 @@ class Interruption:
             self._cancel_task_in(CLEAN_UP_S)
 
     def cancel_after(self, raised: BaseException) -> None:
-        """Follow `cancel_later`: cancel the block once it has swallowed every such exception."""
+        """
+        Shorten the delay of `cancel_later` if the block swallows the exception *raised*.
+
+        Under asyncio, the block is cancelled once all such exceptions have been freed. Under trio,
+        it is cancelled at once.
+        """
         if self._task is None:
             self._scope.cancel()
             return
@@ -128,8 +136,9 @@ class Interruption:
         self.was_felt = True
         self.has_overrun = self._is_given_time
         self._scope.deadline = self._task.get_loop().time() + CLEAN_UP_S
-        # The count alone proves nothing. A timeout raises it while it unwinds, and before Python
-        # 3.13 a TaskGroup whose child has failed leaves it raised.
+        # A higher `cancelling()` count does not prove that the task is being cancelled. A timeout
+        # increases the count while it unwinds, and before Python 3.13 a TaskGroup whose child has
+        # failed never decreases it again.
         pending = self._task.cancelling()
         is_cancelled_already = pending > self._earlier and self._is_program_ending()
         if self._is_given_time or not is_cancelled_already:
@@ -183,7 +192,8 @@ class Interruption:
         pending = self._task.uncancel()
         if pending <= self._earlier:
             return True
-        # A count that a TaskGroup has left behind comes with no exception of its own.
+        # The remaining count may be left over from a TaskGroup. In that case the only
+        # `CancelledError` in the chain of exceptions is this module's.
         cancellations = (it for it in contexts(error) if isinstance(it, asyncio.CancelledError))
         return pending <= self._before_ours and all(it.args == (_MESSAGE,) for it in cancellations)
 

@@ -32,7 +32,8 @@ class Caller:
     named: str
     anonymous: str
     process: str
-    #: This process, also for a named agent, whose claims outlast it.
+    #: Identifies this process. Unlike `process`, it is also set for a named agent, whose claims
+    #: outlast the process.
     owner: str
 
     @classmethod
@@ -73,7 +74,7 @@ class Client(Protocol):
 
 class Link:
     """
-    One agent's way to its node or task file.
+    One session's access to its node or task file.
 
     Attributes:
         home: The node's home; None for a SQLite file.

@@ -28,12 +28,14 @@ from mesh.api.sdk.values import json_text, task_fields
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
 from mesh.operations.specs.tree import BATCH_SIZE_MAX
 
-#: The open tasks of one map, and the size of their inputs, which every node keeps in memory. It may
-#: have more tasks, up to `OPEN_PER_RUNNING` for each one that is running beside them.
+#: Limits on the open tasks of one map and on the size of their inputs, which every node keeps in
+#: memory. A map may exceed `OPEN_MAX`, up to `OPEN_PER_RUNNING` open tasks for each task that is
+#: running below the same parent.
 OPEN_MAX: Final = 1_000
 OPEN_PER_RUNNING: Final = 2
 OPEN_CHARACTERS_MAX: Final = 64 * 1024 * 1024
-#: One call creates this many tasks, or those with this much input, or those read in this time.
+#: The inputs read so far are sent to the node once they reach this number or this size, or once
+#: reading them has taken this long.
 BATCH_TASKS: Final = 100
 _BATCH_CHARACTERS: Final = 150_000
 _BATCH_S: Final = 0.2
@@ -76,7 +78,7 @@ class _Input(NamedTuple):
 
 
 class Batch:
-    """The tasks of one map. Its owner reads the inputs, on the thread that made them."""
+    """The tasks of one map. The caller iterates over the inputs in its thread, and adds each."""
 
     def __init__(
         self,
@@ -168,7 +170,8 @@ class Batch:
             if self._open:
                 await self._count_running()
                 is_first = time.monotonic() < self._began_s + _QUIET_S
-                # Each wait in vain makes the node read all tasks again, so the maps share one.
+                # After each wait that times out, the node reads all awaited tasks again. So all
+                # maps end their waits at the same time, and one reading serves them all.
                 long_s = min(WAIT_S, self._awaited.waits.until_reading_s())
                 wait_s = _QUIET_S if is_first or self._unsent or self._is_growing else long_s
                 may_go_on = self.wants_input and not self._unsent
@@ -177,7 +180,7 @@ class Batch:
                 await anyio.sleep(RETRY_S)
         finally:
             self._stepped_s = time.monotonic()
-            # The program may print next.
+            # Clear the progress line, since the program may print next.
             if is_shown:
                 _draw("")
 
@@ -195,7 +198,8 @@ class Batch:
     async def _create(self) -> None:
         if not await self._link.has_values():
             raise Unsupported.of("map")
-        # The children of `task.map` are shown and cancelled with their task.
+        # The children of `task.map` need no recorded batch, since they are shown and cancelled with
+        # the task that has created them.
         is_recorded = self._number_of is None and await self._link.has_runs()
         batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
         tasks = [self._creation(it, batch) for it in self._unsent]
@@ -236,7 +240,8 @@ class Batch:
         title = "".join(c if c.isprintable() else " " for c in title).strip()
         if len(title) > _TITLE_CHARACTERS_MAX:
             title = title[: _TITLE_CHARACTERS_MAX - 1] + "…"
-        # A pruning would take the children of `task.map` for a map of 0.6.0, which stays whole.
+        # The children of `task.map` get the prefix `step`. With `map` and no recorded batch, a
+        # pruning would mistake them for a map of 0.6.0, whose tasks it only removes together.
         key = f"{'map' if self._number_of is None else 'step'}:{self._key}:{sent.number}"
         return [title, {**self._options, **batch, **arguments, "under": self._under, "key": key}]
 
@@ -299,7 +304,7 @@ def task_options(
 
 
 def refuse_extra(arguments: tuple[object, ...]) -> None:
-    """The `map` of most other libraries takes a function first."""
+    """Refuse `map(function, inputs)`, which is the form that most other libraries use."""
     if arguments:
         raise UsageError(
             "map takes only the inputs, and its options by name",

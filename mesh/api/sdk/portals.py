@@ -26,7 +26,8 @@ def open_portal() -> AbstractContextManager[BlockingPortal]:
     """Return a portal to an event loop. Stopping it cancels the calls of no other session."""
     if not has_green_threads():
         return start_blocking_portal()
-    # With the unpatched function, anyio takes every greenlet for the loop's own, and then hangs.
+    # If anyio has the unpatched `get_ident`, it mistakes every greenlet for the event loop's
+    # thread, and then hangs.
     if getattr(anyio.from_thread, "get_ident", threading.get_ident) is not threading.get_ident:
         raise Precondition(
             "a session cannot work here, since anyio was imported before gevent patched threads",
@@ -37,7 +38,7 @@ def open_portal() -> AbstractContextManager[BlockingPortal]:
 
 
 class _SharedLoop:
-    """One loop for all open sessions. Greenlets share a real thread, which can run only one."""
+    """One event loop for all open sessions, since all greenlets run in one real thread."""
 
     def __init__(self) -> None:
         self._changing = threading.Lock()

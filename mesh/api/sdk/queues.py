@@ -38,14 +38,14 @@ _JITTER_S: Final = 0.1
 #: Events that may make work available.
 _NODE_EVENTS: Final = ("node.created", "node.updated", "node.moved", "node.archived")
 _TASK_EVENTS: Final = ("task.claimed", "task.released", "task.completed", "task.failed")
-#: A call takes no further reports once it has this many, or this many characters.
+#: One `loop_report` request is full at this many reports, or this many characters.
 _REPORTS_MAX: Final = 100
 _REPORT_CHARACTERS_MAX: Final = 500_000
 
 
 @frozen
 class Wanted:
-    """What a loop asks for; *is_served* tells `serve` from `work()`."""
+    """The tasks that a loop asks for. *is_served* is true for `serve`, and false for `work()`."""
 
     filters: Mapping[str, Any]
     until_empty: bool
@@ -69,7 +69,7 @@ class Watched(NamedTuple):
 
 
 class News(NamedTuple):
-    """The state of a claim, and why its run must stop although the claim holds."""
+    """The state of a claim, and any reason to interrupt its run although the claim holds."""
 
     state: ClaimState
     stop: str | None = None
@@ -81,7 +81,7 @@ class News(NamedTuple):
 
 @define(eq=False)
 class PolledQueue:
-    """Asks again after each event. It knows nothing of budgets or the brake."""
+    """Polls for tasks after each event. It knows nothing of budgets or the brake."""
 
     link: Link
     _changed: anyio.Event = field(factory=anyio.Event)
@@ -91,7 +91,11 @@ class PolledQueue:
     _seekers: int = 0
 
     async def take(self, wanted: Wanted, _most: int, **_: object) -> list[Claim] | None:
-        """Claim a task; none if none remain with `until_empty`. Else wait a while, for None."""
+        """
+        Claim one task. If none is ready, wait a while and return None.
+
+        With `until_empty`, return an empty list if no task remains.
+        """
         self._seekers += 1
         try:
             changed = self._changed
@@ -157,7 +161,11 @@ class PolledQueue:
         raise Unsupported.of("task.step", "0.7.0")
 
     async def end(self, call: Call, _attempt: int) -> ClaimState | None:
-        """End a loop's run; return the claim's state if it was lost. Then only a result counts."""
+        """
+        End a loop's run, and return the claim's state if the claim was lost.
+
+        A lost claim can still submit a result, but no other outcome.
+        """
         task = call.arguments["node"]
         try:
             is_done = call.operation == "done"
@@ -199,7 +207,7 @@ class _Report:
 
 @define(eq=False)
 class NodeQueue:
-    """Waits in the node, and sends together the reports that are ready together."""
+    """Waits for tasks in the node, and sends concurrent reports in one request."""
 
     link: Link
     _polled: PolledQueue
@@ -207,14 +215,16 @@ class NodeQueue:
     _claimed: set[str]
     _unsent: deque[_Report] = field(factory=deque)
     _sending: anyio.Event | None = None
-    #: The filters for which the tasks of an earlier process have been looked for.
+    #: The `repr` of each `Wanted` for which this session has already looked for claims that an
+    #: earlier process with its name has left.
     _recovered: set[str] = field(factory=set)
 
     async def take(self, wanted: Wanted, most: int, **more: object) -> list[Claim] | None:
         """
         Wait a while for tasks, and claim up to *most*; *more* has arguments of `loop_take`.
 
-        Return None after a wait in vain, and with `until_empty` no claim if no task remains.
+        Return None if no task was claimed and the caller should try again. With `until_empty`,
+        return an empty list if no task remains.
         """
         if self.link.caller.named and repr(wanted) not in self._recovered:
             self._recovered.add(repr(wanted))
@@ -302,7 +312,11 @@ class NodeQueue:
         return await self._response(report)
 
     async def _response(self, report: _Report) -> dict[str, Any]:
-        """Have a report sent. One of the callers sends for all, so none needs a background task."""
+        """
+        Wait until *report* has been sent, and return the node's response to it.
+
+        One of the waiting callers sends the reports of all, so no background task is needed.
+        """
         while report.response is None:
             await (self._send() if self._sending is None else self._sending.wait())
         if isinstance(report.response, MeshError):
@@ -315,7 +329,8 @@ class NodeQueue:
         self._sending = sending = anyio.Event()
         batch: list[_Report] = []
         try:
-            # Jobs that were started together often end together.
+            # Jobs that were started together often end together. Yield once, so that their reports
+            # join this request.
             await anyio.lowlevel.checkpoint()
             room = _REPORT_CHARACTERS_MAX
             while self._unsent and room > 0 and len(batch) < _REPORTS_MAX:

@@ -15,8 +15,8 @@ from contextlib import suppress
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
-#: The formats of usage in genai-prices, each after a key that tells it from those below. Other
-#: providers use one of these too.
+#: The usage formats of genai-prices, as (key, provider, API flavor). They are tried in order, and a
+#: format applies if the usage has its key. Other providers use one of these formats too.
 _FORMATS: Final = (
     ("promptTokenCount", "google", "default"),
     ("inputTokens", "aws", "default"),
@@ -46,10 +46,10 @@ class Call(NamedTuple):
 
     Attributes:
         amounts: Its tokens, as `task.spend` takes them.
-        doubt: Why they are a guess, if they are.
-        units: All that it has used, under the names of genai-prices.
+        doubt: Why `amounts` is a guess, if it is.
+        units: All that the call has used, under the names of genai-prices.
         context: What else decides its price, such as a service tier.
-        omissions: What it has paid for, but does not count.
+        omissions: What the provider charges for, but `amounts` and `units` leave out.
     """
 
     model: str
@@ -77,7 +77,11 @@ def calls_of(response: object) -> list[Call]:
 
 
 def _responses(given: Any) -> list[Any]:
-    """A run's own totals would not do, since the length of each prompt decides its price."""
+    """
+    Return the individual model responses in *given*.
+
+    The totals of an agent's run would not do, since the length of each prompt decides its price.
+    """
     if callable(messages := getattr(given, "new_messages", None)):
         given = messages()
     given = getattr(given, "raw_responses", given)
@@ -178,7 +182,7 @@ def _langchains_counts(usage: dict[str, Any]) -> Mapping[str, Any] | None:
     return {
         "input_tokens": usage["input_tokens"],
         "output_tokens": usage.get("output_tokens", 0),
-        # A service tier is a prefix of that name, as in `priority_cache_read`.
+        # The key may have a service tier as its prefix, as in `priority_cache_read`.
         "cache_read_tokens": sum(n for name, n in inputs.items() if name.endswith("cache_read")),
         "cache_write_tokens": max(inputs.get("cache_creation", 0), by_duration),
         "cache_write_1h_tokens": for_an_hour,
@@ -188,7 +192,11 @@ def _langchains_counts(usage: dict[str, Any]) -> Mapping[str, Any] | None:
 
 
 def _with_reasoning(counts: Mapping[str, Any], usage: dict[str, Any]) -> dict[str, float]:
-    """Behind OpenAI's API, xAI and Gemini count reasoning in the total, but not as output."""
+    """
+    Return the positive counts, with reasoning tokens included in the output.
+
+    Behind OpenAI's API, xAI and Gemini count reasoning in the total, but not as output.
+    """
     units = {name: n for name, n in counts.items() if isinstance(n, int | float) and n > 0}
     if type(total := usage.get("total_tokens")) is int:
         output = total - units.get("input_tokens", 0)
@@ -248,7 +256,7 @@ def _amounts(counts: Mapping[str, Any]) -> dict[str, int]:
 
 
 def _token_counts(value: Any) -> Iterator[int]:
-    """Yield each count of tokens, and the sum of those that stand side by side."""
+    """Yield each token count at any depth, and each dictionary's sum without its totals."""
     if isinstance(value, dict):
         named = {key.lower(): it for key, it in value.items() if type(it) is int and it > 0}
         counts = {key: it for key, it in named.items() if "token" in key or "count" in key}

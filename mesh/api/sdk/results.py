@@ -27,8 +27,9 @@ from mesh.operations.arguments import ITEMS_MAX
 #: A wait without progress is explained after this long, and its tasks are all read again.
 WAIT_S: Final = 5.0
 _POLL_S: Final = 0.2
-#: A call that is cut short for a new task makes the node read all the others again. So it first
-#: gets this long for each of them, which is about ten times the cost.
+#: To add a task, the waiting request is cancelled, and the node must then read all awaited tasks
+#: again. So a request first runs this long for each awaited task, which is about ten times the cost
+#: of reading one.
 _CALL_S_PER_TASK: Final = 0.0002
 #: The longest that outcomes wait for their tracebacks.
 _TRACEBACKS_S_MAX: Final = 3.0
@@ -40,7 +41,7 @@ _END_STAGES: Final = {
     "failed": "failed",
     "expired": "failed",
 }
-#: What tells one cause from another: its next step, and when it began.
+#: Identifies the cause of a wait: its hint for the user, and when the cause began.
 _CauseKey = tuple[str, str | None]
 
 
@@ -51,7 +52,7 @@ def value_of(end: Mapping[str, Any]) -> Any:
             end["id"], end["stage"], end["text"], end.get("traceback"), swarm=end.get("swarm")
         )
     if end["is_json"]:
-        # A redaction may have broken it.
+        # A redaction may have made the JSON invalid.
         with suppress(ValueError):
             return json.loads(end["text"])
     return end["text"]
@@ -62,7 +63,7 @@ class Awaited:
     The tasks for which one `result` or `map` waits, until it is closed.
 
     Attributes:
-        why: Explains the last wait in vain.
+        why: The node's latest explanation of why the tasks have not ended.
         raises_if_stuck: Whether a failed prerequisite or a cancelled ancestor ends the wait.
     """
 
@@ -89,9 +90,9 @@ class Awaited:
         self.waits.remove(self)
 
     async def ended(self, wait_s: float) -> list[dict[str, Any]]:
-        """Return those that have ended since the last call, waiting at most *wait_s* for one."""
+        """Return the tasks that have ended since the last call; wait up to *wait_s* for one."""
         if not self.ends and self.error is None:
-            # An error has taken the tasks off the connection's list.
+            # If the last call has raised, `ResultWaits` may have dropped the tasks. Add them again.
             for task in self.open if self._has_failed else ():
                 self.waits.add(self, task)
             self._has_failed = False
@@ -134,7 +135,8 @@ class ResultWaits:
         self.abandoned: list[Awaited] = []
         self._by_task: dict[str, list[Awaited]] = {}
         self._blocked: set[Awaited] = set()
-        #: The node's name for the tasks that it has been told, and those added since.
+        #: `_watch` is the node's handle for the tasks that it already watches. `_untold` has the
+        #: tasks that have yet to be sent to the node.
         self._watch: str | None = None
         self._untold: list[str] = []
         self._is_polling = False
@@ -155,12 +157,12 @@ class ResultWaits:
             self._causes.clear()
 
     def until_reading_s(self) -> float:
-        """Return the time until all tasks are next read again, apart from a reading that is due."""
+        """Return the time until all tasks are read again; a whole period if that is due now."""
         left_s = self._explained_s + WAIT_S - anyio.current_time()
         return left_s if left_s > 0 else WAIT_S
 
     async def block(self, awaited: Awaited) -> None:
-        """Return when *awaited* has an end or an error, or was looked at after its deadline."""
+        """Wait until *awaited* has an ended task or an error, or a poll finds it overdue."""
         awaited.woken = anyio.Event()
         self._blocked.add(awaited)
         try:
@@ -204,7 +206,8 @@ class ResultWaits:
         now_s = anyio.current_time()
         if now_s >= self._explained_s + WAIT_S:
             await self._explain_quiet_waits()
-            # A task also ends without a change of its own, as when an ancestor is archived.
+            # Have the node read all tasks again. A task can end without a change of its own, as
+            # when an ancestor is archived, and the watch would miss that.
             self._watch, now_s = None, anyio.current_time()
         if self._watch is None:
             self._untold = list(self._by_task)
@@ -215,7 +218,7 @@ class ResultWaits:
         until_s = min([self._explained_s + WAIT_S, *(it.deadline_s for it in timed)])
         wait_s = 0 if self._untold else min(max(0.0, until_s - now_s), WAIT_S)
         has_all = not self._untold
-        # A call that does not wait is never cut short, so that all tasks get told.
+        # A request that does not wait is never cancelled, so that the node learns of all tasks.
         with anyio.CancelScope() as call:
             self._call = call if wait_s else None
             self._call_began_s = now_s
@@ -286,7 +289,7 @@ class ResultWaits:
         logged = self._causes
         self._causes = set()
         room = _LOGGED_AT_ONCE_MAX
-        # The cause with a next step comes last, so that it is what `why` keeps.
+        # Causes with a hint come last, so that `why` ends up with one of them.
         for cause in sorted(causes, key=lambda it: bool(it["hint"])):
             text = cause["text"]
             hint = cause["hint"]

@@ -20,13 +20,14 @@ from mesh.operations.arguments import check
 from mesh.operations.specs.policy import COUNT_MAX, SPENT, USD_MAX
 
 _GIT_S_MAX: Final = 5
-#: The members of a step's result that are searched for a response. A guess.
+#: How many members of a step's result are searched for a response. A guess.
 _MEMBERS_MAX: Final = 20
 #: The units of genai-prices that the node prices by its rates.
 _USUAL_UNITS: Final = frozenset(
     f"{kind}_tokens" for kind in ("input", "output", "cache_read", "cache_write", "cache_write_1h")
 )
-#: Parts of those, which cost the same in nearly all models. They are worth no look at the table.
+#: Subdivisions of the usual units. Nearly all models charge the usual rate for them, so they do not
+#: justify a lookup in the price table.
 _USUAL_PARTS: Final = frozenset(
     f"{kind}_tokens" for kind in ("output_reasoning", "cache_write_5m", "input_text", "output_text")
 )
@@ -45,7 +46,7 @@ def free_models() -> frozenset[str]:
 
 @define
 class Spending:
-    """Keeps the calls with a cost apart from those that need an estimate."""
+    """One run's usage. Calls with a known cost are summed apart from those to be estimated."""
 
     _parts: dict[tuple[Tariff, bool], dict[str, float]] = field(factory=dict)
     #: The responses that steps have returned, by their ids.
@@ -60,7 +61,11 @@ class Spending:
         ]
 
     def drop_surcharges(self) -> bool:
-        """Leave out what a node before 0.8.0 refuses; return whether there was any."""
+        """
+        Remove the surcharges, which a node before 0.8.0 refuses.
+
+        Return whether there were any.
+        """
         dropped = [part.pop("surcharge") for part in self._parts.values() if "surcharge" in part]
         if dropped:
             _warn_once(
@@ -70,7 +75,7 @@ class Spending:
         return bool(dropped)
 
     def note_step_result(self, value: object) -> None:
-        """Remember any response in a step's result, which may be one or have one as a member."""
+        """Remember the model responses in a step's result, to warn if `task.spend` gets one."""
         members: Iterable[object] = value.values() if isinstance(value, dict) else ()
         if isinstance(value, list):
             members = value
@@ -109,7 +114,8 @@ class Spending:
             )
         written = max(given.get("cache_write_tokens", 0), given.get("cache_write_1h_tokens", 0))
         if written > given.get("input_tokens", 0):
-            # Anthropic counts them apart. The call has been paid for, so this is no time to raise.
+            # Anthropic reports cache writes separately from `input_tokens`. The call has been paid
+            # for, so correct the count instead of raising.
             _warn_once(
                 "task.spend has added cache_write_tokens to input_tokens, which omitted them",
                 "; pass the provider's response in place of its counts",
@@ -140,7 +146,8 @@ def _surcharge(call: Call) -> dict[str, float]:
 
     usual = {name: count for name, count in call.units.items() if name in _USUAL_UNITS}
     usd = surcharge_usd(_full_name(call.model, call.provider), call.units, usual, call.context)
-    # Tokens of audio or images may well cost what others do, but a search is never free.
+    # A surcharge of 0 is plausible for audio or image tokens, which may cost the same as text. A
+    # search is never free, so there 0 means that the price is unknown.
     is_unpriced = not usd and not all(name.endswith("_tokens") for name in unusual)
     if usd is None or is_unpriced:
         what = [*unusual, *(f"{name} {value}" for name, value in call.context.items())]

@@ -1,12 +1,13 @@
 """
-The tasks and threads that call a run's steps, and whether two of their calls could swap places.
+The async tasks and threads that call a run's steps, and whether two calls could swap places.
 
 Steps of one name are numbered in the order of their calls. That order is the same in each run if
-one *branch* (a task or thread) makes all the calls, or if the branches follow each other. Between
-branches that are alive together, timing decides it.
+one *branch* (an async task or a thread) makes all the calls, or if the branches follow each other.
+Between branches that are alive together, timing decides the order.
 
-Python does not say when a branch was started, or by which other. A task inherits its starter's
-context variables, which tell both. For the rest, a census records when each branch was first seen.
+Python does not say when a branch was started, or by which other branch. An async task inherits its
+starter's context variables, which answer both questions. For branches without that context, a
+*census* lists the living threads or async tasks, and records when each was first seen.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ class Branch:
     A task or thread that calls steps.
 
     Attributes:
-        started_at: The last moment of the branch that has started this one, if that is known.
+        started_at: The last recorded moment of the parent branch before it started this branch;
+            None if that is unknown.
         is_handler: The handler or block itself runs in it.
     """
 
@@ -45,7 +47,11 @@ class Branch:
     first_call_tick: int | None = None
 
     def start_within(self, other: Branch) -> Moment | None:
-        """Return the moment after which *other* has started this branch, or one around it."""
+        """
+        Return the last moment of *other* before it started this branch or an ancestor of it.
+
+        Return None if this branch is not known to descend from *other*.
+        """
         start = self.started_at
         while start is not None and start.branch is not other:
             start = start.branch.started_at
@@ -74,7 +80,7 @@ def enter_handler() -> None:
 
 
 def enter_step() -> None:
-    """Record that a step's function begins, so that the branches which it starts know it."""
+    """Record that a step's function begins. Branches that it starts inherit this moment."""
     _LAST_MOMENT.set(Moment(_current_branch(), next_tick()))
 
 
@@ -90,23 +96,33 @@ def moment_of_call() -> Moment:
 
 
 def are_interleaved(earlier: Moment, later: Moment) -> bool:
-    """Whether the later call's branch was calling steps before and after another branch did."""
+    """
+    Whether *earlier* lies between two calls of the branch of *later*.
+
+    A call does not count if its branch descends from the branch of *later*.
+    """
     first_tick = later.branch.first_call_tick
     has_called_before = first_tick is not None and first_tick < earlier.tick
     return has_called_before and earlier.branch.start_within(later.branch) is None
 
 
 def are_together(earlier: Moment, later: Moment) -> bool:
-    """Whether two calls come from branches that are alive together. Ask as the later is made."""
+    """
+    Whether two calls come from branches that are alive together.
+
+    The answer depends on which branches are alive now, so ask when the later call is made.
+    """
     first = earlier.branch
     second = later.branch
     if first.owner is second.owner:
         return False
     if (start := second.start_within(first)) is not None:
-        # The first has started the second, which is safe only if it did so after its own call.
+        # The first branch has started the second. The order of their calls is certain only if the
+        # first branch had made its call by then.
         return start.tick < earlier.tick
     if second.is_handler or first.start_within(second) is not None:
-        # A branch may use a name again after one that it has started and awaited.
+        # A branch may reuse a step name of a branch that it has started, once that branch has
+        # ended.
         return _is_alive(first.owner)
     if _first_seen.get(second.owner, later.tick) < earlier.tick:
         return True

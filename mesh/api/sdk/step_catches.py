@@ -1,20 +1,23 @@
 """
 The errors that a run's steps have raised, and which of them later runs get again.
 
-A step that raises has used up its number. If a later run called it again and it succeeded, the
-handler would take another way, and reach the stored steps after it with other items. So once the
-handler has gone on, the line gets a note of the error:
+A step that raises has used up its number. If a later run called the step again and it succeeded,
+the handler would take another path, and could get stored results that belong to other items. So
+once the handler has caught the error and gone on, the line gets a note of the error:
 
 - The error is *kept* with `replay=True`, or if the handler has repeated the very same call. Later
   runs then get the error again.
-- Otherwise later runs call the step, and the note serves to flag the task if that succeeds.
+- Otherwise later runs call the step. If the step then succeeds, the note has the task flagged.
 
-A note is stored only together with the next step or question, so a retry calls the step that has
-ended the run. If a step in a `finally` has come between, the error is *forgotten* at the run's end.
+A note is stored only together with the next step or question. So an error that ends the run usually
+leaves no note, and a retry calls the failed step again. But a step in a `finally` stores the note
+while the error propagates. Such an error is *forgotten* at the run's end: a newer note says that it
+is not kept.
 
-With `replay=True`, the note is also stored *in advance*, when a fallback begins. Otherwise a run
-that dies in its fallback would be followed by one that pays by the first step too. If the run fails
-before it has stored anything else, that note is forgotten as well.
+With `replay=True`, the note is also stored *in advance*, when the handler begins a fallback for the
+failed step. Otherwise, if the run died in the fallback, the next run would call the failed step
+again, and both steps could take effect. If the run fails before it has stored a later step, that
+error is forgotten as well.
 """
 
 from __future__ import annotations
@@ -46,10 +49,10 @@ class _Raised:
     A step's error in this run.
 
     Attributes:
-        run_s: How long the run had lasted.
+        run_s: How long the run had lasted when the step raised.
         is_repeated: The handler has made the same call again.
-        note: What the line says of it, once a later step is stored.
-        advance_note: What the line says of it before that, if anything.
+        note: The error's note in the line, once a later step is stored.
+        advance_note: The note that was stored when a fallback began, if any.
     """
 
     call: Scope
@@ -62,7 +65,7 @@ class _Raised:
 
     @property
     def is_meant_to_end(self) -> bool:
-        """Whether the step has asked to end the run, which no later run may be told again."""
+        """Whether the error is a request to end the run, and so must never be replayed."""
         return any(isinstance(it, Snooze | SystemExit) for it in members(self.error))
 
 
@@ -101,8 +104,9 @@ class Catches:
     def _check_follower(self, call: Scope, stored: Follower) -> None:
         """Check a call whose number was first used after an error that has been forgotten."""
         current = self._as_follower(call)
-        # A `finally` is the same call whether the steps before it fail or succeed, although its
-        # closure may differ. Only the clean-up after another step's error is a different call.
+        # A call in a `finally` is the same call whether the steps before it fail or succeed,
+        # although its closure may differ. So a changed digest counts only if the call now cleans up
+        # after the error of a different step.
         is_clean_up = stored["handles"] is not None
         is_same_clean_up = is_clean_up and current["handles"] in {None, stored["handles"]}
         is_other_call = stored["digest"] != current["digest"] and not is_same_clean_up
@@ -123,7 +127,7 @@ class Catches:
                 )
 
     def note_raised(self, call: Scope, error: BaseException, run_s: float) -> None:
-        """Record a step's error, also one that was rebuilt."""
+        """Record a step's error, whether it is new or replayed from an earlier run."""
         if any(isinstance(it, Stopped | Unsupported) for it in members(error)):
             return
         if len(self._raised) >= ERRORS_MAX:
@@ -141,7 +145,7 @@ class Catches:
             self._pending[call.parent].append(raised)
 
     def note_succeeded(self, call: Scope) -> None:
-        """Have the task flagged if *call* had raised before the stored steps that are to come."""
+        """Flag the task if *call* has succeeded, but later steps were stored after its error."""
         note = self._line.errors.get(call.key)
         if note is None or note["next"] in self._reached:
             return
@@ -177,7 +181,8 @@ class Catches:
             and not failed.is_meant_to_end
             and _is_followed_by(failed, call)
         ]
-        # A repeat is the same effect, with the same idempotency key.
+        # A repeat of the failed call needs no note in advance. Unlike a fallback, it has the same
+        # effect and the same idempotency key.
         if all(failed.is_repeated for failed in earlier):
             return []
         records = []
@@ -214,7 +219,11 @@ class Catches:
     # -- forgetting -----------------------------------------------------------------------------
 
     def notes_at_failure(self, error: BaseException) -> list[Record]:
-        """Return the notes that forget the stored errors which have ended the run as *error*."""
+        """
+        Return the notes that forget stored errors, now that the run fails with *error*.
+
+        An error is forgotten if it has led to *error*, or if it was stored only in advance.
+        """
         ending = set(map(id, _origins(error)))
         records = []
         for failed in self._raised:
@@ -240,13 +249,15 @@ class Catches:
             # An earlier run has caught this error and gone on, but this run has not. Calling the
             # step again could repeat what that run has paid for.
             return False
-        # One exception may have been raised by several steps, as by a circuit breaker.
+        # Several steps may raise the same exception object, as behind a circuit breaker. Only the
+        # last of them, and the steps inside it, can have ended the run.
         last_raiser = self._by_error[id(failed.error)].call
         if last_raiser not in failed.call.lineage():
             return False
         if id(failed.error) in ending:
             return True
-        # Without the step in its `finally`, this error would have been at the end of the run.
+        # The next call may be a clean-up, as in a `finally`, for the exception that ends the run.
+        # Without that clean-up, this error would never have been stored, so forget it too.
         is_before_clean_up = next_call.handled is not failed.call.handled
         return is_before_clean_up and id(next_call.handled) in ending
 
@@ -307,13 +318,14 @@ def _origins(error: BaseException) -> Iterator[BaseException]:
         unvisited.append(current.__cause__)
         if isinstance(current, BaseExceptionGroup):
             unvisited += current.exceptions
-        # Any other exception in an `except` may be a bug that has followed a paid fallback.
+        # Follow `__context__` only for these exceptions. Any other that is raised in an `except`
+        # may be a bug after a paid fallback, so the step's error must stay stored.
         if isinstance(current, Snooze | Fail) or _is_timeout(current):
             unvisited.append(current.__context__)
 
 
 def _is_timeout(error: BaseException) -> bool:
-    """Whether *error* has replaced a cancellation, as those of trio and anyio do."""
+    """Whether *error* has replaced a cancellation, as the timeout errors of trio and anyio do."""
     return error.__context__ is not None and not isinstance(error.__context__, Exception)
 
 

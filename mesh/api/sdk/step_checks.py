@@ -27,7 +27,7 @@ _NOT_AWAITED: Final = (
 
 @define(eq=False)
 class StepPolicy:
-    """The option `replay` of one `serve` or `work()`, and the warnings that it has had."""
+    """The option `replay` of one loop, and the topics on which the loop has already warned."""
 
     replay: bool = False
     _warned: set[str] = field(factory=set)
@@ -45,7 +45,7 @@ class StepPolicy:
 
 
 class Unawaited(Protocol):
-    """A confirmation of async code whose truth has been tested."""
+    """The coroutine of an async `task.confirm` that the handler has used as a truth value."""
 
     was_awaited: bool
 
@@ -99,7 +99,11 @@ class Checks:
     # -- when a call is made, in any thread -----------------------------------------------------
 
     def check_context(self, call: Scope, running: Iterable[Scope]) -> None:
-        """Object to a call from a thread that may have lost its enclosing step."""
+        """
+        Object to a call from a thread that lacks the handler's context, while a step is running.
+
+        The call may belong inside that step, but it is numbered as if it were outside.
+        """
         is_outside_any_step = call.parent is not None and call.parent.parent is None
         if call.has_context or not is_outside_any_step:
             return
@@ -136,7 +140,7 @@ class Checks:
                 self._flag_doubtful(previous)
 
     def note_tested(self, confirmation: Unawaited) -> None:
-        """Record that async code has taken a confirmation for its answer."""
+        """Record that async code has used the coroutine of `task.confirm` as a truth value."""
         if self.policy.replay:
             confirmation.close()
             self.refuse(Fail(_NOT_AWAITED))
@@ -241,14 +245,14 @@ class Checks:
             )
 
     def note_recovered(self, call: Scope) -> None:
-        """Record that a step has succeeded, although the stored steps after it saw it fail."""
+        """Flag the task: *call* has succeeded, but later steps were stored after its error."""
         self._raise_flag(
             f"step {call.name!r} had raised and has now succeeded, so the stored steps after it "
             "may have repeated it, or may be other items'"
         )
 
     def note_not_cancelled(self, call: Scope) -> None:
-        """Record that a step which an earlier run has cancelled has waited for that in vain."""
+        """Object to a step that was cancelled in an earlier run, but not during its replay."""
         self._object_to(
             "cancellation",
             f"step {call.name!r} was cancelled in an earlier run, as by a timeout, but not in this",

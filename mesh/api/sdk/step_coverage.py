@@ -1,11 +1,13 @@
 """
-With `replay=True`: whether a run has met what the earlier runs have stored.
+With `replay=True`: whether a run calls all the steps that earlier runs have stored.
 
-A handler can take another way although each of its calls is known for certain. Stored steps return
-at once, so a time limit no longer strikes; or a rebuilt error lacks what the handler decides by. It
-would then pay by a new step for what a stored one has paid already. Where the line says which call
-must come, the task fails before that payment. Otherwise it is flagged at the end, since a list may
-simply have lost an item.
+A handler can take another path even if each of its calls is identified correctly. For example,
+stored steps return at once, so a time limit no longer expires; or a rebuilt error lacks an
+attribute that the handler tests. A new step would then pay again for the work of a stored step.
+
+If the line shows which call must come next, the task fails before the new step runs. Otherwise the
+task is only flagged at the end, since the handler may be iterating over a list that has lost an
+item.
 """
 
 from __future__ import annotations
@@ -19,7 +21,11 @@ from mesh.core.step_keys import RUN_KEY, is_beginning, step_key_of
 
 
 class Coverage:
-    """*called* has the keys of the calls that this run has made so far, in any thread."""
+    """
+    Compares the calls of one run with the stored steps.
+
+    *called* has the keys of the calls that this run has made so far, in any thread.
+    """
 
     def __init__(self, line: Line, checks: Checks, called: set[str]) -> None:
         self._line = line
@@ -29,9 +35,10 @@ class Coverage:
         self._by_arguments: defaultdict[str, list[str]] = defaultdict(list)
         for key, digest in line.arguments.items():
             self._by_arguments[digest].append(key)
-        #: The replayed errors that an earlier run has answered, each with the key of that answer.
+        #: The calls with a replayed error to which an earlier run has reacted, by a retry or in an
+        #: `except`. Each comes with the key of that reaction, which this run must call too.
         self._unanswered: list[tuple[Scope, str]] = []
-        #: The keys of those among them whose retries have all failed, with no fallback.
+        #: The keys of the calls in `_unanswered` whose retries have all failed, with no fallback.
         self._given_up: set[str] = set()
         #: The steps that have raised in this run, and have not been checked.
         self._raised: list[Scope] = []
@@ -68,14 +75,15 @@ class Coverage:
     def _check_reaction(self, call: Scope) -> None:
         self._unanswered = [it for it in self._unanswered if it[1] not in self._called]
         for failed, _ in self._unanswered:
-            # What followed the last try was no answer to it, and may have left a list since.
+            # If the earlier run gave up on the step, its next call was no reaction to the error.
+            # That call may have been for an item that has left the handler's list since.
             if failed.key in self._given_up and call.given_name != failed.given_name:
                 continue
             if failed.parent is call.parent and failed.called_at.branch is call.called_at.branch:
                 self._checks.refuse_other_way(failed, call)
 
     def check_finished(self, scope: Scope) -> None:
-        """Flag the task if a step, or the whole run, ends without a step that it has stored."""
+        """Flag the task if a step or the run ends without calling a step stored inside it."""
         if not self._checks.policy.replay:
             return
         for key, name in self._line.members.get(scope.key or RUN_KEY, {}).items():
@@ -83,7 +91,11 @@ class Coverage:
                 self._checks.note_missed(name)
 
     def _is_missed(self, key: str) -> bool:
-        """An unfinished step counts only if a step inside it is stored."""
+        """
+        Whether this run has not called the stored step *key*.
+
+        An unfinished step counts only if a stored step inside it was missed too.
+        """
         if not is_beginning(key):
             return key not in self._called
         unfinished = step_key_of(key)

@@ -22,13 +22,13 @@ from crdt.classes import field, frozen
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.values import fields_of, usual_form
 
-#: The members that are read of an argument, and of a value in a closure or in `self`. A closure may
-#: hold a whole data set, and is read at each call. Guesses.
+#: How many members are read of an argument, and of a value in a closure or in `self`. The second
+#: limit is lower because a closure may hold a whole data set, and is read at each call. Guesses.
 _ARGUMENT_MEMBERS_MAX: Final = 100_000
 _SURROUNDING_MEMBERS_MAX: Final = 1_000
 _DEPTH_MAX: Final = 40
 _NO_DATA: Final = "?"
-#: The functions that are read of one call: its own, and those in arguments and closures.
+#: How many functions are read for one call: the step's own, and those in arguments and closures.
 _FUNCTIONS_MAX: Final = 20
 
 
@@ -39,8 +39,8 @@ class Fingerprint:
 
     Attributes:
         digest: Covers the data, and is the same in any process.
-        identities: The ids of all other objects, which mean something only within one run.
-        objects: Those objects, so that no other gets their ids.
+        identities: The ids of the objects that are not data. They are valid only within one run.
+        objects: Keeps those objects alive, so that Python does not reuse their ids.
         functions: Covers the names of the function, and of those among its arguments.
     """
 
@@ -74,7 +74,8 @@ def digests_of(
         text = reader.read(value, _ARGUMENT_MEMBERS_MAX)
         everything.append(f"{place}={text}")
         if len(reader.objects) > objects_before:
-            # A function's closure is no explicit argument.
+            # The argument may contain a function, whose closure is not an explicit argument. So
+            # read the argument again without looking into functions.
             text = _Reader(functions_max=0).read(value, _ARGUMENT_MEMBERS_MAX)
         if text != _NO_DATA:
             data.append(f"{place}={text}")
@@ -89,7 +90,7 @@ def digests_of(
 
 
 def _name_of_function(function: object) -> str:
-    """A lambda has no name of its own, so it is known by the names and texts that it uses."""
+    """Return a function's name; for a lambda, the names and string constants that it uses."""
     if isinstance(function, partial):
         return _name_of_function(function.func)
     if isinstance(function, FunctionType) and function.__name__ == "<lambda>":
@@ -124,7 +125,12 @@ class _Reader:
             self._members_left = outer_members_left
 
     def read_function(self, function: Any) -> str:
-        """Read what a function does. Each `lambda` or bound method is a new object."""
+        """
+        Return a text for a function's name, defaults, closure, bound arguments and `self`.
+
+        The function's id would not do, since each evaluation of a `lambda` or a bound method
+        creates a new object.
+        """
         if any(function is earlier for earlier in self._functions):
             return "as before"
         self._functions.append(function)
@@ -151,7 +157,8 @@ class _Reader:
         attributes = getattr(owner, "__dict__", None)
         if not attributes or isinstance(owner, type | ModuleType | Mapping):
             return self.read(owner, _SURROUNDING_MEMBERS_MAX)
-        # A client keeps methods of its other parts, whose attributes change with each request.
+        # Skip callable attributes. An API client stores bound methods of its components, and the
+        # attributes of those components change with each request.
         own = {name: value for name, value in attributes.copy().items() if not callable(value)}
         return f"{type(owner).__qualname__} {self.read(own, _SURROUNDING_MEMBERS_MAX)}"
 
@@ -169,7 +176,8 @@ class _Reader:
         if isinstance(value, Sequence | KeysView | ValuesView | ItemsView):
             return f"[{len(value)} {','.join(map(text_of, islice(value, self._members_left)))}]"
         if isinstance(value, set | frozenset):
-            # Each process iterates a set in another order, so a part of it would not do.
+            # Each process iterates a set in another order, so its first members differ between
+            # runs. Of a set that is too large to read whole, only the size counts.
             members = value if len(value) <= self._members_left else ()
             return f"<{len(value)} {','.join(sorted(map(text_of, members)))}>"
         is_function = isinstance(value, FunctionType | MethodType | partial)

@@ -1,10 +1,10 @@
 """
 A step's exception as JSON, and the exception that a later run gets in its place.
 
-The handler must take the same way as before, so the rebuilt error has what handlers decide by: its
-class, message and simple attributes, its response's status and headers, its cause, and a group's
-members. The JSON may come from any member, so nothing is imported or unpickled, and no `__init__`
-runs.
+The handler must take the same path as before, so the rebuilt error has what handlers usually test:
+its class, message and simple attributes, its response's status and headers, its cause, and the
+exceptions of a group. The JSON may come from any member of the mesh, so nothing is imported or
+unpickled, and no `__init__` runs.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from typing import Any, Final, NoReturn
 
 from crdt.classes import frozen
 
-#: The errors that are described for one step, with causes and members; and the characters of each
-#: one's message and attributes. Together they stay below the limit of a step's result. Guesses.
+#: How many exceptions are stored for one step, counting causes and members of groups; and how many
+#: characters of each exception's message and attributes. Together they stay below the limit of a
+#: step's result. Guesses.
 _ERRORS_MAX: Final = 12
 _MESSAGE_CHARACTERS_MAX: Final = 20_000
 _ATTRIBUTES_CHARACTERS_MAX: Final = 20_000
@@ -68,7 +69,7 @@ class StoredResponse:
 
 
 def is_rebuilt(error: BaseException) -> bool:
-    """Whether an earlier run has met *error*, which so says nothing about this worker."""
+    """Whether *error* is replayed from an earlier run, and so says nothing about this worker."""
     return _MARK in vars(error)
 
 
@@ -187,7 +188,7 @@ def _name_of(kind: type) -> str:
 
 
 def rebuilt(description: Mapping[str, Any]) -> Exception:
-    """Return an error of the nearest class that this process has loaded."""
+    """Rebuild a stored error. If its class is not loaded, use the nearest base class that is."""
     members = [rebuilt(member) for member in description.get("members", ())]
     error = _nearest_error({**description, "members": members})
     if cause := description.get("cause"):
@@ -205,7 +206,11 @@ def _nearest_error(description: Mapping[str, Any]) -> Exception:
 
 
 def _loaded_class(name: str, base: type) -> Any:
-    """Search the subclasses, since a module does not list those that a function has defined."""
+    """
+    Return the loaded class called *name* that derives from *base*, or None.
+
+    A lookup in the module would miss a class that is defined inside a function.
+    """
     found = None
     unvisited = [base]
     while unvisited:
@@ -220,7 +225,8 @@ def _loaded_class(name: str, base: type) -> Any:
 def _with_message(kind: Any, description: Mapping[str, Any]) -> Exception:
     error = _instance(kind, description)
     if message_of(error) != description["message"]:
-        # Its `__str__` reads something that is not stored. Handlers pass that text on to models.
+        # The class's `__str__` reads something that is not stored. Handlers pass the message on to
+        # models, so use a subclass that returns the original message.
         with suppress(Exception):
             error = _instance(_with_fixed_message(kind), description)
     return error

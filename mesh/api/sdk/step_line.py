@@ -20,9 +20,10 @@ class Follower(TypedDict):
     A call that came after an error which has since been forgotten.
 
     `handles` is set for a call in an `except` or `finally`. It is the key of the step whose error
-    was being handled, or "" for any other exception. A question has no arguments to show its item,
-    so `after` has the key of the stored step that has led to it. `functions` tells a clean-up from
-    another call for the same item.
+    was being handled, or "" for any other exception. A question has no arguments that show which
+    item it is about, so `after` has the key of the stored step before the question. `functions` is
+    a digest of the function names, which distinguishes a clean-up from another call for the same
+    item.
     """
 
     digest: str
@@ -40,8 +41,9 @@ class ErrorNote(TypedDict):
         text: The error's class and message, for people.
         arguments: The digest of the step's arguments.
         next: The key of the call with which the handler went on.
-        is_answered: That call was the handler's answer to the error: a repeat, or in an `except`.
-        error: What `step_errors` rebuilds it from.
+        is_answered: The call `next` was a reaction to the error: a repeat of the failed call, or a
+            call in an `except` or `finally`.
+        error: The description from which `step_errors` rebuilds the exception.
         cancelled_after_s: In place of `error`, how long the run had lasted at the cancellation.
         followers: The later calls by their keys, if the error has ended its run.
     """
@@ -77,10 +79,11 @@ class Line:
         results: Each step's result as JSON, by its key.
         characters: The size of those results.
         arguments: The digest of each step's arguments, if it has one; for an answer, its ticket.
-        begun: The same for the steps whose inner steps are stored.
-        members: The names of the stored steps by their keys, for the step around them. An
-            unfinished step is there under the key of its beginning.
-        doubtful: The steps that were stored by a call whose number is in doubt.
+        begun: The digest of the arguments of each step that has a stored step inside it.
+        members: For the key of each enclosing step or of the run, the names of the steps stored
+            directly inside it, by their keys. An unfinished step is listed under its
+            `step_keys.beginning_key`.
+        doubtful: The keys of the steps whose number another run could give to another call.
         errors: The notes that earlier runs have left, by their steps' keys.
         tickets: The random value of each question, by its step's key.
         is_from_older_node: The node is of 0.7.0, and stores no arguments, doubts or flags.
@@ -98,7 +101,7 @@ class Line:
         self.results: dict[str, str] = {}
         self.errors: dict[str, ErrorNote] = {}
         self.tickets: dict[str, str] = {}
-        # An older node takes the notes for steps.
+        # A node of 0.7.0 does not know notes, and returns them among the results.
         for key, text in {**loaded["results"], **loaded.get("notes", {})}.items():
             if step_keys.is_error(key):
                 self.errors[step_keys.step_key_of(key)] = json.loads(text)

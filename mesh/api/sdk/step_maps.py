@@ -57,7 +57,7 @@ class Maps:
     def _batch(
         self, scope: Scope, inputs: list[Any], under: str, options: Mapping[str, Any]
     ) -> Batch:
-        """Return a batch whose tasks are known by their inputs, wherever those stand in it."""
+        """Return a batch whose tasks are keyed by their inputs' values, not their positions."""
         seen = Counter[str]()
 
         def number_of(text: str) -> int:

@@ -1,9 +1,9 @@
 """
 A run's questions to people.
 
-A question that is a step belongs to the line of steps that has led to it. Before it is asked, the
-line gets a random *ticket*, and the question is asked under that. So an answer reaches only the
-runs that continue this line, and another line asks a question of its own.
+A question that is a step belongs to the line of steps that has led to it. Before the question is
+asked, a random *ticket* is stored in the line, and becomes part of the question's key. So an answer
+reaches only the runs that continue this line, and another line asks a question of its own.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ from mesh.core.errors import Conflict
 from mesh.core.workers import ClaimState
 from mesh.operations.arguments import ITEMS_MAX
 
-#: How long a question waits for the running steps, if its thread lacks the handler's context or is
-#: an executor's. One of them may be waiting for that thread, and would never finish. A guess.
+#: How long a question waits for the running steps, if its thread lacks the handler's context or
+#: belongs to an executor. A running step may itself be waiting for that thread, so an unlimited
+#: wait could deadlock. A guess.
 UNKNOWN_THREAD_WAIT_S: Final = 30.0
 
 
@@ -45,7 +46,7 @@ class Questions:
     # -- questions that are steps ---------------------------------------------------------------
 
     async def answer(self, scope: Scope, timeout_s: float | None) -> str | None:
-        """Return this call's answer, or None after its timeout. Otherwise ask, and stop the run."""
+        """Return this call's answer, or None after its timeout. Otherwise ask, and end the run."""
         steps = self._steps
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
@@ -129,7 +130,7 @@ class Questions:
         )
 
     async def answer_to_text(self, scope: Scope, text: str) -> str:
-        """Return the answer that *text* has had on this task. Otherwise ask, and stop the run."""
+        """Return the answer that *text* has had on this task. Otherwise ask, and end the run."""
         run = self._run
         run.raise_if_stopped()
         if run.link.home is None:

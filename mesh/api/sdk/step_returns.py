@@ -1,5 +1,5 @@
 """
-`returns=`: a step's JSON as an instance of the user's class, with no value changed in silence.
+`returns=`: converts a step's JSON to the user's class, without silently changing a value.
 
 A conversion that is surely wrong is refused. The caller warns of any other difference from what the
 step's function has returned.
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 #: What a step returns without `returns`.
 JsonValue: TypeAlias = dict[str, "JsonValue"] | list["JsonValue"] | str | int | float | bool | None
-#: In place of what a step's function has returned, if an earlier run has called it.
+#: Stands for the return value of a step's function when the result is replayed instead.
 NOT_COMPUTED: Final[Any] = object()
 
 
@@ -128,8 +128,9 @@ def _is_response_class(model: type) -> bool:
     """
     Whether *model* belongs to a client that does not validate, such as OpenAI's or Anthropic's.
 
-    Other providers send those clients values that their classes do not list. The clients share a
-    base class with `to_dict`, whose `construct` builds the nested models too.
+    When such a client calls another provider, a response may have values that the client's classes
+    do not allow. These clients are recognized by a base class with `to_dict` and `construct`. That
+    `construct` builds the nested models too, without validation.
     """
     return any({"construct", "to_dict"} <= vars(base).keys() for base in model.__mro__)
 
@@ -156,7 +157,8 @@ def _paired_members(computed: Any, value: Any) -> list[tuple[Any, Any, Any]] | N
     before = computed if isinstance(computed, Mapping) else fields_of(computed)
     after = value if isinstance(value, Mapping) else fields_of(value)
     if before is not None and after is not None:
-        # A default that the class has added changes nothing that the function has said.
+        # Compare only the members that the function has returned. A default that the class has
+        # added does not count as a change.
         after = {**_by_alias(value), **{str(usual_form(key)): it for key, it in after.items()}}
         return [(name, member, after.get(name)) for name, member in before.items()]
     are_sequences = isinstance(computed, list | tuple) and isinstance(value, list | tuple)

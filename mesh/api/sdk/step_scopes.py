@@ -35,17 +35,18 @@ class Scope:
         name: For people, with its number and the names of the enclosing steps.
         kind: The method that was called, such as `step` or `confirm`.
         given_name: The name or text that the caller has passed.
-        previous: The call before it with the same kind and name, until that has been checked.
+        previous: The previous call with the same kind and name, until `check_order` clears it.
         arguments: The digest of its explicit arguments; empty if none of them is data.
         handled: The exception that its caller was handling, in an `except` or `finally`.
         has_context: Its caller had the handler's context variables, which a pool's thread lacks.
         is_in_executor: Its caller is a thread to which an async step has handed its work.
         is_doubtful: Another run could give this call's number to another call.
-        era: Set for a `task.map` while it creates its children.
+        era: The era of the line. It is set only for a `task.map` that creates its children.
         error: What its function has raised, or the cancellation that has ended it.
         was_replayed: It got what an earlier run has stored.
-        was_spared: It has gone on after a `spend` although the run was to end.
-        is_spoilt: Its code has met a stop, so what it returns is not its result.
+        was_spared: A `spend` inside it has returned although the run was to end, so that the step
+            can finish. Its next `spend` raises `Stopped`.
+        is_spoilt: `Stopped` was raised inside it, so its return value must not be stored.
     """
 
     parent: Scope | None = None
@@ -108,7 +109,7 @@ class Scope:
         return self.kind in QUESTION_KINDS
 
     def lineage(self) -> list[Scope]:
-        """Return this scope and those around it, the run's last."""
+        """Return this scope and those around it, from the innermost to that of the whole run."""
         return [self, *(self.parent.lineage() if self.parent else ())]
 
     def innermost(self) -> Scope:

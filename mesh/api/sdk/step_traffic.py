@@ -18,7 +18,9 @@ from mesh.api.sdk.step_scopes import Scope
 
 class Traffic:
     """
-    It is used in the event loop, apart from reading `running`.
+    The running steps and questions of one run.
+
+    Outside the event loop, only `running` may be read.
 
     Attributes:
         running: The steps that are being computed, including those that rest.
@@ -29,7 +31,8 @@ class Traffic:
         self.running: set[Scope] = set()
         self.has_asked = False
         self._resting: set[Scope] = set()
-        #: The questions that wait for their turn or are being sent, and those being sent.
+        #: `_asking` counts the questions that wait for their turn or are being sent. `_sending`
+        #: counts only those that are being sent.
         self._asking = 0
         self._sending = 0
         self._changed: anyio.Event | None = None
@@ -50,7 +53,7 @@ class Traffic:
         return self.running <= {outer for scope in self._resting for outer in scope.lineage()}
 
     async def turn_of_step(self) -> None:
-        """Wait until no question is being sent. Afterwards `has_asked` says what came of it."""
+        """Wait until no question is being sent. `has_asked` then says if one has ended the run."""
         await self.until(lambda: not self._sending)
         if self.has_asked:
             await self.all_questions_sent()
@@ -73,7 +76,7 @@ class Traffic:
             self._notify()
 
     async def all_questions_sent(self) -> None:
-        """Wait before ending the run, which would cancel the questions of other branches."""
+        """Wait until all branches have sent their questions, which the run's end would cancel."""
         await self.until(lambda: not self._asking)
 
     async def until(self, is_true: Callable[[], bool]) -> None:

@@ -20,7 +20,7 @@ class _Termination:
     def __init__(self) -> None:
         self.is_requested = False
         self._users = 0
-        # A process pool ends its workers with SIGTERM.
+        # A process pool ends its forked workers with SIGTERM, so they need the default action.
         os.register_at_fork(after_in_child=self._restore)
 
     def _request(self, *_: object) -> None:
@@ -33,7 +33,12 @@ class _Termination:
 
     @contextmanager
     def handled(self) -> Iterator[None]:
-        """After the signal, the block raises SystemExit, so that the enclosing ones end too."""
+        """
+        Handle SIGTERM during the block, if this is the main thread.
+
+        After the signal, the last such block to end raises SystemExit, so that the program leaves
+        its enclosing `with` statements too.
+        """
         if threading.current_thread() is not threading.main_thread():
             yield
             return
@@ -78,7 +83,7 @@ def is_exit_by_signal(error: BaseException) -> bool:
 def _is_signal_handler(frame: FrameType) -> bool:
     if frame.f_code is getattr(signal.getsignal(signal.SIGTERM), "__code__", None):
         return True
-    # Any other is known by its last argument, which is the frame that it has interrupted.
+    # Any other signal handler is recognized by an argument: the frame that it has interrupted.
     names, rest, _, values = inspect.getargvalues(frame)
     arguments = [values.get(name) for name in names]
     if rest is not None and isinstance(values.get(rest), tuple):

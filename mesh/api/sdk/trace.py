@@ -75,7 +75,7 @@ class Trace:
 
 
 def _calls_the_handler(frame: FrameType) -> bool:
-    # The package `outcome` carries the error of a plain handler out of its thread.
+    # The package `outcome` carries the error of a synchronous handler out of its thread.
     is_carrier = frame.f_globals.get("__package__") == "outcome"
     return is_carrier or frame.f_code.co_filename.startswith(_SDK)
 
@@ -117,7 +117,8 @@ class Logs:
     async def _read(self) -> None:
         if await self._read_more():
             return
-        # Read once more after this, since the run may have added lines and ended in between.
+        # Read the log again after fetching the stage, since the run may have added lines and ended
+        # since the last read.
         view = await self._link.ask("show", node=self._task)
         if await self._read_more() or (self._follows and await self._begin_next_attempt()):
             return
@@ -156,7 +157,7 @@ class Logs:
         except NotFound:
             return None
         except Unavailable:
-            # Its machine may come back, or another may take the task over.
+            # The machine with the log may come back, or another may take the task over.
             view = await self._link.ask("show", node=self._task) if self._follows else {}
             if view.get("stage", "done") in _END_STAGES:
                 raise

@@ -1,4 +1,4 @@
-"""Python values as JSON. The libraries whose objects it converts are never imported for that."""
+"""Python values as JSON. Pydantic and NumPy objects are converted without importing either."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def json_text(
     value: object, name: str, *, is_lenient: bool = False, is_round_trip: bool = False
 ) -> str:
     """
-    Return *value* as JSON. Raises UsageError, which calls it *name*, if it has no such form.
+    Return *value* as JSON, or raise a UsageError that refers to the value as *name*.
 
     With *is_lenient*, dates, UUIDs, decimals, paths and enums get their usual form. With
     *is_round_trip*, Pydantic models get the form that they accept as their input.
@@ -144,7 +144,11 @@ def _plain(
 
 
 def usual_form(value: object) -> Any:
-    """Return what Pydantic and most JSON libraries make of a value; itself if they refuse it."""
+    """
+    Return the usual JSON form of an enum, date, time, path, UUID or decimal.
+
+    That is the form which Pydantic and most JSON libraries use. Any other value is unchanged.
+    """
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, date | time):
@@ -159,7 +163,7 @@ def _refusal(path: tuple[object, ...], problem: str) -> UsageError:
 
 
 def seconds_of(duration: object, name: str) -> float:
-    """Return a `Duration` in seconds. Raises UsageError, which calls it *name*."""
+    """Return a `Duration` in seconds, or raise UsageError. *name* is the option's name."""
     if isinstance(duration, str):
         from mesh.worknode.text import parse_duration  # noqa: PLC0415 - slow to import
 

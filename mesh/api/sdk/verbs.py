@@ -25,7 +25,7 @@ from mesh.api.sdk.helpers import masked
 from mesh.api.sdk.values import Duration, json_text, task_fields
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 
-# `list` is a method below.
+# Inside `Verbs`, the method `list` hides the built-in type, so annotations use these aliases.
 Worknodes: TypeAlias = list[Worknode]
 Documents: TypeAlias = list[dict[str, Any]]
 Fields: TypeAlias = Mapping[str, Any]
@@ -241,7 +241,7 @@ class Verbs:
         self, node: Named | None = None, *, reason: str | None = None, batch: str | None = None
     ) -> Worknode:
         """
-        Cancel a task, which also stops its run.
+        Cancel a task, which also interrupts its run.
 
         With *batch*, cancel the tasks of the `map` with that key, below *node* if that is given.
         """

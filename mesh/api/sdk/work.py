@@ -80,7 +80,7 @@ class ClaimedTask(Worknode):
         self._maps = Maps(self._run, self._steps, session.state.waits)
         self._input: Any = None
         self._has_values = True
-        #: The run inside whose block this one's began.
+        #: If this task's block is nested in another block or handler, the run of the outer one.
         self._outer: Run | None = None
         self._outer_handling: Handling | None = None
         self._pid = os.getpid()
@@ -134,7 +134,7 @@ class ClaimedTask(Worknode):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the work is to end, since the claim is lost or the run was stopped."""
+        """Whether the work is to end, since the claim is lost or the run was interrupted."""
         return self._run.is_lost()
 
     @property
@@ -234,7 +234,7 @@ class ClaimedTask(Worknode):
     def _step_call(
         self, name: str, function: object, args: tuple[Any, ...], kwargs: Mapping[str, Any]
     ) -> tuple[Scope, Callable[[], Any]]:
-        """Number a call of `step`, and return it with what computes it."""
+        """Number a call of `step`; return its scope, and *function* with its arguments bound."""
         check_name("step", name)
         if not callable(function):
             if inspect.iscoroutine(function):
@@ -297,7 +297,7 @@ class Task(ClaimedTask):
             task.result = await build(task.input)
 
     Leaving the block completes the task with `result`. An exception fails the task, and is logged
-    and suppressed; `Snooze` defers it instead. If the claim is lost or the run is stopped, the
+    and suppressed; `Snooze` defers it instead. If the claim is lost or the run is interrupted, the
     block is cancelled. If the block is cancelled from outside, the claim is released.
     """
 
@@ -335,13 +335,15 @@ class Task(ClaimedTask):
         Add one model call to the task's usage. Then raise Stopped if the run must end.
 
         *cost* is in US dollars, or is a response of OpenAI, Anthropic, Gemini, LangChain or
-        PydanticAI, which is then priced. Without either, it is estimated from *model* and the
-        tokens. In a handler with steps, call this inside the step that has made the request.
-        *provider*, such as `"groq"`, names the host whose prices apply.
-        *last* says that the run is about to return. Neither a budget nor the brake then stops it,
-        so the answer that was paid for is kept.
-        *input_tokens* are those not read from the cache. They include *cache_write_tokens*, which
-        include those that are cached for an hour.
+        PydanticAI, which is then priced. Without *cost*, the cost is estimated from *model* and the
+        tokens. *provider*, such as `"groq"`, names the host whose prices apply. In a handler with
+        steps, call this inside the step that has made the request.
+
+        *last* says that the run is about to return. Neither a budget nor the brake then interrupts
+        the run, so the answer that was paid for is kept.
+
+        *input_tokens* are the tokens not read from the cache. They include *cache_write_tokens*,
+        which in turn include *cache_write_1h_tokens*, the tokens that are cached for an hour.
         """
         with self._run.halting():
             await self._spend(
@@ -373,7 +375,7 @@ class Task(ClaimedTask):
         Args:
             text: The question.
             again: Make each call a question of its own.
-            timeout: Like *again*, and close the question after this long.
+            timeout: Close the question after this long. It implies *again*.
             default: What is returned after the timeout.
         """
         question = self._question(text, again=again, timeout=timeout, default=default)
@@ -506,10 +508,10 @@ class Task(ClaimedTask):
 
 class BlockingTask(ClaimedTask):
     """
-    A claimed task for a plain handler or `with` block: the methods of `Task`, without `await`.
+    A claimed task for a synchronous handler or block: the methods of `Task`, without `await`.
 
-    Plain code cannot be interrupted. If the claim is lost or the run is stopped, `is_lost` is set,
-    and `progress` and `spend` raise.
+    Synchronous code cannot be cancelled. If the claim is lost or the run is interrupted, `is_lost`
+    is set, and `progress` and `spend` raise.
     """
 
     __slots__ = ("_call_loop",)
@@ -536,7 +538,7 @@ class BlockingTask(ClaimedTask):
         return result
 
     def _is_awaited(self) -> bool:
-        """Whether a plain handler, such as a lambda, has passed its task on to a coroutine."""
+        """Whether a synchronous handler, such as a lambda, has passed its task to a coroutine."""
         return self._run.origin is Origin.SERVE and threading.current_thread() is self._loop_thread
 
     def progress(self, percent: int, note: str | None = None) -> None:
@@ -730,7 +732,11 @@ class Work:
         return task
 
     async def take(self, new_task: Callable[[dict[str, Any], StepPolicy], _Task]) -> _Task | None:
-        """Wait for a task and claim it; None if the loop is drained, or with `until_empty`."""
+        """
+        Wait for a task and claim it.
+
+        Return None if the loop is being drained, or if no task remains with `until_empty`.
+        """
         state = self._session.state
         loop = self._loop = self._loop or state.shared_loop(self._filters, self._patience_s)
         claims = None

@@ -105,7 +105,7 @@ class TaskFile:
     def _prepare(self) -> None:
         with self._transaction("BEGIN"):
             is_new = self._stored_format() is None
-        # On macOS, a plain sync leaves the data in the drive's cache.
+        # On macOS, an ordinary `fsync` leaves the data in the drive's cache.
         for pragma in ("synchronous = FULL", "fullfsync = ON", "checkpoint_fullfsync = ON"):
             self.database.execute(f"PRAGMA {pragma}")
         self._choose_journal(is_new=is_new)
