@@ -252,6 +252,9 @@ def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tu
         raise Refused(GoodbyeCode.VERSION, CANNOT_PRUNE)
     if is_member(replica, caller.key, now):
         return ()
+    # The genesis alone is a valid chain for a root key, even after a recovery has replaced it.
+    if replica.entry_store.ledger.is_retired_root(caller.key):
+        raise Refused(GoodbyeCode.NOT_A_MEMBER, why_not_member(hello, replica, caller.key, now))
     if hello.join is None or not hello.join.chain:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, "you presented no grant for this mesh")
     evidence = read_chain(hello.join.chain, replica, caller.key)

@@ -9,9 +9,11 @@ from capability.recovery import recovery_code, recovery_key, recovery_of
 from mesh.core.errors import Denied
 from mesh.core.inputs import Revoke, TakeIn
 from mesh.core.writes import Create
+from mesh.gossip.messages import GoodbyeCode, Join
 from mesh.replica.authority.revoke import membership_of
 from mesh.replica.authority.rotate import plan_takeover, sign_takeover
 from tests.mesh.swarm import check
+from tests.mesh.swarm.caller import Caller
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
@@ -71,6 +73,16 @@ def test_later_writes_of_a_stolen_founder_key_are_invalid_everywhere(seed: int) 
         host.die()
         host.start()
         assert check.situation(host) == known
+
+
+def test_the_hello_of_a_replaced_founder_key_is_refused() -> None:
+    world, ann, bob, _ = mesh_of_three()
+    assert take_over(bob) is None
+    world.run(1_000)
+    caller = Caller(bob, ann.signer)
+    code, reason = caller.refusal(caller.hello(Join((world.mesh.genesis.encode(),), b"")))
+    assert code is GoodbyeCode.NOT_A_MEMBER and "recovery code" in reason
+    assert not caller.is_accepted
 
 
 def test_members_admitted_after_the_cutoff_are_revoked_with_the_key() -> None:
