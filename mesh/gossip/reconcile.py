@@ -1,11 +1,12 @@
 """
 Anti-entropy: two nodes compare their logs, and each requests what it lacks.
 
-On each ready link, at least every `REPAIR_INTERVAL_MS`, the nodes exchange `Roots`. If these
-differ, one side sends its `Rows` and the other responds with the rows in which it has more. Fork
-proofs follow, then entry ranges, authority before data, in windows of `WINDOW_BYTES` with one in
-flight per link. Finally the roots are compared again, so "in sync" always rests on exchanged
-digests. The protocol is symmetric: if both sides start at once, both exchanges are answered.
+On each ready link, the nodes exchange `Roots` at least every `REPAIR_INTERVAL_MS`, or every
+`IDLE_COMPARE_MS` while they are in sync and nothing changes. If the roots differ, one side sends
+its `Rows` and the other responds with the rows in which it has more. Fork proofs follow, then entry
+ranges, authority before data, in windows of `WINDOW_BYTES` with one in flight per link. Finally the
+roots are compared again, so "in sync" always rests on exchanged digests. The protocol is symmetric:
+if both sides start at once, both exchanges are answered.
 
 The engine drives it as follows. Each method returns effects or a `Reconciled`.
 

@@ -1,7 +1,7 @@
 """
 The fold's fast path: authorizes and applies an entry's plain register writes in bulk.
 
-All operations of an entry share an author, grant, session and seq, so the checks of `judge` can run
+All operations of an entry share an author, grant, session and seq, so their authorization can run
 once per field and once per item. If any check fails, nothing is applied here and the general path
 handles each operation separately. A test shows that both paths produce the same state, events and
 rejections.

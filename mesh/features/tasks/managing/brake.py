@@ -1,4 +1,8 @@
-"""The brake, `mesh pause --now`: what stops, and what goes on in spite of it."""
+"""
+The report of the brake, `mesh pause --now`: what stops, and what goes on in spite of it.
+
+The rule that stops the runs is in `mesh.features.runs.run_stops`.
+"""
 
 from __future__ import annotations
 
