@@ -147,7 +147,8 @@ def goodbye(
     if state is not None and code == GoodbyeCode.NOT_A_MEMBER:
         ledger = replica.entry_store.ledger
         cuts = (cut for act in ledger.grants_held(state.peer) for cut in ledger.cuts_of(act.id))
-        if (cut := next(cuts, None)) is not None:
+        cut = ledger.rotation if ledger.is_retired_root(state.peer) else next(cuts, None)
+        if cut is not None:
             entries = _revocation_entries(replica, cut.header.author, cut.header.seq)
             effects += [Send(link, encode(Push(part))) for part in batches(entries)]
     fields = (

@@ -65,6 +65,7 @@ def test_later_writes_of_a_stolen_founder_key_are_invalid_everywhere(seed: int) 
     for host in (bob, cec):
         assert [shows(host, node) for node in (before, late, by_cec)] == [True, False, True]
         assert ann.signer.public not in host.engine.replica.entry_store.ledger.members()
+    assert not shows(ann, by_cec), "the stolen key reads no later write"
     assert not shows(ann, late) and "recovery code" in str(ann.status()["revoked"])
     reply = ann.write(Create(ann.engine.replica.store.root, "task", b"once more"))
     assert isinstance(reply.error, Denied)
