@@ -89,6 +89,11 @@ def drop_displaced(released, causes):
 
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
+    # The task that was finished despite its cancellation has no commit to show or revert.
+    hint = r"see mesh diff (zggjtps2|ftus3nbp|27whqwzg); then mesh reopen \1 --revert"
+    results = json.loads(
+        re.sub(hint, r"see mesh show \1; then mesh reopen \1", json.dumps(results))
+    )
     if release in SINCE_0_6:
         return results
     # Workers are named by machine, and those of one machine share a cause.
