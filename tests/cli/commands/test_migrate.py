@@ -14,8 +14,10 @@ from tests.cli.machine import Machine
 
 @pytest.mark.full
 def test_task_file_migrates_completely_and_refuses_further_work(
-    founded: Machine, tmp_path: Path
+    founded: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The search for dead claims is due at every call, and must not write to a migrated file.
+    monkeypatch.setattr("mesh.api.sdk.sqlite.session.REAP_S", 0)
     file = tmp_path / "tasks.db"
     with connect(f"sqlite:{file}", session="ana") as mesh:
         plan = mesh.create("Plan", kind="project", set={"labels": ["a", "b"]})

@@ -129,7 +129,8 @@ class FileSession(ConnectedSession):
         self._reaped_s = time.monotonic()
         with self._file.reading():
             elapsed_ms = time.time() * 1000 - self._file.last_run_ms("looked")
-        if elapsed_ms >= REAP_S * 1000:
+            is_read_only = bool(self._file.last_run_ms("moved"))
+        if elapsed_ms >= REAP_S * 1000 and not is_read_only:
             with self._file.writing() as database:
                 work.release_dead_claims(Transaction.of(database, args, self._path.stem))
 

@@ -354,7 +354,9 @@ def release_dead_claims(tx: Transaction) -> None:
         process = sessions.read_process(claim_["process"] or "")
         if process is None:
             continue
-        if alive.setdefault(claim_["process"], is_running(process)):
+        if claim_["process"] not in alive:
+            alive[claim_["process"]] = is_running(process)
+        if alive[claim_["process"]]:
             continue
         task = tx.find(claim_["node"])
         _end(tx, task, "released", _requeued(task))
