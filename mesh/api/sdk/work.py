@@ -694,7 +694,8 @@ def _without_await(value: Any) -> Any:
     if inspect.iscoroutine(value):
         value.close()
     raise UsageError(
-        "a step of plain code cannot await its function", hint="make the handler an async function"
+        "a step of synchronous code cannot await its function",
+        hint="make the handler an async function",
     )
 
 
