@@ -327,7 +327,29 @@ def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
                 return f"your grant is invalid: {describe_rejection(reason)}"
             if cuts := replica.entry_store.ledger.cuts_of(entry.id):
                 return revoked_by(replica.entry_store.ledger, cuts[0])
+        elif _is_after_recovery(entry, replica):
+            return "your grant was signed by a replaced founder's key: ask for a new ticket"
     return ""
+
+
+def _is_after_recovery(entry: Entry, replica: Replica) -> bool:
+    """
+    Whether *entry*, which the ledger lacks, is a grant that a recovery has not left valid.
+
+    The ledger judges only what it stores. A thief with the founder's key could sign a grant that
+    is never stored, because it forks that key's log or leaves a gap in it.
+    """
+    ledger = replica.entry_store.ledger
+    author = entry.header.author
+    if entry.header.kind != KIND_GRANT or not ledger.is_retired_root(author):
+        return False
+    assert ledger.rotation is not None
+    cutoff = ledger.rotation.tip(author, LANE_AUTHORITY)
+    if cutoff is None or entry.header.seq > cutoff[0]:
+        return True
+    # A node that has the key's log up to the cutoff has every valid grant of that key.
+    lane = ledger.lane(author, LANE_AUTHORITY)
+    return lane is not None and lane.holds(*cutoff)
 
 
 def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evidence:

@@ -6,14 +6,19 @@ import pytest
 
 from capability.links import AuthorityEntry
 from capability.recovery import recovery_code, recovery_key, recovery_of
+from crdt.hlc import pack
 from mesh.core.errors import Denied
 from mesh.core.inputs import Revoke, TakeIn
 from mesh.core.writes import Create
 from mesh.gossip.messages import GoodbyeCode, Join
 from mesh.replica.authority.revoke import membership_of
 from mesh.replica.authority.rotate import plan_takeover, sign_takeover
+from tests.mesh.engine.test_hello import NEW, grant_of, join_of
+from tests.mesh.replica.raw_writer import RawWriter
+from tests.mesh.replica.world import Mesh
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import Caller
+from tests.mesh.swarm.homes import invite
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
@@ -84,6 +89,32 @@ def test_the_hello_of_a_replaced_founder_key_is_refused() -> None:
     code, reason = caller.refusal(caller.hello(Join((world.mesh.genesis.encode(),), b"")))
     assert code is GoodbyeCode.NOT_A_MEMBER and "recovery code" in reason
     assert not caller.is_accepted
+
+
+@pytest.mark.parametrize("seq", [1, 2, 1_000])
+def test_a_replaced_founder_key_admits_no_other_key(seq: int) -> None:
+    """The new grant forks the founder's log, or leaves a gap in it, so it may never be stored."""
+    world, ann, bob, _ = mesh_of_three()
+    assert take_over(bob) is None
+    world.run(1_000)
+    caller = Caller(bob, NEW)
+    thief = RawWriter(ann.signer, Mesh(ann.signer, world.mesh.genesis))
+    place = {"skip": seq - 1, "hlc": pack(bob.now.wall_ms, 1)}
+    grant = thief.grant(caller.signer.public, entry=place)
+    chain = (world.mesh.genesis.encode(), grant.encode())
+    code, _ = caller.refusal(caller.hello(Join(chain, b"")))
+    assert code is GoodbyeCode.NOT_A_MEMBER
+
+
+def test_a_ticket_from_before_the_recovery_still_admits() -> None:
+    world, ann, bob, _ = mesh_of_three()
+    ticket = invite(ann)
+    check.converges(world)
+    assert take_over(bob) is None
+    world.run(1_000)
+    caller = Caller(bob, NEW)
+    caller.tell(caller.hello(join_of(caller, ticket, grant_of(world, ticket))))
+    assert caller.is_accepted
 
 
 def test_members_admitted_after_the_cutoff_are_revoked_with_the_key() -> None:
