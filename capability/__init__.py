@@ -17,6 +17,7 @@ on the set of entries stored, never on their arrival order, so replicas agree. A
 valid can become invalid later:
 
 - A *cut* (`cuts`) revokes a grant and names the last valid entry of each affected lane.
+  `mesh.replica.authority.revoke` chooses those entries.
 - A *fork* (`forks`), two entries at one position of a lane, invalidates both branches until a *pin*
   selects one.
 - A *rotation* (`rotation`) replaces the root keys with the recovery key.
@@ -45,8 +46,8 @@ The other files, by subject:
 - Validity: `permissions` has the bits of a grant, and `links` indexes the grant chains.
   `validation` takes an entry to its `verdict`, and `revalidation` repeats that after a cut or a
   fork.
-- Joining: `ticket` is the text that admits a node, and `join_keys` decides how long that node is
-  provisional.
+- Joining: `ticket` is the text that admits a node, and `join_keys` pins a ticket's first use.
+  Until then the node is provisional.
 - Stored logs: `frontier` sums up how much of each lane is stored, and `lane_prefix` stands for a
   lane's older entries. `pruning` is the keeper's signed order and manifest, against which
   `pruned_log` checks a log.

@@ -21,7 +21,8 @@ A node inside a program:
 - `embedded` has `open_node`, which runs a node on the program's own trio event loop.
 - `own_node` has `init` and `join`, which also serve asyncio and synchronous code.
 - `node_thread` runs their node on a thread, where the rest of the program cannot block it.
-- `joining` finds tickets and undoes a failed join, also for `mesh join`.
+- `joining` splits a text into tickets and undoes a failed join, also for `mesh join`, which reads
+  its ticket in `cli.commands.join`.
 - `connection_warnings` warns the program when its node has lost a relay or all of its peers.
 - `background` lists a node's background services and restarts one that fails, also for `mesh up`.
 """

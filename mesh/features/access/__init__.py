@@ -9,7 +9,7 @@ it: later entries stay stored but become invalid, unless a member higher in the 
 Permissions:
 
 - `roles` defines roles, grants them to members, and restricts an agent to one.
-- `revocation` has `mesh revoke` and `mesh adopt`, and works out which entries each affects.
+- `revocation` has `mesh revoke` and `mesh adopt`, and reports which entries each affects.
 - `rights` tells whether an author has since lost its permission, and which grants expire soon.
 - `reusable_tickets` lists those tickets, and revokes the machines that a revoked inviter let in.
 - `ticket_machines` finds the machines that a reusable ticket has admitted, and their grants.

@@ -15,8 +15,8 @@ A run, from start to end:
   budget.
 - `metering` takes the readings of what a run spends, gossips them, and decides when to log them.
 - `attempt_end` records the outcome and the job's next claim in one entry.
-- `claim_reaper` ends the claims of a worker that has died, and `own_claims` indexes the claims that
-  it may have to end.
+- `claim_reaper` submits a dead worker's saved results, and ends its claims. `own_claims` indexes
+  the claims that the reaper may have to end.
 
 `loops` offers all this to a Python session, which holds many tasks. `steps` loads and stores the
 steps of that session's runs.

@@ -17,7 +17,8 @@ The loop:
 One turn:
 
 - `turn_runner` carries out the steps.
-- `vetting` decides what may be merged, and `protection` holds a delivery for a person.
+- `vetting` decides what may be merged, and replays a change whose base has left the target.
+- `protection` holds a delivery for a person.
 - `merge` merges and checks, and `predictions` shares predicted merges between turns.
 - `target` runs the check on the target alone. `outcomes` remembers recent checks, to tell a changed
   environment from a broken target.

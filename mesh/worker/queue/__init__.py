@@ -12,5 +12,5 @@ tree that this lander has checked, and is pushed at once. The order is advisory:
 `schedule` chooses the next delivery, and `turn` has the steps of a turn and assigns the blame.
 
 Source: Zuul's dependent pipelines and their window.
-Differs: there is no scheduler, so a lander trusts only its own results.
+Differs: there is no central scheduler, so a lander trusts only its own results.
 """

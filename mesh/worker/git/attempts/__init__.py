@@ -7,7 +7,8 @@ worktree, and commits what the run adds.
 
 `workspace` gives each attempt its worktree, and `start` decides from which commit it starts and
 what is merged in. `checkout` makes the commit that ends the attempt. Meanwhile, `checkpoints`
-publishes unfinished work, so that another machine can resume it.
+publishes unfinished work, so that another machine can resume it. `mesh.worker.execution` decides
+when to ask for a checkpoint, and `checkpoints` spaces out the pushes.
 
 `revert` makes the commit that takes a landing back. `pull_branch` detects that people have replaced
 or merged a pull request's branch, and `stack` merges stacked pull requests even if the history
