@@ -38,7 +38,11 @@ def open_portal() -> AbstractContextManager[BlockingPortal]:
 
 
 class _SharedLoop:
-    """One event loop for all open sessions, since all greenlets run in one real thread."""
+    """
+    One event loop for all open sessions.
+
+    All greenlets share one real thread, which can run only one event loop.
+    """
 
     def __init__(self) -> None:
         self._changing = threading.Lock()

@@ -34,7 +34,7 @@ class _Termination:
     @contextmanager
     def handled(self) -> Iterator[None]:
         """
-        Handle SIGTERM during the block, if this is the main thread.
+        Handle SIGTERM during the block, if this is the main thread and the program has no handler.
 
         After the signal, the last such block to end raises SystemExit, so that the program leaves
         its enclosing `with` statements too.

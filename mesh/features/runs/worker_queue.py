@@ -355,7 +355,7 @@ def _has_rival(node: Node) -> bool:
 
 
 def _require_not_revoked(context: Context) -> None:
-    """Raise Denied if the caller's grant is revoked, or its worker would wait in vain for ever."""
+    """Raise Denied if the caller's grant is revoked, so that its worker does not wait in vain."""
     replica = context.node.replica
     if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
         raise Denied(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
