@@ -278,9 +278,10 @@ def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
 
     def handle(number: int, _: object) -> None:
         nonlocal first_s
-        received.append(number)
-        if len(received) == 1:
+        if not received:
+            # A second signal can interrupt this handler, so the time must be set first.
             first_s = time.monotonic()
+            received.append(number)
             stopping.set()
         elif time.monotonic() - first_s > _REPEAT_S:
             # The watchdog kills the commands, and the node releases the tasks.
