@@ -152,7 +152,7 @@ def test_a_withdrawn_question_is_no_answer_and_no_timeout_for_0_7():
     program = """
 import json, sys
 from mesh.features.agents.questions import Reply, Thread, answered_keys
-from mesh.features.tasks.steering.step_questions import _answers
+from mesh.features.tasks.step_questions import _answers
 comment = json.loads(sys.argv[1])
 answer = {"text": comment["text"].removeprefix("Answer: "), "by": comment["author"]}
 reply = Reply(answer, is_alone=answered_keys(comment) == ["key"])
