@@ -247,7 +247,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "nothing forgotten": Drill(
         "the broadcast state of a connection grows without limit (`mesh.gossip.tree`)",
-        plant("mesh.gossip.tree", "put", bugs.never_evicts),
+        plant("mesh.gossip.tree", "put_newest", bugs.never_evicts),
         evolve(_CALM, nodes=5, strikes=(_attack("floods"),)),
         ("bounds",),
     ),
