@@ -121,7 +121,7 @@ REASONS: Final = {
     ),
     "requests that wait are not counted": (
         "test_pending_requests_are_bounded",
-        "BackPressure: the node is too busy",
+        "the node is too busy: it accepted no request",
     ),
     "a subscriber's buffer grows": (
         "test_a_slow_subscriber_is_served_from_the_store",
