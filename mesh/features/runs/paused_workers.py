@@ -70,6 +70,17 @@ async def publish(node: Node) -> None:
         await _publish_reasons(node, field)
 
 
+async def publish_resumptions(node: Node) -> None:
+    """
+    Tell the other nodes at once if a worker that they know as paused has resumed.
+
+    Until they hear of it, their broken workers do not leave tasks to that worker, and fail them.
+    """
+    published = paused_count(node, node.node_key)
+    if published and len(_own(node, _PAUSED)) < published:
+        await _publish_reasons(node, _PAUSED)
+
+
 async def _publish_reasons(node: Node, field: str) -> None:
     replica = node.replica
     own = _own(node, field)
@@ -88,7 +99,7 @@ def _ends(reasons: Mapping[str, object]) -> dict[str, int | None]:
 
 
 def paused_count(node: Node, author: NodeKey) -> int:
-    """Count another machine's workers that have paused."""
+    """Count the workers that a machine has published as paused."""
     reasons = profile_field(node.replica, author, _PAUSED)
     return len(reasons) if isinstance(reasons, dict) else 0
 

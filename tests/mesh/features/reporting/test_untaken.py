@@ -17,6 +17,7 @@ from mesh.features.monitoring import channels
 from mesh.features.reporting import setup_needed
 from mesh.features.runs import claim_reaper, paused_workers, takers
 from mesh.observe.processes import identity
+from mesh.storage.loop_registry import LoopRegistration, Trouble
 from mesh.storage.worker_registry import Registration, timed_reason
 from tests.mesh.features.members import mesh_of, until
 from tests.mesh.features.reporting.deliveries import problems
@@ -72,6 +73,19 @@ async def test_only_a_linked_project_expects_a_worker_and_an_unknown_one_counts(
         assert [await wait_of(anna, it) for it in (task, loose)] == [("no_worker", False), None]
         Registration(anna.node.home.path, identity(os.getpid())).write()
         assert await wait_of(anna, task) is None
+
+
+async def test_a_loop_that_has_resumed_is_published_with_its_next_request(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        node = mesh.anna.node
+        loop = LoopRegistration(node.home.path, identity(os.getpid()), 1)
+        loop.create()
+        loop.write(Trouble(pause="its key is wrong"))
+        await paused_workers.publish(node)
+        for trouble, paused in (loop.trouble(), 1), (Trouble(), 0):
+            loop.write(trouble)
+            await mesh.anna.do("loop_take", "w", owner=loop.process.text(), loop=1, seconds=0)
+            assert paused_workers.paused_count(node, node.node_key) == paused
 
 
 async def test_a_failing_service_and_channel_are_warnings_everywhere_until_they_end(tmp_path):
