@@ -1,7 +1,7 @@
 """
 The scenario `pruning`: hosts that prune while they work, beside a replica that never does.
 
-A pruning removes data for good, while members may be offline and still writing to it. A replica
+A pruning removes data permanently, while members may be offline and still writing to it. A replica
 that keeps everything shows whether a pruning has lost something that should have stayed.
 
 `pruners` stands in for `mesh.node.pruning`, and lets faults fall inside a rewrite. `work` writes
