@@ -152,7 +152,7 @@ class Conversation:
             try:
                 save()
             except OSError as error:
-                warn(f"the agent's session was not saved: {error.strerror or error}")
+                warn(f"the agent's conversation was not saved: {error.strerror or error}")
 
     def _listing(self, home: Path) -> _Listing:
         listing: _Listing = {}
