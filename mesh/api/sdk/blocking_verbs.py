@@ -41,7 +41,7 @@ class BlockingVerbs:
     @abstractmethod
     def ask(self, operation: str, /, **arguments: Any) -> Any:
         """
-        Perform any operation of docs/reference/cli.md, and return its data.
+        Perform any operation that `mesh help --page cli` lists, and return its data.
 
         *operation* is the command's name with `_` between words. The keyword arguments are named
         after its options and positional arguments; passing None is the same as omitting one.
