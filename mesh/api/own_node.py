@@ -1,4 +1,4 @@
-"""`init` and `join`: a session on the program's own node, for plain, asyncio and trio code."""
+"""`init` and `join`: a session on the program's own node, in synchronous or async code."""
 
 from __future__ import annotations
 

@@ -158,7 +158,7 @@ class Execution:
         return self._steering.conclude(report, is_held=self._attempt.claim is ClaimState.HELD)
 
     def _take_instructions(self) -> None:
-        """Bring the task's text up to date, unless a plain command works without git."""
+        """Bring the task's text up to date, unless a task command works without git."""
         if self._steering.turns_left or self.toolkit.workspace.begin_arguments:
             # A reviewer's prompt is about the task that it checks.
             is_review = bool(self.toolkit.driver.task_filter.get("checks"))

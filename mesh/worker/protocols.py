@@ -147,7 +147,7 @@ class Run(Protocol):
 
     def another_turn(self, text: str) -> Command | None:
         """
-        Return the command that gives a coding agent *text*; None for a plain command.
+        Return the command that gives a coding agent *text*; None for a task command.
 
         The last command has exited or was terminated, and its outcome is discarded. Run the new
         one like a `follow_up`, which is then asked for again.

@@ -48,7 +48,7 @@ class Steering:
     Tracks which corrections one attempt has been given.
 
     Attributes:
-        turns_left: 0 for a plain command, whose version is only recorded.
+        turns_left: 0 for a task command, whose version is only recorded.
     """
 
     assignment: Assignment

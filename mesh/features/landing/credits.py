@@ -52,7 +52,7 @@ async def show(context: Context, args: LandingCreditsArgs) -> Credits:
 
 
 def has_command_output(replica: Replica, task: WorknodeId) -> bool:
-    """Whether a task's summary may have a plain command's output, which can contain secrets."""
+    """Whether a task's summary may have a task command's output, which can contain secrets."""
     summarized = {note.attempt for note in notes_of(replica, task) if note.kind == SUMMARY}
     # A lander writes a revert's summary. Only a person's claim has no lease.
     return original_of(replica, task) is None and any(

@@ -151,7 +151,7 @@ def _during_run(
         text = f"{machine}, which runs the task, is not responding; unless it is back in time, "
         return _Outlook("unknown", text + _FLAGGED)
     if version is None:
-        text = "no agent has begun a turn; if this run is of a plain command or an older worker, "
+        text = "no agent has begun a turn; if this run is of a task command or an older worker, "
         return _Outlook("unknown", text + otherwise)
     if not version.turns_left:
         effect: Effect = "return_requested" if can_return else "flagged"

@@ -44,7 +44,7 @@ _CONTEXT: Final = ("title", "description")
 _INSTRUCTIONS: Final = frozenset(
     {*_CONTEXT, "design", "notes", "acceptance_criteria", "comments", "choice", "close_reason"}
 )
-#: Any field that is not one of these is the user's own, and may be a plain command's input.
+#: Any field that is not one of these is the user's own, and may be a task command's input.
 _BUILT_IN: Final = frozenset(field.name for field in BUILT_IN_KINDS["task"].fields)
 #: The kinds whose text reaches a prompt.
 _PROMPTING: Final = CLAIMABLE | {"project", "swarm", "department", "decision", "issue"}

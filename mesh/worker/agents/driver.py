@@ -1,4 +1,4 @@
-"""The driver for coding agents: it chooses the job, the agent, its model and its session."""
+"""The driver for coding agents: it chooses the job, the agent, its model and conversation."""
 
 from __future__ import annotations
 

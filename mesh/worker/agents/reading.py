@@ -32,7 +32,7 @@ class ReadingCheckout:
     """
     A temporary folder, and the job to be done in it; implements `Checkout`.
 
-    Each run with the same *purpose* gets the same path, where its agent finds its session.
+    Each run with the same *purpose* gets the same path, where its agent finds its conversation.
     """
 
     folder: Path

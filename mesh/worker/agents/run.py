@@ -166,7 +166,7 @@ class AgentRun:
 
     def another_turn(self, text: str) -> Command:
         """
-        Return the command that gives the agent *text* in its session, however its last turn ended.
+        Return the command that continues the conversation with *text*, however its last turn ended.
 
         The new turn alone decides the outcome. Without a session, the whole prompt is repeated.
         """

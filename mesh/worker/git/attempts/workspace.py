@@ -133,7 +133,7 @@ class GitWorkspace:
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         if worktree.is_taken_over():
             raise Unavailable(
-                "a person has taken over the session in its worktree",
+                "a person has taken over the agent's conversation in its worktree",
                 hint=f"if that is over: git worktree unlock {worktree.folder}",
             )
         start = plan_start(worktree, self.remote, assignment, starting_point)

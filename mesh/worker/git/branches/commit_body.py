@@ -25,7 +25,7 @@ _ACTIVE_LINE: Final = re.compile(
 
 
 def publishes_output(repository: Repository) -> bool:
-    """Whether a plain command's output may reach the git server, where nothing can redact it."""
+    """Whether a task command's output may reach the git server, where nothing can redact it."""
     return repository.flag("mesh.commitOutput", default=False)
 
 

@@ -100,7 +100,7 @@ class Worktree:
         return directory is not None and (directory / "locked").exists() and not self.is_usable()
 
     def is_taken_over(self) -> bool:
-        """Whether a person has locked the worktree, to continue an agent's session in it."""
+        """Whether a person has locked the worktree, to continue an agent's conversation in it."""
         directory = self.git_directory()
         with suppress(OSError):
             if directory is not None:
