@@ -4,6 +4,7 @@ The simulated network: dials, ordered delivery, timeouts and resets.
 It reproduces the behaviour of a real node's connections. An unanswered dial times out, an
 unresponsive peer is dropped after `KEEPALIVE_TIMEOUT_MS`, and a full send buffer rejects messages.
 A dying process resets its connections, whereas a machine that loses power stops responding.
+It does not model the longer silence that a real link allows in the middle of a slow message.
 """
 
 from __future__ import annotations

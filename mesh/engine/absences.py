@@ -325,7 +325,7 @@ class Contacts:
         self._returning.setdefault(member, heard_ms)
         self._estimated.discard(member)
         # A link closes after `KEEPALIVE_TIMEOUT_MS` of silence, so an open link proves contact
-        # within that time.
+        # within that time. The exception is a slow message, which delays every later write anyway.
         sure_ms = max(heard_ms, now.mono_ms - KEEPALIVE_TIMEOUT_MS) if is_linked else heard_ms
         before = self.by_member.get(member)
         known = frozenset(

@@ -40,6 +40,10 @@ from mesh.transport.routes import DIRECT
 #: Close a link whose peer reads nothing for this long, even if it still sends pings. An estimate:
 #: longer than a slow disk's worst pause, and than a relay's buffers take to empty at 100 kbit/s.
 STALL_S_MAX: Final = 30.0
+#: How long a link may be silent in the middle of a slow message. TCP delivers nothing until it has
+#: resent a lost segment. Behind a second of queue in each direction that can take 4 s, and 8 s more
+#: if the segment is lost again.
+SLOW_SILENCE_S_MAX: Final = 15.0
 #: The timeout of a graceful close.
 CLOSE_S_MAX: Final = 2.0
 #: The timeout of telling an unresponsive peer why its link closes. A socket takes that at once.
@@ -67,7 +71,6 @@ Put: TypeAlias = Callable[[Input], Awaitable[None]]
 
 _HEARTBEAT_S: Final = HEARTBEAT_MS / 1000
 _SILENCE_S: Final = KEEPALIVE_TIMEOUT_MS / 1000
-_SILENT: Final = f"no message for {_SILENCE_S:g} s"
 
 
 @define(eq=False)
@@ -122,6 +125,8 @@ class Link:
     _closing: str | None = None
     _close_queued: bool = False
     _reason: str | None = None
+    #: What to tell the peer, if the link is closed for its silence.
+    _last_word: str | None = None
     _nursery: trio.Nursery | None = field(default=None, repr=False)
 
     @property
@@ -211,11 +216,11 @@ class Link:
 
     async def _say_last_word(self) -> None:
         """Tell a peer that may still hear this node that it lives, although it drops the link."""
-        if self._reason != _SILENT or self._is_writing or self._unsent:
+        if self._last_word is None or self._is_writing or self._unsent:
             return
         broken = ChannelError, trio.BrokenResourceError, trio.ClosedResourceError, OSError
         with trio.move_on_after(LAST_WORD_S_MAX), contextlib.suppress(*broken):
-            self._channel.close(_SILENT)
+            self._channel.close(self._last_word)
             await self._stream.send_all(self._channel.take_output())
 
     def _note_cut(self) -> None:
@@ -388,10 +393,12 @@ class Link:
         if self._nursery is None:
             # The link is still being announced to the engine.
             return now_s + _HEARTBEAT_S
+        silence_s = SLOW_SILENCE_S_MAX if self._congestion.is_inside_slow_message else _SILENCE_S
         if self._waits_for_engine:
             self.received_s = now_s
-        elif now_s >= self.received_s + _SILENCE_S:
-            self.abort(_SILENT)
+        elif now_s >= self.received_s + silence_s and self._reason is None:
+            self._last_word = f"no message for {silence_s:g} s"
+            self.abort(self._last_word)
         speak_s = math.inf if self.has_received_message else self._opened_s + FIRST_MESSAGE_S_MAX
         if now_s >= speak_s:
             self.abort(f"no message within {FIRST_MESSAGE_S_MAX:g} s")
@@ -405,7 +412,7 @@ class Link:
         if is_due and now_s // every_s > self._pinged_s // every_s:
             self._request_ping(now_s)
             self._wake.set()
-        return min((now_s // every_s + 1) * every_s, self.received_s + _SILENCE_S, speak_s)
+        return min((now_s // every_s + 1) * every_s, self.received_s + silence_s, speak_s)
 
 
 def _measurement_round(now_s: float) -> int:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
 import trio.testing
+from attrs import define
 
 from mesh.channel import HandshakeFailed
 from mesh.core.inputs import (
@@ -18,11 +20,16 @@ from mesh.core.inputs import (
     OutboxDrained,
     Received,
 )
-from mesh.core.limits import MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, REDIAL_MS_MIN
+from mesh.core.limits import (
+    KEEPALIVE_TIMEOUT_MS,
+    MESSAGE_BYTES_MAX,
+    OUTBOX_BYTES_MAX,
+    REDIAL_MS_MIN,
+)
 from mesh.core.status_texts import NODE_STOPS
 from mesh.node import links as links_module
 from mesh.node.handshake import HANDSHAKE_MESSAGE_S_MAX, HANDSHAKE_S_MAX, run_handshake
-from mesh.node.link import CLOSE_S_MAX, FIRST_MESSAGE_S_MAX, STALL_S_MAX
+from mesh.node.link import CLOSE_S_MAX, FIRST_MESSAGE_S_MAX, SLOW_SILENCE_S_MAX, STALL_S_MAX
 from mesh.transport import tcp
 from mesh.transport.rate_limit import HandshakeRateLimiter
 from tests.mesh.node.helpers import MESH, Endpoint, keys, signer
@@ -370,16 +377,25 @@ def test_static_keys_are_fresh_and_not_shown() -> None:
     assert "static_key" not in repr(first)
 
 
-def throttle(stream, bytes_per_s: int = 12_500) -> None:
-    send_all = stream.send_all
+@define
+class Line:
+    """A line that delivers nothing before `stalls_until_s`, as TCP does after a lost segment."""
+
+    stalls_until_s: float = 0.0
+
+
+def throttle(stream, bytes_per_s: int = 12_500) -> Line:
+    send_all, line = stream.send_all, Line()
 
     async def slowly(data) -> None:
         for start in range(0, len(data), 1_250):
             packet = data[start : start + 1_250]
             await trio.sleep(len(packet) / bytes_per_s)
+            await trio.sleep_until(line.stalls_until_s)
             await send_all(packet)
 
     stream.send_all = slowly
+    return line
 
 
 @pytest.mark.parametrize("dialler_sends", [True, False])
@@ -410,6 +426,50 @@ async def test_a_busy_fast_link_is_not_congested(autojump_clock: object) -> None
             await trio.sleep(0.3)
         assert len(wire.a.all(Received)) == 100
         assert not wire.a.all(Congested) + wire.b.all(Congested)
+
+
+@pytest.mark.parametrize("lost_after_s", [0.5, 5])
+@pytest.mark.parametrize("dialler_sends", [True, False])
+async def test_a_slow_link_outlasts_the_wait_for_a_lost_segment(
+    autojump_clock: object, dialler_sends: bool, lost_after_s: float
+) -> None:
+    async with wired() as wire:
+        wire.greet()
+        sender, receiver = (wire.a, wire.b) if dialler_sends else (wire.b, wire.a)
+        line = throttle(wire.near if dialler_sends else wire.far)
+        sender.say(sender.all(LinkOpened)[0].link, bytes(300_000))
+        await trio.sleep(lost_after_s)
+        line.stalls_until_s = trio.current_time() + 12
+        await trio.sleep(40)
+        assert not sender.all(LinkClosed) + receiver.all(LinkClosed)
+        assert len(receiver.all(Received)[-1].data) == 300_000
+
+
+@pytest.mark.parametrize(
+    ("bytes_per_s", "size", "closed_after_s"),
+    [
+        (12_500, 300_000, SLOW_SILENCE_S_MAX),
+        (12_500, 40_000, KEEPALIVE_TIMEOUT_MS / 1000),
+        (200_000, MESSAGE_BYTES_MAX, KEEPALIVE_TIMEOUT_MS / 1000),
+    ],
+    ids=["inside a slow message", "after a slow message", "inside a fast message"],
+)
+async def test_only_a_slow_message_prolongs_the_wait_for_a_silent_peer(
+    autojump_clock: object, bytes_per_s: int, size: int, closed_after_s: float
+) -> None:
+    async with wired() as wire:
+        wire.greet()
+        line = throttle(wire.near, bytes_per_s)
+        (link,) = wire.b.links.open.values()
+        wire.a.say(wire.a.all(LinkOpened)[0].link, bytes(size))
+        await trio.sleep(3.5)
+        line.stalls_until_s = math.inf
+        await trio.sleep_until(link.received_s + closed_after_s - 0.1)
+        assert not wire.b.all(LinkClosed)
+        await trio.sleep(0.2)
+        (closed,) = wire.b.all(LinkClosed)
+        assert closed.reason == f"no message for {closed_after_s:g} s"
+        assert not (await wire.a.first(LinkClosed)).has_hung_up
 
 
 @pytest.mark.parametrize(("route", "has_hung_up"), [("direct", True), ("http://relay", False)])
