@@ -48,10 +48,12 @@ class _Run:
     #: never enter its block, and then reports nothing.
     is_supervised: bool
     watches: set[RunWatch] = field(factory=set)
+    #: The watches that ask only about the claim, because the run has been interrupted already.
+    claim_watches: set[RunWatch] = field(factory=set)
 
     @property
     def is_recent(self) -> bool:
-        return bool(self.watches) or trio.current_time() < self.until_s
+        return bool(self.watches or self.claim_watches) or trio.current_time() < self.until_s
 
 
 class RunWatch(ItemWatch):
@@ -201,11 +203,16 @@ class RunningTasks:
     def watching(
         self, context: Context, runs: Sequence[RunId], claims: Sequence[RunId] = ()
     ) -> Iterator[RunWatch]:
-        """Watch the caller's *runs*, and its *claims* that belong to no loop or worker."""
+        """Watch the caller's *runs*, and its *claims* that have no run which could be stopped."""
+        # A synchronous handler may go on long after its interruption, and keep its claim.
+        claimed = (self._by_task[claim[0]] for claim in claims if self.has(claim))
+        interrupted = [it for it in claimed if it.is_supervised]
         known = [self._by_task[run[0]] for run in runs if self.has(run)]
         with closing(RunWatch(context.node, [task for task, _ in (*runs, *claims)])) as watch:
             for it in known:
                 it.watches.add(watch)
+            for it in interrupted:
+                it.claim_watches.add(watch)
             self._watches.add(watch)
             try:
                 yield watch
@@ -213,7 +220,11 @@ class RunningTasks:
                 self._watches.discard(watch)
                 for it in known:
                     it.watches.discard(watch)
+                for it in interrupted:
+                    it.claim_watches.discard(watch)
         # The watch has ended without the worker disconnecting. Count its runs as going on for
         # another `RUNNING_S`, in which the worker can start its next watch.
         for run in filter(self.has, runs):
             self.note(context, run)
+        for it in interrupted:
+            it.until_s = trio.current_time() + RUNNING_S
