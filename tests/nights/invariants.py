@@ -59,7 +59,7 @@ class Judge:
         )
         calls = arguments["calls"] if name == "worker_finish" else [(name, arguments)]
         for operation, given in calls:
-            self.night.reviews.judge_call(operation, given)
+            self.night.reviews.judge_call(machine, operation, given)
             self.night.models.judge_call(machine, operation, given)
             self.night.corrections.judge_call(operation, given)
             self.night.costly.judge_call(operation, given)

@@ -7,6 +7,8 @@ from collections import Counter, defaultdict
 from functools import partial
 from random import Random
 
+from mesh.worknode.gates import checked_task
+from mesh.worknode.text import id_bytes, id_text
 from tests.nights.programs import BREAKS_CHECK
 
 _FINDING = "Be brief"
@@ -99,12 +101,31 @@ class Reviews:
             if is_broken and "check` passed" in outcome.partition("\n")[0]:
                 night.violate("work that fails its check is not reviewed as passing", title)
 
-    def judge_call(self, operation, given):
+    def judge_call(self, machine, operation, given):
         is_approval = (
             operation == "gate_verdict" and given.get("reviewed") and not given["findings"]
         )
-        if is_approval and given["commit"] not in self.approved:
+        if not is_approval or given["commit"] in self.approved:
+            return
+        # A call to a node that is down approves nothing, and is judged when it is repeated.
+        if machine.host.calls is None:
+            return
+        # A task that another machine has landed makes an empty delivery, which needs no review.
+        if not self._has_landed_approved(machine, given["node"], given["commit"]):
             self.night.violate("only a plain approval passes a review", given["node"])
+
+    def _has_landed_approved(self, machine, check, commit):
+        """Whether *commit* is on the target, after a landing of the task that a reviewer passed."""
+        night = self.night
+        task = id_text(checked_task(machine.host.calls.node.replica.store, id_bytes(check)))
+        if task not in night.tasks or night.tasks[task].title not in self._passed:
+            return False
+        is_mesh = night.options.route == "mesh"
+        where, tip = (machine.clone, "mesh/main") if is_mesh else (night.origin, "main")
+        if commit not in night.git(where, "rev-list", "--first-parent", tip).split():
+            return False
+        layout = "--format=%(trailers:key=Mesh-Task,valueonly)"
+        return task in night.git(where, "log", "--first-parent", layout, commit).split()
 
     def has_failed_early(self, machine, failure):
         """Whether *failure* is that of an early check, and the task's own fault."""
