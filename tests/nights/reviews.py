@@ -107,9 +107,6 @@ class Reviews:
         )
         if not is_approval or given["commit"] in self.approved:
             return
-        # A call to a node that is down approves nothing, and is judged when it is repeated.
-        if machine.host.calls is None:
-            return
         # A task that another machine has landed makes an empty delivery, which needs no review.
         if not self._has_landed_approved(machine, given["node"], given["commit"]):
             self.night.violate("only a plain approval passes a review", given["node"])
