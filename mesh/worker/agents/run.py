@@ -168,7 +168,7 @@ class AgentRun:
         """
         Return the command that continues the conversation with *text*, however its last turn ended.
 
-        The new turn alone decides the outcome. Without a session, the whole prompt is repeated.
+        Only the new turn decides the outcome. Without a conversation, the whole prompt is repeated.
         """
         self._flush()
         self._told.append(text)
