@@ -16,6 +16,7 @@ from mesh.core.workers import job_session
 from mesh.features.agents.prices import UNKNOWN_RATES
 from mesh.features.policy.budget_shares import BudgetShares
 from mesh.features.runs import claim_status, loops, run_stops
+from mesh.features.runs.running_tasks import RUNNING_S
 from mesh.features.tasks.outcomes.reruns import INTERRUPTED, RERUNS_MAX
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
@@ -222,6 +223,27 @@ async def test_a_watch_is_renewed_only_when_most_of_its_runs_have_reported_their
             await it.a.do("loop_report", session="bot", runs=[[task["id"], end]])
         await trio.sleep(1)
         assert [run["state"] for run in news[0]] == ["completed"] * 3
+
+
+async def test_a_reopened_task_waits_for_a_handler_that_was_interrupted_long_ago(
+    mesh, autojump_clock
+):
+    async with mesh(tokens=1_000) as it:
+        task = await it.a.do("ready", claim=True, session="bot")
+        runs = [[task["id"], 1]]
+        await it.a.do("budget_set", node="/Shop", tokens=0)
+        (interrupted,) = await it.a.do("loop_watch", session="bot", runs=runs, seconds=0)
+        assert interrupted["stop"]
+        # A synchronous handler goes on, and its program now watches only the claim.
+        it.nursery.start_soon(partial(watch, it.a, "loop_watch", [], session="bot", claims=runs))
+        await trio.sleep(2 * RUNNING_S)
+        await it.a.do("budget_remove", node="/Shop")
+        await it.a.do("cancel", node=task["id"])
+        await it.a.do("reopen", node=task["id"])
+        await trio.sleep(RUNNING_S - 1)
+        assert await Job(it.a).claim() is None
+        await trio.sleep(2)
+        assert await Job(it.a).claim() == "t0"
 
 
 async def test_a_watch_learns_that_its_agent_has_reported_no_usage_for_an_hour(
