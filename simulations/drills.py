@@ -468,7 +468,7 @@ DRILLS: Final[dict[str, Drill]] = {
         "every claim's lease appears expired (`mesh.swarm.heartbeats`)",
         bugs.expires_live_leases,
         evolve(_HELPING, load=evolve(_HELPING.load, tasks=(("us-east", 6),))),
-        ("started once",),
+        ("timely takeovers",),
     ),
     "claims while behind": Drill(
         "a node counts as caught up once it has its peer's rows (`mesh.gossip.catch_up`)",
