@@ -426,6 +426,13 @@ DRILLS: Final[dict[str, Drill]] = {
         _SLOW_RACE,
         ("started once",),
     ),
+    "unlinked nodes not asked": Drill(
+        "claims are confirmed only by nodes that have a link (`mesh.swarm.confirmations`)",
+        plant("mesh.swarm.heartbeats:Beats", "indirect_links", always_return({})),
+        evolve(_SLOW_RACE, nodes=3, overlay="tree"),
+        ("started once",),
+        seed=3,
+    ),
     "lent without opt-in": Drill(
         "a helper's grant covers the whole mesh (`mesh.swarm.delegation`)",
         plant("mesh.swarm.delegation:Permissions", "offer", bugs.grants_root),

@@ -57,6 +57,7 @@ COSTLY = (
     "mesh/node/test_write_window_faults.py",
     "mesh/replica/test_order.py",
     "mesh/swarm/test_confirmations.py",
+    "mesh/swarm/test_indirect_confirmations.py",
     "mesh/transport/test_routes.py",
     "mesh/worker/git/",
     "mesh/worker/project/test_following.py",

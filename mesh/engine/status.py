@@ -116,14 +116,12 @@ def heard_through_others(
 ) -> dict[NodeKey, Indirect]:
     """Return the members that have no link to this node, but are heard through a peer."""
     peers = {link: state.peer for link, state in links.items() if state.hello is not None}
-    linked = set(peers.values())
-    found = {}
-    for member, region in beats.alive(now).items():
-        through = peers.get(beats.relays.source.get(member, -1))
-        # A peer whose link has just closed counts only once it has been heard again.
-        if through is not None and member not in linked and not beats.heard[member].is_cut_off:
-            found[member] = Indirect(through, region, beats.last_heard_s(member, now))
-    return found
+    regions = beats.alive(now)
+    return {
+        member: Indirect(peers[link], regions[member], beats.last_heard_s(member, now))
+        for member, link in beats.indirect_links(now).items()
+        if link in peers
+    }
 
 
 def with_activity(

@@ -14,8 +14,13 @@ within seconds, which ends the wait.
 Confirmation is still advisory. After a timeout the work starts anyway, and the peer is not awaited
 again until it has answered.
 
-Some nodes cannot be asked, because they are connected only through others or run an old version.
-The claimant waits for as long as their entries and heartbeats have lately taken to arrive.
+In a mesh that is small enough to link every pair, a node without a link is asked through the peer
+that delivers its heartbeats. That peer passes each message on in an `Envelope`. Such a node never
+counts as a rival, because no closing link would end the wait for it.
+
+A node that is further away, or runs an old version, does not answer. So for all nodes that it
+cannot ask directly, the claimant also waits as long as their entries and heartbeats have lately
+taken to arrive.
 """
 
 from __future__ import annotations
@@ -23,12 +28,17 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Final
 
+from attrs import astuple
+
 from capability.entry import LANE_DATA
-from capability.form import Value, record, unsigned
+from capability.form import Value, array, fixed, record, unsigned
 from capability.ids import NodeKey
+from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field, frozen
+from mesh.core.bounded import put_newest
 from mesh.core.effects import Effect, Reply, Send
 from mesh.core.inputs import Confirm, Now
+from mesh.core.limits import ALL_PAIRS_MAX
 from mesh.core.ports import Peer, ReplicaPort
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.selection import assumed_propagation_s, measured_propagation_s
@@ -45,6 +55,8 @@ UNASKED_MS_MAX: Final = 1_000
 #: After this time without a claim, the next waits at least for the assumed propagation time, which
 #: is at most 5 % of it.
 QUIET_MS: Final = 10_000
+#: The exchanges through peers that are kept. Two nodes may ask each other through different peers.
+INDIRECT_MAX: Final = 2 * ALL_PAIRS_MAX
 
 
 @frozen
@@ -62,6 +74,19 @@ class Seen:
     own_seq: int
 
 
+@frozen
+class Envelope:
+    """
+    A message between two nodes without a link, which a peer of both passes on.
+
+    There is no feature bit: earlier releases ignore the message, and would ask to be upgraded.
+    """
+
+    sender: NodeKey
+    receiver: NodeKey
+    content: Written | Seen
+
+
 def read_written(fields: tuple[Value, ...]) -> Written:
     """Decode the message's fields. Raises FormError."""
     (seq,) = record(fields, 1, "written")
@@ -74,11 +99,28 @@ def read_seen(fields: tuple[Value, ...]) -> Seen:
     return Seen(unsigned(seq, "seq"), unsigned(own_seq, "own seq"))
 
 
+def write_envelope(message: Envelope) -> tuple[Value, ...]:
+    return message.sender, message.receiver, astuple(message.content)
+
+
+def read_envelope(fields: tuple[Value, ...]) -> Envelope:
+    """Decode the message's fields. Raises FormError."""
+    sender, receiver, content = record(fields, 3, "envelope")
+    lengths = array(content, "content", least=1, most=2)
+    return Envelope(
+        NodeKey(fixed(sender, PUBLIC_BYTES, "sender")),
+        NodeKey(fixed(receiver, PUBLIC_BYTES, "receiver")),
+        read_written(lengths) if len(lengths) == 1 else read_seen(lengths),
+    )
+
+
 @define
-class _Link:
+class _Exchange:
     """Tracks how far this node and one peer have acknowledged each other's logs of writes."""
 
     peer: NodeKey
+    #: The link to that peer, or to the node that passes the messages on.
+    link: int
     #: Lengths of this node's log: the last that was sent, and the last fully confirmed.
     requested: int = 0
     confirmed: int = 0
@@ -97,7 +139,14 @@ class _Link:
         return RIVAL_MS_MAX if self.is_rival else CONFIRM_MS_MAX
 
     def holds_up(self, request: _Request) -> bool:
-        return self.confirmed < request.seq and self.missed_ms < self.timeout_ms
+        is_unanswered = self.confirmed < request.seq <= self.requested
+        return is_unanswered and self.missed_ms < self.timeout_ms
+
+    def receive(self, message: Written | Seen) -> None:
+        if isinstance(message, Written):
+            self.peer_requests[1:] = [message.seq]
+        else:
+            self.responses[1:], self.stored = [message], message.seq
 
 
 @frozen
@@ -114,24 +163,39 @@ class Confirmations:
 
     port: ReplicaPort
     beats: Beats
-    encode: Callable[[Written | Seen], bytes]
-    _links: dict[int, _Link] = field(factory=dict)
+    encode: Callable[[Written | Seen | Envelope], bytes]
+    _links: dict[int, _Exchange] = field(factory=dict)
+    #: By link and node beyond it, the least recently used first. At most `INDIRECT_MAX`.
+    _indirect: dict[tuple[int, NodeKey], _Exchange] = field(factory=dict)
     _requests: list[_Request] = field(factory=list)
     #: When the latest request was made, and the first one after a quiet time.
     _requested_ms: int | None = None
     _busy_since_ms: int = 0
 
-    message_types: tuple[type, ...] = (Written, Seen)
+    message_types: tuple[type, ...] = (Written, Seen, Envelope)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - protocol
         if peer.features & FEATURE_CONFIRM:
-            # Requests that are in progress do not wait for a new link.
-            seq = max((request.seq for request in self._requests), default=0)
-            self._links[link] = _Link(peer.key, confirmed=seq)
+            self._links[link] = self._new_exchange(link, peer.key)
         return []
 
     def closed(self, link: int) -> None:
         self._links.pop(link, None)
+        self._indirect = {key: state for key, state in self._indirect.items() if state.link != link}
+
+    def _new_exchange(self, link: int, peer: NodeKey) -> _Exchange:
+        # Requests that are in progress do not wait for a new exchange.
+        seq = max((request.seq for request in self._requests), default=0)
+        return _Exchange(peer, link, confirmed=seq)
+
+    def _exchange_through(self, link: int, node: NodeKey) -> _Exchange:
+        """Find or begin the exchange with *node* whose messages the peer on *link* passes on."""
+        state = self._indirect.get((link, node)) or self._new_exchange(link, node)
+        put_newest(self._indirect, (link, node), state, INDIRECT_MAX)
+        return state
+
+    def _exchanges(self) -> list[_Exchange]:
+        return [*self._links.values(), *self._indirect.values()]
 
     def confirm(self, item: Confirm, now: Now) -> list[Effect]:
         """Reply once the peers have seen this node's writes so far, or after a timeout."""
@@ -143,18 +207,29 @@ class Confirmations:
             self._busy_since_ms = now.mono_ms
         self._requested_ms = now.mono_ms
         earliest_ms = self._arrival_ms(unasked, now)
+        self._mark_rivals(has_unasked=bool(unasked))
+        asked = list(self._links.values())
+        if unasked and len(others) < ALL_PAIRS_MAX:
+            asked += [
+                self._exchange_through(link, node)
+                for node, link in beats.indirect_links(now).items()
+                if link in self._links
+            ]
         self._requests.append(_Request(item.request, seq, now.mono_ms, earliest_ms))
         effects: list[Effect] = []
-        for link, state in self._links.items():
-            beat = beats.last_beat(state.peer)
-            # A peer that has never answered may be copying the mesh, and relays nothing yet.
-            relays_claims = bool(unasked) and state.stored > 0
-            if relays_claims or (beat is not None and beat.idle):
-                state.is_rival = True
+        for state in asked:
             if state.requested < seq:
                 state.requested = seq
-                effects.append(Send(link, self.encode(Written(seq))))
+                effects.append(self._send(state, Written(seq)))
         return effects + self.tick(now)
+
+    def _mark_rivals(self, *, has_unasked: bool) -> None:
+        for state in self._links.values():
+            beat = self.beats.last_beat(state.peer)
+            # A peer that has never answered may be copying the mesh, and relays nothing yet.
+            relays_claims = has_unasked and state.stored > 0
+            if relays_claims or (beat is not None and beat.idle):
+                state.is_rival = True
 
     def _arrival_ms(self, unasked: Collection[NodeKey], now: Now) -> int:
         """Return by when the competing claims of the *unasked* nodes should have arrived."""
@@ -166,16 +241,28 @@ class Confirmations:
         # broadcast trees.
         return max(now.mono_ms + min(measured_ms, UNASKED_MS_MAX), self._busy_since_ms + assumed_ms)
 
-    def handle(self, link: int, message: Written | Seen, now: Now) -> list[Effect]:
+    def handle(self, link: int, message: Written | Seen | Envelope, now: Now) -> list[Effect]:
         state = self._links.get(link)
         if state is None:
             return []
-        if isinstance(message, Written):
-            state.peer_requests[1:] = [message.seq]
-            state.is_rival = True
+        if not isinstance(message, Envelope):
+            state.receive(message)
+            state.is_rival |= isinstance(message, Written)
+        elif message.receiver == self.beats.signer.public:
+            self._exchange_through(link, message.sender).receive(message.content)
         else:
-            state.responses[1:], state.stored = [message], message.seq
+            return self._pass_on(message, source=state.peer)
         return self.tick(now)
+
+    def _pass_on(self, envelope: Envelope, *, source: NodeKey) -> list[Effect]:
+        """Forward a peer's own envelope to its receiver, if that node has a link to this one."""
+        if envelope.sender != source:
+            return []
+        return [
+            Send(link, self.encode(envelope))
+            for link, state in self._links.items()
+            if state.peer == envelope.receiver
+        ]
 
     def up_to_date(self) -> set[NodeKey]:
         """Return the connected peers that have said that they store this node's whole data lane."""
@@ -191,16 +278,17 @@ class Confirmations:
         return min(map(self._due_ms, self._requests), default=None)
 
     def _due_ms(self, request: _Request) -> int:
-        timeouts = [state.timeout_ms for state in self._links.values() if state.holds_up(request)]
+        timeouts = [state.timeout_ms for state in self._exchanges() if state.holds_up(request)]
         return request.began_ms + min(timeouts) if timeouts else request.earliest_ms
 
     def tick(self, now: Now) -> list[Effect]:
         """Answer peers whose entries have arrived, and finish the requests that are due."""
-        effects = [effect for link in self._links for effect in self._advance(link)]
+        exchanges = self._exchanges()
+        effects = [effect for state in exchanges for effect in self._advance(state)]
         pending, self._requests = self._requests, []
         for request in pending:
             is_held_up = False
-            for state in self._links.values():
+            for state in exchanges:
                 if not state.holds_up(request):
                     continue
                 if now.mono_ms >= request.began_ms + state.timeout_ms:
@@ -213,8 +301,7 @@ class Confirmations:
                 effects.append(Reply(request.number))
         return effects
 
-    def _advance(self, link: int) -> list[Effect]:
-        state = self._links[link]
+    def _advance(self, state: _Exchange) -> list[Effect]:
         if not state.responses and not state.peer_requests:
             return []
         stored = self._seq(state.peer)
@@ -226,7 +313,13 @@ class Confirmations:
         if all(seq > stored for seq in state.peer_requests):
             return []
         state.peer_requests = [seq for seq in state.peer_requests if seq > stored]
-        return [Send(link, self.encode(Seen(stored, self._seq(self.beats.signer.public))))]
+        return [self._send(state, Seen(stored, self._seq(self.beats.signer.public)))]
+
+    def _send(self, state: _Exchange, message: Written | Seen) -> Send:
+        if state is self._links[state.link]:
+            return Send(state.link, self.encode(message))
+        envelope = Envelope(self.beats.signer.public, state.peer, message)
+        return Send(state.link, self.encode(envelope))
 
     def _seq(self, author: NodeKey) -> int:
         return self.port.row(author, LANE_DATA).seq

@@ -196,6 +196,17 @@ class Beats:
             and now.mono_ms - known.heard_ms <= MISSED_MIN * known.beat.beat_ms
         }
 
+    def indirect_links(self, now: Now) -> dict[NodeKey, int]:
+        """Return the live nodes without a link to this one, and the link on which each is heard."""
+        linked = set(self.links.values())
+        sources = self.relays.source
+        return {
+            author: sources[author]
+            for author in self.alive(now)
+            # A peer whose link has just closed counts only once it has been heard again.
+            if author in sources and author not in linked and not self.heard[author].is_cut_off
+        }
+
     def last_beat(self, author: NodeKey) -> Beat | None:
         """Return a node's latest heartbeat, which has its location and number of idle agents."""
         if author == self.signer.public:

@@ -35,7 +35,7 @@ from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, RangeRequest
 from mesh.replica.inquiry import Heads, Inquiry
 from mesh.replica.pruning.exchange import GetKept, Kept, Offer
-from mesh.swarm.confirmations import Seen, Written
+from mesh.swarm.confirmations import Envelope, Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.meters import Totals
 from mesh.swarm.progress import TASKS_MAX, Report
@@ -204,6 +204,8 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "heads": (Heads(B, A, 300, (None, None), b"s" * 64), [29, B, A, 300, [None, None], b"s" * 64]),
     "written": (Written(300), [32, 300]),
     "seen": (Seen(300, 7), [33, 300, 7]),
+    "envelope_written": (Envelope(A, B, Written(300)), [39, A, B, [300]]),
+    "envelope_seen": (Envelope(B, A, Seen(300, 7)), [39, B, A, [300, 7]]),
     "clock": (m.Clock(300), [18, 300]),
     "beat": (Beat(*BEAT), [19, *BEAT]),
     "relay": (Relay(wanted=True, authors=(A, B)), [22, True, [A, B]]),
@@ -253,7 +255,7 @@ def test_only_routine_gossip_is_recognized_as_broadcast(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 30), *range(32, 39)]
+    assert sorted(TAGS.values()) == [*range(1, 30), *range(32, 40)]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])
@@ -466,6 +468,11 @@ def test_a_full_part_of_rows_fits_64_kib() -> None:
     [
         (32, -1),
         (33, 1),
+        (39, A, B, ()),
+        (39, A, B, (1, 2, 3)),
+        (39, A, B, (1, -1)),
+        (39, A, B, 1),
+        (39, A, b"short", (1,)),
         (34, A, 1, 1, (), b"s" * 64),
         (34, A, 1, True, ((LOT, 1, 101),), b"s" * 64),
         (34, A, 1, True, ((LOT, 1, 1),) * (TASKS_MAX + 1), b"s" * 64),
