@@ -79,13 +79,13 @@ from mesh.replica.bootstrap.sender import (
 from mesh.replica.inquiry import Heads, Inquiry, read_heads, read_inquiry, write_heads
 from mesh.replica.pruning import exchange as pruning
 from mesh.swarm.confirmations import (
-    Envelope,
+    ForwardedConfirmation,
     Seen,
     Written,
-    read_envelope,
+    read_forwarded,
     read_seen,
     read_written,
-    write_envelope,
+    write_forwarded,
 )
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.meters import Totals, read_totals
@@ -115,7 +115,7 @@ Message = (
     | TransferMessage
     | Written
     | Seen
-    | Envelope
+    | ForwardedConfirmation
     | Report
     | Totals
     | Inquiry
@@ -432,7 +432,7 @@ _TABLE: Final[
     (36, pruning.Offer, pruning.write_message, pruning.read_offer),
     (37, pruning.GetKept, pruning.write_message, pruning.read_get_kept),
     (38, pruning.Kept, pruning.write_message, pruning.read_kept),
-    (39, Envelope, write_envelope, read_envelope),
+    (39, ForwardedConfirmation, write_forwarded, read_forwarded),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}

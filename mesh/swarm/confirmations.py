@@ -15,12 +15,12 @@ Confirmation is still advisory. After a timeout the work starts anyway, and the 
 again until it has answered.
 
 In a mesh that is small enough to link every pair, a node without a link is asked through the peer
-that delivers its heartbeats. That peer passes each message on in an `Envelope`. Such a node never
-counts as a rival, because no closing link would end the wait for it.
+that delivers its heartbeats. That peer forwards each message. Such a node never counts as a rival,
+because no closing link would end the wait for it.
 
-A node that is further away, or runs an old version, does not answer. So for all nodes that it
-cannot ask directly, the claimant also waits as long as their entries and heartbeats have lately
-taken to arrive.
+A node that is further away, or runs an old version, does not answer. So for the *unasked* nodes,
+which are all that cannot be asked directly, the claimant also waits as long as their entries and
+heartbeats have lately taken to arrive.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Seen:
 
 
 @frozen
-class Envelope:
+class ForwardedConfirmation:
     """
     A message between two nodes without a link, which a peer of both passes on.
 
@@ -99,15 +99,15 @@ def read_seen(fields: tuple[Value, ...]) -> Seen:
     return Seen(unsigned(seq, "seq"), unsigned(own_seq, "own seq"))
 
 
-def write_envelope(message: Envelope) -> tuple[Value, ...]:
+def write_forwarded(message: ForwardedConfirmation) -> tuple[Value, ...]:
     return message.sender, message.receiver, astuple(message.content)
 
 
-def read_envelope(fields: tuple[Value, ...]) -> Envelope:
+def read_forwarded(fields: tuple[Value, ...]) -> ForwardedConfirmation:
     """Decode the message's fields. Raises FormError."""
-    sender, receiver, content = record(fields, 3, "envelope")
+    sender, receiver, content = record(fields, 3, "forwarded")
     lengths = array(content, "content", least=1, most=2)
-    return Envelope(
+    return ForwardedConfirmation(
         NodeKey(fixed(sender, PUBLIC_BYTES, "sender")),
         NodeKey(fixed(receiver, PUBLIC_BYTES, "receiver")),
         read_written(lengths) if len(lengths) == 1 else read_seen(lengths),
@@ -163,7 +163,7 @@ class Confirmations:
 
     port: ReplicaPort
     beats: Beats
-    encode: Callable[[Written | Seen | Envelope], bytes]
+    encode: Callable[[Written | Seen | ForwardedConfirmation], bytes]
     _links: dict[int, _Exchange] = field(factory=dict)
     #: By link and node beyond it, the least recently used first. At most `INDIRECT_MAX`.
     _indirect: dict[tuple[int, NodeKey], _Exchange] = field(factory=dict)
@@ -172,7 +172,7 @@ class Confirmations:
     _requested_ms: int | None = None
     _busy_since_ms: int = 0
 
-    message_types: tuple[type, ...] = (Written, Seen, Envelope)
+    message_types: tuple[type, ...] = (Written, Seen, ForwardedConfirmation)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - protocol
         if peer.features & FEATURE_CONFIRM:
@@ -241,11 +241,13 @@ class Confirmations:
         # broadcast trees.
         return max(now.mono_ms + min(measured_ms, UNASKED_MS_MAX), self._busy_since_ms + assumed_ms)
 
-    def handle(self, link: int, message: Written | Seen | Envelope, now: Now) -> list[Effect]:
+    def handle(
+        self, link: int, message: Written | Seen | ForwardedConfirmation, now: Now
+    ) -> list[Effect]:
         state = self._links.get(link)
         if state is None:
             return []
-        if not isinstance(message, Envelope):
+        if not isinstance(message, ForwardedConfirmation):
             state.receive(message)
             state.is_rival |= isinstance(message, Written)
         elif message.receiver == self.beats.signer.public:
@@ -254,14 +256,14 @@ class Confirmations:
             return self._pass_on(message, source=state.peer)
         return self.tick(now)
 
-    def _pass_on(self, envelope: Envelope, *, source: NodeKey) -> list[Effect]:
-        """Forward a peer's own envelope to its receiver, if that node has a link to this one."""
-        if envelope.sender != source:
+    def _pass_on(self, forwarded: ForwardedConfirmation, *, source: NodeKey) -> list[Effect]:
+        """Forward a peer's own message to its receiver, if that node has a link to this one."""
+        if forwarded.sender != source:
             return []
         return [
-            Send(link, self.encode(envelope))
+            Send(link, self.encode(forwarded))
             for link, state in self._links.items()
-            if state.peer == envelope.receiver
+            if state.peer == forwarded.receiver
         ]
 
     def up_to_date(self) -> set[NodeKey]:
@@ -318,8 +320,8 @@ class Confirmations:
     def _send(self, state: _Exchange, message: Written | Seen) -> Send:
         if state is self._links[state.link]:
             return Send(state.link, self.encode(message))
-        envelope = Envelope(self.beats.signer.public, state.peer, message)
-        return Send(state.link, self.encode(envelope))
+        forwarded = ForwardedConfirmation(self.beats.signer.public, state.peer, message)
+        return Send(state.link, self.encode(forwarded))
 
     def _seq(self, author: NodeKey) -> int:
         return self.port.row(author, LANE_DATA).seq

@@ -35,7 +35,7 @@ from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, RangeRequest
 from mesh.replica.inquiry import Heads, Inquiry
 from mesh.replica.pruning.exchange import GetKept, Kept, Offer
-from mesh.swarm.confirmations import Envelope, Seen, Written
+from mesh.swarm.confirmations import ForwardedConfirmation, Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.meters import Totals
 from mesh.swarm.progress import TASKS_MAX, Report
@@ -204,8 +204,8 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "heads": (Heads(B, A, 300, (None, None), b"s" * 64), [29, B, A, 300, [None, None], b"s" * 64]),
     "written": (Written(300), [32, 300]),
     "seen": (Seen(300, 7), [33, 300, 7]),
-    "envelope_written": (Envelope(A, B, Written(300)), [39, A, B, [300]]),
-    "envelope_seen": (Envelope(B, A, Seen(300, 7)), [39, B, A, [300, 7]]),
+    "forwarded_written": (ForwardedConfirmation(A, B, Written(300)), [39, A, B, [300]]),
+    "forwarded_seen": (ForwardedConfirmation(B, A, Seen(300, 7)), [39, B, A, [300, 7]]),
     "clock": (m.Clock(300), [18, 300]),
     "beat": (Beat(*BEAT), [19, *BEAT]),
     "relay": (Relay(wanted=True, authors=(A, B)), [22, True, [A, B]]),

@@ -13,7 +13,7 @@ from mesh.swarm.confirmations import (
     CONFIRM_MS_MAX,
     FEATURE_CONFIRM,
     INDIRECT_MAX,
-    Envelope,
+    ForwardedConfirmation,
     Seen,
     Written,
 )
@@ -79,14 +79,20 @@ def test_a_node_that_is_long_gone_is_not_awaited():
 
 def test_the_loss_of_the_hub_ends_the_wait():
     scene = star()
-    scene.confirmation_s(scene.world.hosts[1], scene.tasks[0])
     scene.world.partition({0, 2}, {1})
-    scene.run(KEEPALIVE_TIMEOUT_MS / 1000 + 1)
-    assert scene.confirmation_s(scene.world.hosts[1], scene.tasks[1]) < SOON_S
+    scene.run(KEEPALIVE_TIMEOUT_MS / 1000 - 1)
+    host, timeout_at_s = scene.world.hosts[1], scene.world.now_s + CONFIRM_MS_MAX / 1000
+    request = scene.claim(host, scene.tasks[0])
+    assert host.running.machines.beats.links
+    while host.running.machines.beats.links:
+        assert request not in scene.replies
+        scene.run(0.01)
+    scene.run(0.02)
+    assert scene.replies[request] <= scene.world.now_s < timeout_at_s
 
 
-def test_a_hub_that_ignores_envelopes_costs_one_timeout(monkeypatch):
-    monkeypatch.delitem(wire._READERS, wire.TAGS[Envelope])
+def test_a_hub_that_forwards_nothing_costs_one_timeout(monkeypatch):
+    monkeypatch.delitem(wire._READERS, wire.TAGS[ForwardedConfirmation])
     scene = star()
     first, *later = (scene.confirmation_s(scene.world.hosts[1], task) for task in scene.tasks)
     assert first == TIMEOUT_S
@@ -100,25 +106,25 @@ def test_only_a_small_mesh_asks_every_node(hosts, is_asked):
     assert (scene.confirmation_s(scene.world.hosts[1], scene.tasks[0]) == TIMEOUT_S) == is_asked
 
 
-def test_an_envelope_is_passed_on_only_from_its_sender_to_its_receiver():
+def test_a_message_is_forwarded_only_from_its_sender_to_its_receiver():
     machine = lone_machine({b"own": 0})
     machine.ready(2, Peer(b"other", FEATURE_CONFIRM, (), ""), NOW)
-    envelope = Envelope(b"peer", b"other", Written(1))
-    assert machine.handle(1, envelope, NOW) == [Send(2, envelope)]
-    assert machine.handle(1, Envelope(b"far", b"other", Written(1)), NOW) == []
-    assert machine.handle(1, Envelope(b"peer", b"far", Written(1)), NOW) == []
+    forwarded = ForwardedConfirmation(b"peer", b"other", Written(1))
+    assert machine.handle(1, forwarded, NOW) == [Send(2, forwarded)]
+    assert machine.handle(1, ForwardedConfirmation(b"far", b"other", Written(1)), NOW) == []
+    assert machine.handle(1, ForwardedConfirmation(b"peer", b"far", Written(1)), NOW) == []
 
 
-def test_an_answer_in_an_envelope_is_no_proof_of_a_stored_log():
+def test_a_forwarded_answer_is_no_proof_of_a_stored_log():
     machine = lone_machine({b"own": 1, b"far": 0})
-    machine.handle(1, Envelope(b"far", b"own", Seen(1, 0)), NOW)
+    machine.handle(1, ForwardedConfirmation(b"far", b"own", Seen(1, 0)), NOW)
     assert machine.up_to_date() == set()
 
 
-def test_only_the_latest_senders_of_envelopes_are_remembered():
+def test_only_the_latest_indirect_senders_are_remembered():
     senders = [b"%d" % number for number in range(3 * INDIRECT_MAX)]
     machine = lone_machine(lengths := dict.fromkeys([b"own", *senders], 0))
     for sender in senders:
-        assert machine.handle(1, Envelope(sender, b"own", Written(1)), NOW) == []
+        assert machine.handle(1, ForwardedConfirmation(sender, b"own", Written(1)), NOW) == []
     lengths.update(dict.fromkeys(senders, 1))
     assert [send.data.receiver for send in machine.tick(NOW)] == senders[-INDIRECT_MAX:]
