@@ -27,6 +27,7 @@ COMMITS = {
     "0.5.0": "145c18988d5637bc326bac027127472e66a6a45f",
     "0.6.0": "d6d55f02082215ccd327c0f87e387eb74b30adcc",
     "0.7.0": "05b0e22e96ac6d16335e328ecf702cd7b77e3e93",
+    "0.8.0": "ff32363ab330587b54ba5a6729f8754e55c8d691",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS
@@ -40,6 +41,8 @@ SINCE_0_4 = tuple(COMMITS)[3:]
 SINCE_0_6 = tuple(COMMITS)[5:]
 #: The releases that have steps and confirmations.
 SINCE_0_7 = tuple(COMMITS)[6:]
+#: The releases that store errors of steps, and have the integrations of agent frameworks.
+SINCE_0_8 = tuple(COMMITS)[7:]
 
 
 def release_source(release: str) -> Path:
