@@ -38,6 +38,7 @@ These use a node:
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
@@ -134,4 +135,9 @@ def __getattr__(name: str) -> object:
         return import_module("mesh.testing")
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(_MODULES[name]), name)
+    if _MODULES[name] in sys.modules:
+        return getattr(import_module(_MODULES[name]), name)
+    from mesh.observe.loading import collector_paused  # noqa: PLC0415 - commands start without it
+
+    with collector_paused():
+        return getattr(import_module(_MODULES[name]), name)

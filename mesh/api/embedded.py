@@ -29,6 +29,7 @@ from mesh.core.relays import WEB
 from mesh.features.events.watch import EventStream
 from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.node import node as plain
+from mesh.observe.loading import collector_paused
 from mesh.operations.args import WatchArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
@@ -249,15 +250,16 @@ async def _start_services(
     node: Node, group: TaskGroup, *, housekeeping: bool, programs: bool, alerts: bool
 ) -> None:
     settings = SavedSettings(node.home.path)
-    found = services(
-        node,
-        settings,
-        settings().get("backup_folder", ""),
-        housekeeping=housekeeping,
-        programs=programs,
-        alerts=alerts,
-        eager_index=False,
-    )
+    with collector_paused():
+        found = services(
+            node,
+            settings,
+            settings().get("backup_folder", ""),
+            housekeeping=housekeeping,
+            programs=programs,
+            alerts=alerts,
+            eager_index=False,
+        )
     for name, run in found.items():
         group.start_soon(run_with_restart, node, name, run)
     # Services register themselves in their first step, and the caller's first call may need them.

@@ -12,5 +12,5 @@ it. Secrets must not reach a log or another member: `masking` removes them from 
 `processes` identifies a process in a way that survives the reuse of its id, and reads its resource
 use. `process_tree` finds and terminates everything that a command has started. `process_locks`
 shows that a worker in another container is alive, and `limits` raises this process's limit on open
-files.
+files. `loading` pauses the garbage collector while a program imports its node.
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
-from typing import Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from capability.ids import WorknodeId, digest
 from capability.ops import NS_PLAIN, NS_SELF
@@ -22,7 +22,6 @@ from mesh.features.agents.usage import Usage
 from mesh.features.index.items import is_by_agent
 from mesh.features.index.service import lagging_index
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST
-from mesh.features.reporting import handlers
 from mesh.features.reporting.causes import (
     SEPARATE,
     headline,
@@ -41,6 +40,9 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.redaction import redacted
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, iso
+
+if TYPE_CHECKING:
+    from mesh.features.reporting.handlers import Report
 
 #: Characters in the key of a need. With a thousand keys, one new need in a billion is missed.
 KEY_CHARACTERS: Final = 10
@@ -201,8 +203,10 @@ async def latest_run_ms(context: Context, after_ms: int) -> int:
 
 async def report_notice(context: Context, since_ms: int, *, is_idle: bool) -> Notice:
     """Give the report in brief. The key changes with the tasks' stages, not with further runs."""
+    from mesh.features.reporting import handlers  # noqa: PLC0415 - few nodes send reports
+
     args: ReportArgs = {"node": None, "since": iso(since_ms), "until": None, "queue": False}
-    whole = cast("handlers.Report", await handlers.report(context, args))
+    whole = cast("Report", await handlers.report(context, args))
     report = redacted(context.node.replica, whole)
     why = "no agent takes the remaining tasks" if is_idle else "the work has run out"
     lines = [[line] for line in _report_lines(report)]
@@ -210,7 +214,7 @@ async def report_notice(context: Context, since_ms: int, *, is_idle: bool) -> No
     return Notice(key, f"{why}: {progress(report['work'])}", _details(lines, len(lines)))
 
 
-def _report_lines(report: handlers.Report) -> Iterator[str]:
+def _report_lines(report: Report) -> Iterator[str]:
     urgent = [cause for cause in report["causes"] if cause["needs_person"]]
     urgent.sort(key=lambda cause: (not cause["is_alert"], -(cause["holds_up"] or 0)))
     since = (report["since"] or "")[:16].replace("T", " ")

@@ -12,7 +12,6 @@ from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.features.files.retention import KEEP, is_live
-from mesh.features.imports.identity import spent_imports
 from mesh.features.landing import changed_checks
 from mesh.features.policy.pruned_spending import spending_notes
 from mesh.features.pruning.phases import Phases
@@ -57,6 +56,8 @@ def plan(node: Node, before_ms: int, subtree: WorknodeId | None) -> Generator[No
 
 
 def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Composed]:
+    from mesh.features.imports.identity import spent_imports  # noqa: PLC0415 - few nodes prune
+
     notes = yield from spending_notes(node.replica, choice.floors, choice.items, node.now().wall_ms)
     notes |= yield from activity_notes(node.replica, choice.items)
     keys = choice.keys | (yield from spent_imports(node.replica, choice.items))
