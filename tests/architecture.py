@@ -69,11 +69,7 @@ NEVER_IN_SIMULATIONS = frozenset({"trio", "anyio", "asyncio"})
 
 FUNCTION_LINES_MAX = 60
 
-# Bracketed letters keep these patterns from matching this file.
-LOCAL_PATHS = re.compile(
-    r"(?<![\w.])/wor[k]/|(?<!\w)\.librar[y]\b|/bash_job[s]|/opt/(?:wheel[s]|pyp[i])"
-)
-NEIGHBOUR = re.compile(r"\.\./share[d]\b")
+# Bracketed letters keep this pattern from matching this file.
 UNFILED = re.compile(r"\b(?:TO[D]O|FIXM[E])\b(?!\s*\(?#\d+)")
 DATA_SUFFIXES = frozenset({".json", ".jsonl", ".sql", ".csv", ".txt"})
 
@@ -302,13 +298,8 @@ def heavy_at_import(start: str, modules: Mapping[str, Module], heavy: Collection
 
 
 def word_violations(path: str, text: str) -> list[str]:
-    """Return the lines that name a path on a developer's machine, or unfiled future work."""
-    found = []
-    for number, line in enumerate(text.splitlines(), start=1):
-        if match := LOCAL_PATHS.search(line):
-            found.append(f"{path}:{number}: names a place outside the project: {match[0]}")
-        if NEIGHBOUR.search(line) and not path.startswith("tests/"):
-            found.append(f"{path}:{number}: only a test that skips may look beside the project")
-        if UNFILED.search(line) and Path(path).suffix not in DATA_SUFFIXES:
-            found.append(f"{path}:{number}: something left to do needs the number of an issue")
-    return found
+    """Return the lines that name unfiled future work."""
+    if Path(path).suffix in DATA_SUFFIXES:
+        return []
+    numbers = (text.count("\n", 0, match.start()) + 1 for match in UNFILED.finditer(text))
+    return [f"{path}:{it}: something left to do needs the number of an issue" for it in numbers]

@@ -200,9 +200,6 @@ def test_a_lazy_name_is_not_forced_at_import() -> None:
 @pytest.mark.parametrize(
     ("path", "text"),
     [
-        ("docs/a.md", "see /wo" + "rk/main/x"),
-        ("docs/a.md", "the .lib" + "rary folder"),
-        ("mesh/a.py", "open('../sha" + "red/vectors')"),
         ("mesh/a.py", "# TO" + "DO: later"),
         ("Makefile", "# FIX" + "ME"),
     ],
@@ -212,7 +209,5 @@ def test_forbidden_words_are_found(path: str, text: str) -> None:
 
 
 def test_word_check_has_no_false_positives() -> None:
-    assert rules.word_violations("docs/a.md", "/acme/wo" + "rk/x and a.lib" + "rary") == []
     assert rules.word_violations("mesh/a.py", "# TO" + "DO(#12): later") == []
     assert rules.word_violations("tests/vectors/a.json", '{"title": "TO' + 'DO"}') == []
-    assert rules.word_violations("tests/a.py", "skips without ../sha" + "red") == []

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from tests import outside_data
 from tests.acceptance import tracker
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import wait_equal
@@ -19,16 +20,16 @@ IMPORT_S_MAX = 60.0
 SPREAD_S_MAX = 15.0
 
 
-@pytest.mark.skipif(not tracker.MEDIUM.exists(), reason=f"no data at {tracker.MEDIUM}")
 def test_an_imported_tracker_is_the_same_everywhere(network: Networks) -> None:
-    lines = tracker.MEDIUM.read_text().splitlines()
+    export = outside_data.require("tracker/medium.jsonl")
+    lines = export.read_text().splitlines()
     expected = tracker.expected_of(lines)
     assert (len(lines), len(expected)) == (LINES, ISSUES)
     first, second, third = hosts = network("abc")
     form_mesh(hosts)
 
     began_s = time.monotonic()
-    report = first.mesh("import", "beads", str(tracker.MEDIUM))
+    report = first.mesh("import", "beads", str(export))
     took_s = time.monotonic() - began_s
     assert took_s < IMPORT_S_MAX
     assert (report["created"], report["updated"], report["skipped"]) == (ISSUES, 0, [])
@@ -42,7 +43,7 @@ def test_an_imported_tracker_is_the_same_everywhere(network: Networks) -> None:
 
     before = [(host.status()["state_hash"], host.status()["entries"]) for host in hosts]
     for host in (first, third):
-        again = host.mesh("import", "beads", str(tracker.MEDIUM))
+        again = host.mesh("import", "beads", str(export))
         assert (again["created"], again["updated"], again["unchanged"]) == (0, 0, ISSUES)
         assert again["root"] == report["root"]
     assert [(host.status()["state_hash"], host.status()["entries"]) for host in hosts] == before

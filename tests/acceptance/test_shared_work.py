@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from mesh.features.imports.sample import sample_tracker
+from tests import outside_data
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import REPOSITORY, wait_equal, wait_until
 from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
-from tests.acceptance.tracker import DATA
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(240)]
 
@@ -54,8 +54,8 @@ def backlog_on(hosts: list[Host], folder: Path) -> list[str]:
     for host in hosts:
         host.down()
         host.up("--beat", "1")
-    path = DATA / "tracker" / "medium.jsonl"
-    if not path.exists():
+    path = outside_data.find("tracker/medium.jsonl")
+    if path is None:
         path = folder / "sample.jsonl"
         path.write_bytes(sample_tracker(issues=120))
     hosts[0].mesh("import", "beads", str(path))

@@ -9,18 +9,10 @@ is a child of `P`.
 from __future__ import annotations
 
 import json
-import os
 from datetime import datetime
-from pathlib import Path
 from typing import Any, Final
 
 from attrs import frozen
-
-from tests.acceptance.machine import REPOSITORY
-
-#: Real data is not part of the repository; it may be beside it, or elsewhere.
-DATA: Final = Path(os.environ.get("MESH_TEST_DATA", REPOSITORY.parent / "shared" / "data"))
-MEDIUM: Final = DATA / "tracker" / "medium.jsonl"
 
 _LINKS: Final = {
     "blocks": "depends_on",

@@ -1,5 +1,5 @@
 """
-Random histories in two encodings: as mesh entries, and for the revocation specification.
+Random histories in two encodings: as mesh entries, and for `revocation_specification`.
 
 The specification has one log per author, with links, revocations, pins and data. One mesh entry
 maps to one or more of its entries: a key's two logs are two authors there, a grant is a link to
@@ -9,17 +9,11 @@ The specification has no scopes, seals, adoptions or required set. So here every
 whole mesh, every entry is delivered, and each log forks at one position at most. An author without
 REVOKE names only logs that never fork, because the specification's pins need that permission.
 `oracle` covers what this leaves out.
-
-Source: ../shared/oracles/revocation_oracle.py, if it is present next to the project.
 """
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable
-from functools import cache
-from importlib.util import module_from_spec, spec_from_file_location
-from pathlib import Path
 from random import Random
 from typing import Any, Final
 
@@ -27,13 +21,12 @@ from attrs import define, field
 
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.permissions import DELEGATE, REVOKE, WRITE
+from tests.capability import revocation_specification as specification
+from tests.capability.revocation_specification import Kind
 from tests.capability.story import Log, Mesh, key
 
-__all__ = ["SPECIFICATION", "DualHistory", "dual_history", "specification"]
+__all__ = ["DualHistory", "dual_history"]
 
-SPECIFICATION: Final = (
-    Path(__file__).parents[2] / "../shared/oracles/revocation_oracle.py"
-).resolve()
 #: Maximum chain length, below the mesh's own limit.
 _DEPTH_MAX: Final = 5
 #: The specification's permission bits → the mesh's.
@@ -42,16 +35,6 @@ _ALL: Final = 7
 
 #: An author of the specification: a key and a lane.
 Writer = tuple[bytes, int]
-
-
-@cache
-def specification() -> Any:
-    """Load the specification module, which decides which entries are valid."""
-    spec = spec_from_file_location("revocation_specification", SPECIFICATION)
-    assert spec is not None and spec.loader is not None
-    module = module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
 
 
 @define
@@ -87,17 +70,10 @@ class DualHistory:
 
     def valid_ids(self) -> set[bytes]:
         """Return the ids of the entries that the specification considers valid."""
-        limit = sys.getrecursionlimit()
-        try:
-            valid = specification().evaluate(
-                self.spec_entries, (self.mesh.root.author, LANE_AUTHORITY)
-            )
-        finally:
-            # The specification raises the recursion limit.
-            sys.setrecursionlimit(limit)
+        valid = specification.valid_ids(self.spec_entries, (self.mesh.root.author, LANE_AUTHORITY))
         return {entry.id for entry in self.entries if self._first[entry.id].id in valid}
 
-    def record(self, entry: Entry, chain: tuple[str, ...], *what: tuple[str, object]) -> list[str]:
+    def record(self, entry: Entry, chain: tuple[str, ...], *what: tuple[Kind, object]) -> list[str]:
         """Record *entry* as the specification entries (kind, body), and return their ids."""
         header = entry.header
         before = self._last.get(header.prev)
@@ -105,9 +81,9 @@ class DualHistory:
         for at, (kind, body) in enumerate(what):
             seq, prev = (before.seq + 1, before.id) if before is not None else (1, None)
             writer = (header.author, header.lane)
-            before = specification().E(writer, seq, prev, header.hlc + at, chain, kind, body)
             # In both encodings, pins of equal rank are ordered by id.
-            before.id = f"{entry.id.hex()} {at}"
+            id_ = f"{entry.id.hex()} {at}"
+            before = specification.Entry(id_, writer, seq, prev, header.hlc + at, chain, kind, body)
             self._first.setdefault(entry.id, before)
             created.append(before)
         self._last[entry.id] = before
@@ -152,7 +128,7 @@ class _Generator:
             self.story.record(writer.pin(*tips, leaf=right.leaf), right.chain, self.pinned(tips))
         elif person is not known[0]:
             entry = writer.data(str(roll), leaf=right.leaf)
-            self.story.record(entry, right.data_chain, ("D", roll))
+            self.story.record(entry, right.data_chain, (Kind.DATA, roll))
 
     def twin(self, person: Person) -> None:
         """Give a dishonest author two more writers that continue from its current position."""
@@ -171,7 +147,7 @@ class _Generator:
         perms = self.random.choice([1, 3, 7, 5, right.perms]) & right.perms
         ours = sum(bit for theirs, bit in _PERMS.items() if perms & theirs)
         entry = writer.grant(to.key, perms=ours, entry={"leaf": right.leaf})
-        links = [("L", ((to.key, lane), perms)) for lane in (LANE_AUTHORITY, LANE_DATA)]
+        links = [(Kind.LINK, ((to.key, lane), perms)) for lane in (LANE_AUTHORITY, LANE_DATA)]
         created = self.story.record(entry, right.chain, *links)
         chains = ((*right.chain, link) for link in created)
         to.rights.append(GrantPair(entry.id, *chains, perms))
@@ -183,11 +159,11 @@ class _Generator:
         target, links = self.random.choice(own if own and self.chance(60) else self.granted)
         tips = self.tips(right)
         entry = writer.cut(target, *tips, leaf=right.leaf)
-        revocations = [("R", (link, self.story.rows(tips))) for link in links]
+        revocations = [(Kind.REVOCATION, (link, self.story.rows(tips))) for link in links]
         self.story.record(entry, right.chain, *revocations, self.pinned(tips))
 
-    def pinned(self, tips: Iterable[Entry]) -> tuple[str, object]:
-        return "P", self.story.rows(tips)
+    def pinned(self, tips: Iterable[Entry]) -> tuple[Kind, object]:
+        return Kind.PIN, self.story.rows(tips)
 
     def tips(self, right: GrantPair) -> list[Entry]:
         """Choose log heads to name in a pin or revocation, from one writer of each author."""

@@ -8,13 +8,9 @@ import pytest
 
 from capability.ledger import Ledger
 from capability.verdict import Verdict
-from tests.capability.dual_history import SPECIFICATION, dual_history
+from tests.capability.dual_history import dual_history
 from tests.capability.story import deliver
 from tests.tiers import Campaign, tiered
-
-pytestmark = pytest.mark.skipif(
-    not SPECIFICATION.exists(), reason="the specification does not stand beside the project"
-)
 
 #: Histories per test, so that the work can run in parallel.
 EACH = 25

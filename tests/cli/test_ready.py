@@ -7,10 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.acceptance.tracker import DATA
+from tests import outside_data
 from tests.cli.machine import Machine
-
-TRACKERS = DATA / "tracker"
 
 
 def held_back(parent: dict[str, str], needs: dict[str, set[str]]) -> set[str]:
@@ -54,9 +52,7 @@ def startable(issues: dict[str, dict[str, Any]]) -> set[str]:
 @pytest.mark.full
 @pytest.mark.parametrize("name", ["small", "medium"])
 def test_ready_tasks_match_the_export(founded: Machine, name: str) -> None:
-    path = TRACKERS / f"{name}.jsonl"
-    if not path.exists():
-        pytest.skip("the real trackers are not part of the project")
+    path = outside_data.require(f"tracker/{name}.jsonl")
     issues = {issue["id"]: issue for issue in map(json.loads, path.read_text().splitlines())}
     founded.ok("import", "beads", str(path))
     ready = {task["fields"]["source_id"] for task in founded.ok("ready")}

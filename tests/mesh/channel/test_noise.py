@@ -1,7 +1,6 @@
 """The Noise state machine against the paper, the published vector and a second implementation."""
 
 import json
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,6 +8,7 @@ from nacl.bindings import crypto_aead_chacha20poly1305_ietf_encrypt
 
 from mesh.channel.errors import NoiseError
 from mesh.channel.noise import NONCE_MAX, PROTOCOL_NAME, CipherState, HandshakeState, static_public
+from tests import outside_data
 from tests.mesh.channel.keys import (
     INITIATOR_EPHEMERAL,
     INITIATOR_PUBLIC,
@@ -19,8 +19,6 @@ from tests.mesh.channel.keys import (
     RESPONDER_STATIC,
     SMALL_ORDER_KEYS,
 )
-
-VECTORS = Path(__file__).parents[3].parent / "shared" / "data" / "vectors" / "noise_xx_snow.json"
 
 
 def start(*, is_initiator: bool, prologue: bytes = PROLOGUE) -> HandshakeState:
@@ -66,9 +64,8 @@ def check_vector(vector: dict[str, Any]) -> None:
         assert ciphers[1 - step % 2][1].decrypt(b"", ciphertext) == payload
 
 
-@pytest.mark.skipif(not VECTORS.exists(), reason=f"no published vectors at {VECTORS}")
 def test_published_vector_passes_with_its_transport_messages() -> None:
-    vectors = json.loads(VECTORS.read_text())["vectors"]
+    vectors = json.loads(outside_data.require("vectors/noise_xx_snow.json").read_text())["vectors"]
     (ours,) = [v for v in vectors if v["protocol_name"].encode() == PROTOCOL_NAME]
     check_vector(ours)
 

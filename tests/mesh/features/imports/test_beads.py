@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -11,6 +10,7 @@ from mesh.features.imports import records
 from mesh.features.imports.hierarchy import DEPTH_MAX
 from mesh.worknode.text import id_text
 from mesh.worknode.view import Views, walk
+from tests import outside_data
 from tests.mesh.features.tracker import (
     a_node,
     child,
@@ -22,8 +22,6 @@ from tests.mesh.features.tracker import (
     link,
     path_of,
 )
-
-MEDIUM = Path(__file__).parents[5] / "shared" / "data" / "tracker" / "medium.jsonl"
 
 
 def test_issue_is_imported_with_all_its_fields() -> None:
@@ -193,10 +191,8 @@ def test_long_ids_texts_and_many_comments_fit_the_limits() -> None:
 
 @pytest.mark.full
 def test_real_export_is_imported_completely() -> None:
-    if not MEDIUM.exists():
-        pytest.skip(f"{MEDIUM} is not here")
+    data = outside_data.require("tracker/medium.jsonl").read_bytes()
     node = a_node()
-    data = MEDIUM.read_bytes()
     plan = import_lines(node, data)
     assert import_counts(plan) == (898, 0, 0)
     assert plan.report.skipped == [] and plan.report.superseded == 12

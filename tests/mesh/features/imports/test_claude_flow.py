@@ -17,11 +17,10 @@ from mesh.features.imports.items import Item, pack, unpack
 from mesh.features.imports.plan import ImportPlan, Source, plan_import
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.view import Views
+from tests import outside_data
 from tests.mesh.features.tracker import a_node, import_counts
 from tests.mesh.replica.world import Node
 
-#: Real files and samples of each version, with the counts that they should import to.
-STORES = Path(__file__).parents[5] / "shared/data/claude-flow"
 COLUMNS = [
     "swarms",
     "tasks",
@@ -56,10 +55,10 @@ def counts_of(contents: StoreContents) -> dict[str, int]:
     return {name: counts[name] for name in COLUMNS if counts.get(name)}
 
 
-def expected() -> dict[str, dict[str, int]]:
+def expected(stores: Path) -> dict[str, dict[str, int]]:
     """Return the expected counts by file, from the table in the samples' README."""
     wanted: dict[str, dict[str, int]] = {}
-    for line in (STORES / "samples/README.md").read_text().splitlines():
+    for line in (stores / "samples/README.md").read_text().splitlines():
         name, *cells = (cell.strip() for cell in line.strip("| ").split("|"))
         if len(cells) == len(COLUMNS) and cells[0] != "swarms" and "/" in name:
             cells_by_column = zip(COLUMNS, cells, strict=True)
@@ -70,9 +69,10 @@ def expected() -> dict[str, dict[str, int]]:
 
 
 @pytest.mark.full
-@pytest.mark.skipif(not STORES.is_dir(), reason=f"no sample stores of Claude Flow in {STORES}")
 def test_every_sample_imports_its_expected_counts_idempotently() -> None:
-    wanted = expected() | {
+    # Real files and samples of each version, with the counts that they should import to.
+    stores = outside_data.require("claude-flow")
+    wanted = expected(stores) | {
         "bench_hive.db": {"swarms": 3, "agents": 15},
         "hive-f6c9d11f.db": {
             "swarms": 15, "tasks": 13, "pending": 4, "in_progress": 1, "completed": 6, "failed": 2,
@@ -86,17 +86,17 @@ def test_every_sample_imports_its_expected_counts_idempotently() -> None:
     # The table counts the task that is `on_hold` as pending, but deferred work stays deferred.
     on_hold = "samples/sqlite/03-hive-alpha50-wal.db"
     wanted[on_hold]["pending"] -= 1
-    assert read_all(STORES / on_hold).counts["statuses"]["blocked"] == 1
+    assert read_all(stores / on_hold).counts["statuses"]["blocked"] == 1
     node = a_node()
     for name, counts in wanted.items():
-        contents = read_all(STORES / name)
+        contents = read_all(stores / name)
         assert (name, counts_of(contents)) == (name, counts)
         first = import_items(node, contents.items)
         assert import_counts(first) == (len(contents.items), 0, 0), name
-        assert not list(import_items(node, read_all(STORES / name).items).batches()), name
+        assert not list(import_items(node, read_all(stores / name).items).batches()), name
     for name in ("encrypted.db", "header-only.db", "truncated-store.json"):
         with pytest.raises(UsageError, match=r"encrypted|damaged or truncated|valid JSON"):
-            read_all(STORES / "samples/json/broken" / name)
+            read_all(stores / "samples/json/broken" / name)
 
 
 def hive(project: Path) -> sqlite3.Connection:

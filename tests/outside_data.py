@@ -1,0 +1,23 @@
+"""Other people's data, which is not in the repository. `docs/development/testing.md` lists it."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+VARIABLE = "MESH_TEST_DATA"
+
+
+def find(name: str) -> Path | None:
+    """Return the file or folder *name* below the folder that `VARIABLE` names, if it exists."""
+    folder = os.environ.get(VARIABLE)
+    if folder and Path(folder, name).exists():
+        return Path(folder, name).absolute()
+    return None
+
+
+def require(name: str) -> Path:
+    """Return the file or folder *name*, or skip the test."""
+    if (path := find(name)) is None:
+        pytest.skip(f"needs {name} in the folder that {VARIABLE} names")
+    return path
