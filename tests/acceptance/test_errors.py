@@ -162,33 +162,40 @@ def test_entries_from_a_fast_clock_are_deferred_then_applied(
     b = joined(machine("b"), ticket_of(a))
     before = state_of(a)
     b.down()
-    # A skew just over the limit drains in real time; for an hour, the clock is moved forward.
-    offset_ms = (SKEW_S_MAX + 4) * 1000 if waits else HOUR_MS
-    b.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(offset_ms)})
+    began_s = time.monotonic()
+    b.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(HOUR_MS)})
     node = b.call("create", title="from the future")["id"]
     assert b.call("show", node=node)["title"] == "from the future"
     wait_until(
-        "parked", lambda: a.status()["parked"] > 0, within_s=10, on_failure=lambda: describe([a, b])
+        "parked", lambda: a.status()["parked"] > 0, within_s=60, on_failure=lambda: describe([a, b])
     )
     assert state_of(a) == before
     skews = {machine.name: machine.status()["clock"]["skew_ms"] for machine in (a, b)}
-    assert abs(skews["a"] - offset_ms) < 2_000 and abs(skews["b"] + offset_ms) < 2_000
+    # A measured skew includes the delay of its message, which cannot be longer than this.
+    delay_ms = (time.monotonic() - began_s) * 1000
+    assert abs(skews["a"] - HOUR_MS) < delay_ms and abs(skews["b"] + HOUR_MS) < delay_ms
     # The other node keeps working normally.
     a.call("create", title="at the right time")
-    if not waits:
-        assert a.status()["parked"] > 0
-        finding = a.attempt("doctor").document["data"]
-        (clock,) = [row for row in finding if row["check"] == "clock"]
-        assert not clock["ok"] and clock["remedy"]
-        a.down()
-        a.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(offset_ms)})
+    assert a.status()["parked"] > 0
+    (clock,) = [row for row in a.attempt("doctor").document["data"] if row["check"] == "clock"]
+    assert not clock["ok"] and clock["remedy"]
+    a.down()
+    # With a skew just over the limit, the entries become due while the node runs.
+    elapsed_s = time.monotonic() - began_s
+    behind_ms = round((SKEW_S_MAX + elapsed_s + 4) * 1000) if waits else 0
+    if waits:
+        b.down()
+    a.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(HOUR_MS - behind_ms)})
     wait_until(
         "drained",
         lambda: a.status()["parked"] == 0,
-        within_s=15,
+        within_s=60 + 2 * elapsed_s,
         on_failure=lambda: describe([a, b]),
     )
-    wait_equal([a, b], within_s=15)
+    if waits:
+        assert a.call("show", node=node)["title"] == "from the future"
+        b.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(HOUR_MS - behind_ms)})
+    wait_equal([a, b], within_s=60)
     assert a.call("show", node=node)["title"] == "from the future"
     assert {row["title"] for row in b.call("list")} >= {"first", "at the right time"}
 
