@@ -7,16 +7,15 @@ state, not the printed text.
 
 import os
 import re
-import shlex
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests import manual
+from tests.cli.forked import write_launcher
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 from tests.released.mixed import converge
@@ -37,8 +36,7 @@ class Reader:
         self.first, self.second = Machine(folder / "first"), Machine(folder / "second")
         command = folder / "bin" / "mesh"
         command.parent.mkdir()
-        command.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m cli "$@"\n')
-        command.chmod(0o755)
+        write_launcher(command, "-m", "cli")
 
     def type(self, script: str, folder: str = "") -> None:
         machine = self.second if script.startswith(SECOND) else self.first

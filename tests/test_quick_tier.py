@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.cli.forked import NEW_INTERPRETER
 from tests.quick_tier import COSTLY, KEPT, TESTS, has_no_quick_tests
 from tests.slow_tier import CASES_IN_CI, EVERY_RELEASE
 from tests.tiers import longest_first
@@ -25,9 +26,9 @@ def test_the_quick_tier_has_a_file_for_every_package():
     assert packages and lacking == []
 
 
-def test_the_slow_tier_names_existing_tests():
+def test_the_slow_tier_and_the_fork_server_name_existing_tests():
     names = [f"{file}::{start}" for file, starts in CASES_IN_CI.items() for start in starts]
-    for name in (*names, *EVERY_RELEASE):
+    for name in (*names, *EVERY_RELEASE, *NEW_INTERPRETER):
         path, _, start = name.partition("::")
         assert f"def {start.partition('[')[0]}" in (TESTS / path).read_text(), name
 

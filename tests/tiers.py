@@ -1,9 +1,11 @@
 """
 The test tiers: no marker (`make test`), `full` (`make test-full`) and `slow` (`make slow`).
 
-`quick_tier.py` and `slow_tier.py` add those markers by rule.
+`quick_tier.py` and `slow_tier.py` add those markers by rule. These tiers are gates: they give one
+commit the same cases in every run. A slow test that is also marked `search` looks for new faults on
+new seeds, and `make seeds` runs it instead.
 
-A *campaign* is a slow test that uses the fixture `campaign` or `share_s`. Campaigns run last, and
+A *campaign* is a search that uses the fixture `campaign` or `share_s`. Campaigns run last, and
 share the time that the other tests have left of `--minutes`.
 """
 
@@ -19,7 +21,7 @@ from typing import Any
 
 import pytest
 
-pytest_plugins = ["tests.slow_tier"]
+pytest_plugins = ["tests.cli.forked", "tests.slow_tier"]
 
 #: The first of this run's random seeds.
 SEED = "MESH_SIM_SEED"
@@ -129,8 +131,7 @@ def campaign(request: pytest.FixtureRequest, share_s: float) -> Iterator[Campaig
 
 
 def _cpu_s() -> float:
-    forked = sys.modules.get("tests.cli.forked")
-    return sum(os.times()[:4]) + (sum(forked.CPU_S) if forked else 0.0)
+    return sum(os.times()[:4])
 
 
 @pytest.hookimpl(wrapper=True)

@@ -8,12 +8,11 @@ printed, in any order; `…` stands for any text, and ids, paths, times and size
 
 import os
 import re
-import shlex
 import signal
 import subprocess
-import sys
 from contextlib import contextmanager
 
+from tests.cli.forked import write_launcher
 from tests.cli.machine import ROOT, Machine
 
 BLOCK = re.compile(r"(?ms)^```(console|python)\n(.*?)^```")
@@ -64,11 +63,8 @@ class Shell:
 def open_shell(folder):
     programs = folder / ".bin"
     programs.mkdir()
-    for name, arguments in {"mesh": "-m cli", "python": "-u"}.items():
-        (programs / name).write_text(
-            f'#!/bin/sh\nexec {shlex.quote(sys.executable)} {arguments} "$@"\n'
-        )
-        (programs / name).chmod(0o755)
+    write_launcher(programs / "mesh", "-m", "cli")
+    write_launcher(programs / "python", "-u")
     environment = {
         "HOME": str(folder),
         "LANG": "C.UTF-8",

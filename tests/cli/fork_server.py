@@ -1,31 +1,40 @@
 """
-The process behind `tests.cli.forked`: it imports the product once, and forks for each command.
+The process behind `tests.cli.forked`: it imports the product once, and forks for each connection.
 
-A request is five descriptors on the control socket: a connection, a network namespace, and the
-command's standard streams. On the connection, the test sends the arguments and the environment, and
-receives the command's pid, then its exit code and CPU time.
+A caller sends one letter with descriptors: its network and mount namespaces, and those that the
+process gets. Then it sends a line with the request, and receives the process's id.
 
-It also serves the releases, so it imports nothing from `tests`.
+- With `a`, the caller *adopts* the process. The server makes it an orphan, and sends a byte.
+- With `s`, a fork *supervises* it, sends its exit code, and kills it if the caller goes away.
+
+The server also serves the releases, so it imports nothing from `tests`.
 """
 
 from __future__ import annotations
 
+import ast
 import atexit
 import ctypes
+import fcntl
 import gc
-import json
+import io
 import os
 import pkgutil
+import resource
 import runpy
+import select
 import signal
 import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import Any, NoReturn
 
 try:
@@ -38,64 +47,204 @@ except ImportError:
 
     PRELAUNCH = "launch_ahead"
 
-#: Modules that run a program when imported, or that few commands need and are slow to import.
-NOT_PRELOADED = ("__main__", "cli.commands.sim", "cli.demo", "mesh.api.http", "dask")
-_CLONE_NEWNET = 0x40000000
+#: Modules that run a program when imported, or that few processes need and are slow to import.
+NOT_PRELOADED = (
+    *("__main__", "cli.commands.sim", "cli.demo", "mesh.api.http", "mesh.integrations"),
+    "sitecustomize",
+)
+#: What the product imports on first use, in most processes.
+LIBRARIES = ("anyio._backends._asyncio", "anyio._backends._trio", "zeroconf.asyncio")
+_DESCRIPTORS_MAX = 32
+_PR_CAPBSET_DROP = 24
+_CAPABILITY_VERSION = 0x20080522
+#: CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH.
+_FILE_CAPABILITIES = (1, 2)
 
 
-def main() -> None:
-    control = socket.socket(fileno=int(sys.argv[1]))
+def serve() -> dict[str, Any]:
+    """Serve until standard input ends. Returns only in a forked process, with its request."""
+    listener = socket.socket(fileno=int(sys.argv[1]))
     gc.disable()
-    _preload("cli")
-    _preload("mesh")
+    for name in ("cli", "mesh", *LIBRARIES):
+        _preload(name)
     # Otherwise each child's first collection would copy every page.
     gc.freeze()
     gc.enable()
+    # Ctrl-C is for the tests. With SIGCHLD ignored, no supervisor remains as a zombie.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    while descriptors := socket.recv_fds(control, 1, 5)[1]:
-        if os.fork() == 0:
-            control.close()
-            _exit_after(_supervise, *descriptors)
-        for descriptor in descriptors:
-            os.close(descriptor)
+    while sys.stdin not in select.select([listener, sys.stdin], [], [])[0]:
+        with listener.accept()[0] as connection:
+            mode, descriptors, *_ = socket.recv_fds(connection, 1, _DESCRIPTORS_MAX)
+            if (pid := os.fork()) == 0:
+                listener.close()
+                _fork_again(connection, is_supervised=mode == b"s")
+                return _prepare(connection, *descriptors)
+            for descriptor in descriptors:
+                os.close(descriptor)
+            if mode == b"a":
+                with suppress(ChildProcessError):
+                    os.waitpid(pid, 0)
+                with suppress(ConnectionError):
+                    connection.send(b"\n")
     os._exit(0)
 
 
 def _preload(name: str) -> None:
-    # A command that needs a broken module reports it.
+    # A process that needs a broken module reports it.
     with suppress(Exception):
         for found in pkgutil.iter_modules(getattr(import_module(name), "__path__", ()), f"{name}."):
             if not any(part in found.name for part in NOT_PRELOADED):
                 _preload(found.name)
 
 
-def _supervise(connection: int, network: int, *streams: int) -> None:
+def _fork_again(connection: socket.socket, *, is_supervised: bool) -> None:
+    """Returns only in the new process."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    is_elsewhere = os.fstat(network).st_ino != Path("/proc/self/ns/net").stat().st_ino
-    if is_elsewhere and ctypes.CDLL(None).setns(network, _CLONE_NEWNET):
-        raise OSError("cannot join the test's network namespace")
-    with open(connection, "rb", closefd=False) as lines:
-        request = json.loads(lines.readline())
     if (pid := os.fork()) == 0:
-        _exit_after(_run_command, request, streams)
-    for descriptor in streams:
-        os.close(descriptor)
-    with suppress(ConnectionError):
-        os.write(connection, b"%d\n" % pid)
-        _, status, usage = os.wait4(pid, 0)
-        result = (os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime)
-        os.write(connection, b"%d %f\n" % result)
+        return
+    if is_supervised:
+        _close_all_but([connection.fileno()])
+        ends = select.poll()
+        ends.register(os.pidfd_open(pid), select.POLLIN)
+        ends.register(connection, select.POLLRDHUP)
+        if connection.fileno() in dict(ends.poll()):
+            os.kill(pid, signal.SIGKILL)
+        with suppress(ConnectionError):
+            connection.sendall(b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+    os._exit(0)
 
 
-def _run_command(request: Mapping[str, Any], streams: Sequence[int]) -> None:
-    arguments = request["arguments"]
-    _become([sys.executable, "-m", "cli", *arguments], request["env"], streams)
+def _prepare(
+    connection: socket.socket, network: int, mounts: int, *descriptors: int
+) -> dict[str, Any]:
+    """Read the request, and do what `Popen` does before it returns."""
+    with connection.makefile("r") as lines:
+        request = ast.literal_eval(lines.readline())
+    for kind, namespace in (("net", network), ("mnt", mounts)):
+        is_elsewhere = os.fstat(namespace).st_ino != Path("/proc/self/ns", kind).stat().st_ino
+        if is_elsewhere and ctypes.CDLL(None).setns(namespace, 0):
+            raise OSError(f"cannot join the caller's namespace {kind}")
     os.chdir(request["cwd"])
     os.umask(request["umask"])
-    sys.argv[1:] = arguments
-    # A command's session is named after its parent, which must be the test.
-    own, getppid = os.getpid(), os.getppid
-    os.getppid = lambda: request["parent"] if os.getpid() == own else getppid()
+    if request.get("new_session"):
+        os.setsid()
+    if request.get("process_group", -1) >= 0:
+        os.setpgid(0, request["process_group"])
+    if "open_files" in request:
+        resource.setrlimit(resource.RLIMIT_NOFILE, request["open_files"])
+    if request.get("as_user"):
+        _obey_file_permissions()
+    if "parent" in request:
+        # A command's session is named after its parent, which must be the shell.
+        own, getppid = os.getpid(), os.getppid
+        os.getppid = lambda: request["parent"] if os.getpid() == own else getppid()
+    _take_on(request["command"], request["env"])
+    connection.sendall(b"%d\n" % os.getpid())
+    connection.close()
+    _arrange(dict(zip(request["numbers"], descriptors, strict=True)))
+    return request
+
+
+def _obey_file_permissions() -> None:
+    """Drop the capabilities by which root ignores file permissions, also for later programs."""
+    libc = ctypes.CDLL(None)
+    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0)
+    sets = (ctypes.c_uint32 * 6)()
+    failures = [libc.capget(header, sets)]
+    for capability in _FILE_CAPABILITIES:
+        failures.append(libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0))
+        for index in range(3):
+            sets[index] &= ~(1 << capability)
+    if any(failures) or libc.capset(header, sets):
+        raise OSError("cannot drop root's access to all files")
+
+
+def _take_on(command: Sequence[str], env: Mapping[str, str]) -> None:
+    """Take on the command line and the environment that `exec` would have given, also in /proc."""
+    os.environ.clear()
+    os.environ.update(env)
+    stat = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    variables = [f"{name}={value}" for name, value in env.items()]
+    for words, bounds in ((command, stat[45:47]), (variables, stat[47:49])):
+        start, end = map(int, bounds)
+        text = b"\0".join(map(os.fsencode, words))[: end - start - 1]
+        ctypes.memmove(start, text.ljust(end - start, b"\0"), end - start)
+    sys.orig_argv = list(command)
+    sys.dont_write_bytecode = bool(env.get("PYTHONDONTWRITEBYTECODE"))
+    time.tzset()
+    with suppress(KeyError):
+        clock = sys.modules["mesh.node.clock"]
+        clock._offset_ms = int(env.get(clock.OFFSET_VARIABLE, "0"))
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def _arrange(descriptors: Mapping[int, int]) -> None:
+    """Give each descriptor its number, and close all others."""
+    free = max(descriptors) + 1
+    moved = {number: fcntl.fcntl(it, fcntl.F_DUPFD, free) for number, it in descriptors.items()}
+    for number, descriptor in moved.items():
+        os.dup2(descriptor, number)
+    _close_all_but(descriptors)
+
+
+def _close_all_but(kept: Sequence[int]) -> None:
+    for descriptor in {int(entry.name) for entry in os.scandir("/proc/self/fd")} - {*kept}:
+        with suppress(OSError):
+            os.close(descriptor)
+
+
+def _open_streams(*, is_unbuffered: bool) -> None:
+    for number, name in enumerate(("stdin", "stdout", "stderr")):
+        old = getattr(sys, name)
+        is_direct = is_unbuffered and number > 0
+        raw = io.FileIO(number, "w" if number else "r", closefd=False)
+        raw.name = old.name
+        buffered = io.BufferedWriter if number else io.BufferedReader
+        new = io.TextIOWrapper(
+            raw if is_direct else buffered(raw),
+            old.encoding,
+            old.errors,
+            "\n",
+            line_buffering=not is_unbuffered and (number == 2 or raw.isatty()),
+            write_through=is_unbuffered,
+        )
+        new.mode = raw.mode[0]
+        setattr(sys, name, new)
+        setattr(sys, f"__{name}__", new)
+
+
+def run(command: Sequence[str]) -> None:
+    """Do what the interpreter does with its command line."""
+    words, flags = list(command[1:]), set()
+    while words[0] in {"-u", "-P"}:
+        flags.add(words.pop(0))
+    _open_streams(is_unbuffered="-u" in flags or bool(os.environ.get("PYTHONUNBUFFERED")))
+    if "-P" not in flags and not os.environ.get("PYTHONSAFEPATH"):
+        first = {"-c": "", "-m": Path.cwd()}.get(words[0], Path(words[0]).resolve().parent)
+        sys.path.insert(0, str(first))
+    main = sys.modules["__main__"] = ModuleType("__main__")
+    match words:
+        case ["-m", "cli", *arguments]:
+            sys.argv[:] = ["-m", *arguments]
+            _run_mesh(partial(runpy._run_module_as_main, "cli"))
+        case [script, *_] if script == str(Path(sys.executable).with_name("mesh")):
+            sys.argv[:] = words
+            _run_mesh(import_module("worknode_mesh").main)
+        case ["-m", module, *arguments]:
+            sys.argv[:] = ["-m", *arguments]
+            runpy._run_module_as_main(module)
+        case ["-c", program, *arguments]:
+            sys.argv[:] = ["-c", *arguments]
+            exec(compile(program, "<string>", "exec", dont_inherit=True), vars(main))
+        case [script, *_]:
+            sys.argv[:] = words
+            main.__file__ = str(Path(script).absolute())
+            source = Path(script).read_bytes()
+            exec(compile(source, main.__file__, "exec", dont_inherit=True), vars(main))
+
+
+def _run_mesh(main: Callable[[], object]) -> None:
     prelaunch = getattr(prefork, PRELAUNCH)
 
     def prelaunch_by_fork(argv: Sequence[str]) -> None:
@@ -107,7 +256,7 @@ def _run_command(request: Mapping[str, Any], streams: Sequence[int]) -> None:
             subprocess.Popen = _ForkedNode.__base__
 
     setattr(prefork, PRELAUNCH, prelaunch_by_fork)
-    runpy.run_module("cli", run_name="__main__", alter_sys=True)
+    main()
 
 
 class _ForkedNode(subprocess.Popen):
@@ -126,54 +275,38 @@ class _ForkedNode(subprocess.Popen):
     def _run(self) -> None:
         subprocess.Popen = _ForkedNode.__base__
         os.setsid()
-        signal.signal(signal.SIGINT, signal.default_int_handler)
+        _take_on(self.args, self._options["env"])
         null = os.open(os.devnull, os.O_RDWR)
-        _become(self.args, self._options["env"], [null] * 3, self._options["pass_fds"])
-        option, program, *arguments = self.args[2:]
-        sys.argv[:] = [option, *arguments]
-        exec(program, {"__name__": "__main__"})
-
-
-def _become(
-    command: Sequence[str], env: Mapping[str, str], streams: Sequence[int], keep: Sequence[int] = ()
-) -> None:
-    """Take on the command line, environment and descriptors that `exec` would have given."""
-    start, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
-    title = b"\0".join(map(os.fsencode, command))[: end - start - 1]
-    ctypes.memmove(start, title.ljust(end - start, b"\0"), end - start)
-    os.environ.clear()
-    os.environ.update(env)
-    for number, name in enumerate(("stdin", "stdout", "stderr")):
-        os.dup2(streams[number], number)
-        old = getattr(sys, name)
-        mode, buffering = "w" if number else "r", 1 if number == 2 else -1
-        new = open(number, mode, buffering, old.encoding, old.errors, "\n", closefd=False)  # noqa: SIM115
-        new.buffer.raw.name = old.name
-        setattr(sys, name, new)
-        setattr(sys, f"__{name}__", new)
-    for descriptor in {int(entry.name) for entry in os.scandir("/proc/self/fd")} - {0, 1, 2, *keep}:
-        with suppress(OSError):
-            os.close(descriptor)
+        _arrange(dict.fromkeys(range(3), null) | {it: it for it in self._options["pass_fds"]})
+        run(self.args)
 
 
 def _exit_after(function: Callable[..., None], *arguments: Any) -> NoReturn:
-    """Call the function, then exit as the interpreter would, without freeing its modules."""
+    """Call the function, then exit as the interpreter would, without freeing any object."""
     code = 1
+    is_interrupted = False
     try:
         try:
             function(*arguments)
             code = 0
         except SystemExit as stop:
-            code = stop.code or 0
-        except BaseException:  # noqa: BLE001 - printed, as by the interpreter
+            if isinstance(stop.code, int | None):
+                code = stop.code or 0
+            else:
+                print(stop.code, file=sys.stderr)
+        except BaseException as error:  # noqa: BLE001 - printed, as by the interpreter
             sys.excepthook(*sys.exc_info())
+            is_interrupted = isinstance(error, KeyboardInterrupt)
         threading._shutdown()
         atexit._run_exitfuncs()
         sys.stdout.flush()
         sys.stderr.flush()
     finally:
-        os._exit(code if isinstance(code, int) else 1)
+        if is_interrupted:
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+            signal.raise_signal(signal.SIGINT)
+        os._exit(code)
 
 
 if __name__ == "__main__":
-    main()
+    _exit_after(run, serve()["command"])

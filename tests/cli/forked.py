@@ -1,44 +1,85 @@
 """
-`mesh` commands without the cost of starting Python and importing the product.
+Python processes that run the product, without the cost of starting Python and importing it.
 
-Each command is still a process of its own, with its own environment, directory and pipes, but it is
-forked from `tests.cli.fork_server`. So is the node that `mesh up` or `mesh join` starts.
-Each version has its own server, and a command joins the network namespace of the calling thread.
+As a pytest plugin, this module makes `subprocess.Popen` fork such a process from
+`tests.cli.fork_server`. The process is still the test's child, with its own command line,
+environment, directory and descriptors. Each version of the product has its own server.
+
+A process that a fork cannot imitate gets a new interpreter, and so does every process of the tests
+in `NEW_INTERPRETER`.
 """
 
 from __future__ import annotations
 
 import atexit
-import io
-import json
+import ctypes
 import os
 import re
-import selectors
-import signal
+import resource
+import shlex
+import shutil
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
-import time
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from functools import cache
+from inspect import signature
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-#: `MESH_TEST_FORK=0` starts a new interpreter for every command.
+#: `MESH_TEST_FORK=0` starts a new interpreter for every process.
 IS_ENABLED = sys.platform == "linux" and os.environ.get("MESH_TEST_FORK") != "0"
-#: Variables that are read at start-up or import, or from /proc, where a fork cannot change them.
-READ_AT_START = re.compile(r"PYTHON|LANG$|LC_|LD_|TZ$|MESH_(TEST_|CRASH|PROCESS$|WORKER$)")
 #: Where `tests.released.release` exports each release.
 RELEASES = Path(sys.prefix, "releases")
-#: The room for a forked process's command line, which overwrites the server's.
-COMMAND_BYTES_MAX = 2_000
+#: The prefix with which a test makes root obey file permissions.
+_AS_USER = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"]
+#: Variables that are read at start-up or import, apart from those that a fork applies itself.
+READ_AT_START = re.compile(r"PYTHON(?!DONTWRITEBYTECODE|UNBUFFERED)|LANG$|LC_|LD_|MESH_CRASH")
+#: The room for a forked process's command line and its environment, which overwrite the server's.
+ROOM_BYTES = 32_000
+#: The starts of the ids, below `tests`, of the tests whose processes are not forked.
+NEW_INTERPRETER = (
+    # Start-up is their subject.
+    "cli/test_commands.py::test_a_client_command_loads_no_event_loop",
+    "cli/test_commands.py::test_frequent_agent_commands_import_almost_nothing",
+    "cli/test_interrupts.py",
+    "mesh/api/sdk/test_gevent.py",
+    "mesh/integrations/test_objects.py::test_the_sdk_loads_no_framework",
+    "mesh/observe/test_loading.py",
+    "mesh/storage/test_home.py::test_home_is_light_to_import",
+    "mesh/storage/test_memory.py::test_memory_store_loads_no_database",
+    # A preloaded process hides a missing import, so each interface keeps one journey.
+    "cli/coding_agents/test_mcp_stdio.py::test_the_official_client_calls_every_tool[auto",
+    "cli/commands/test_join.py::test_a_used_ticket_is_refused_and_a_new_one_works",
+    "cli/commands/test_ui.py::test_an_address_signs_in_one_browser_once",
+    "mesh/worker/defaults/test_first_night.py",
+)
 
+_IMPORTS_PRODUCT = re.compile(r"\b(?:import (?:[\w.]+, )*|from )(?:mesh|cli|worknode_mesh|tests)\b")
+_MESH = str(Path(sys.executable).with_name("mesh"))
+_PR_SET_CHILD_SUBREAPER = 36
 _SERVER_ENV = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
-_LOCK = threading.Lock()
-#: The CPU seconds of each forked command, which `os.times` does not include.
-CPU_S: list[float] = []
+_LOCK = threading.RLock()
+_execute_child = subprocess.Popen._execute_child
+_PARAMETERS = signature(_execute_child)
+#: Overrides the test's choice.
+_wants_fork: ContextVar[bool] = ContextVar("wants_fork")
+#: None outside pytest, as in a benchmark. There, only `run_mesh` forks.
+_test_allows_fork: bool | None = None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
+    global _test_allows_fork  # noqa: PLW0603 - it applies to all of the test's threads
+    _test_allows_fork = not item.nodeid.removeprefix("tests/").startswith(NEW_INTERPRETER)
+    return (yield)
 
 
 def source_environment(source: Path) -> dict[str, str]:
@@ -58,102 +99,180 @@ def run_mesh(
     cwd: Path | None = None,
     is_forked: bool = True,
 ) -> subprocess.CompletedProcess[str]:
-    """Run `python -m cli ARGUMENTS` like `subprocess.run`; by a fork, if *env* allows it."""
+    """Run `python -m cli ARGUMENTS`, and capture its output."""
     command = [sys.executable, "-m", "cli", *map(os.fspath, arguments)]
+    options = {"env": env, "cwd": cwd, "timeout": timeout_s, "input": stdin}
+    token = _wants_fork.set(is_forked and _test_allows_fork is not False)
+    try:
+        return subprocess.run(command, capture_output=True, text=True, check=False, **options)
+    finally:
+        _wants_fork.reset(token)
+
+
+def write_launcher(path: Path, *arguments: str) -> None:
+    """Write a program for shells that stands for `python ARGUMENTS`; see `fork_client`."""
+    words = [sys.executable, *arguments]
+    if IS_ENABLED and _test_allows_fork:
+        client = str(Path(__file__).with_name("fork_client.py"))
+        words = [sys.executable, "-IS", client, _server(ROOT), *words]
+    path.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+    path.chmod(0o755)
+
+
+def _fork_or_execute(process: subprocess.Popen, *arguments: Any) -> None:
+    call = _PARAMETERS.bind(process, *arguments).arguments
+    request = _request_of(call) if _wants_fork.get(_test_allows_fork) else None
+    if request is None:
+        _execute_child(process, *arguments)
+        return
+    ends = [
+        call[it] for it in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
+    ]
+    streams = (call["p2cread"], call["c2pwrite"], call["errwrite"])
+    descriptors = {number: number if it == -1 else it for number, it in enumerate(streams)}
+    process.pid = _fork(request, descriptors | {it: it for it in call["pass_fds"]})
+    process._child_created = True
+    process._close_pipe_fds(*ends)
+
+
+if IS_ENABLED:
+    subprocess.Popen._execute_child = _fork_or_execute
+
+
+def _request_of(call: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return what the server needs for the call of `Popen`; None if a fork would differ from it."""
+    unsupported = ("executable", "preexec_fn", "shell", "uid", "gid", "gids")
+    if any(call[it] for it in unsupported) or not isinstance(call["args"], list | tuple):
+        return None
+    words = list(map(os.fsdecode, call["args"]))
+    given = os.environ if call["env"] is None else call["env"]
+    env = {os.fsdecode(name): os.fsdecode(value) for name, value in given.items()}
+    request = _take_prefixes(words, env)
+    cwd = Path(os.fsdecode(call["cwd"] or ".")).absolute()
     source = Path(env.get("PYTHONPATH", ROOT))
     source = source if source.parent == RELEASES else ROOT
-    started = _SERVER_ENV | source_environment(source)
-    differs = any(READ_AT_START.match(k) and v != started.get(k) for k, v in env.items())
-    if differs or not (is_forked and IS_ENABLED):
-        options = {"env": env, "cwd": cwd, "timeout": timeout_s}
-        return subprocess.run(
-            command, input=stdin, capture_output=True, text=True, check=False, **options
-        )
-    request = {
-        "arguments": command[3:],
-        "env": {name: os.fspath(value) for name, value in env.items()},
-        "cwd": str(Path(cwd or ".").absolute()),
-        "umask": int(re.findall(r"Umask:\s*(\d+)", Path("/proc/self/status").read_text())[0], 8),
-        "parent": os.getpid(),
+    if not (cwd.is_dir() and _runs_the_product(words, cwd) and _starts_alike(env, source)):
+        return None
+    if max(len(ascii(it)) for it in (words, env)) >= ROOM_BYTES:
+        return None
+    umask = re.findall(r"Umask:\s*(\d+)", Path("/proc/self/status").read_text())[0]
+    return request | {
+        "source": str(source),
+        "command": words,
+        "env": env,
+        "cwd": str(cwd),
+        "umask": int(umask, 8) if call["umask"] < 0 else call["umask"],
+        "open_files": resource.getrlimit(resource.RLIMIT_NOFILE),
+        "new_session": call["start_new_session"],
+        "process_group": call["process_group"],
     }
+
+
+def _take_prefixes(words: list[str], env: dict[str, str]) -> dict[str, Any]:
+    """Remove the programs from *words* that only set something up, and return what they ask for."""
+    request: dict[str, Any] = {"host": [], "as_user": False}
+    if words[:3] == ["ip", "netns", "exec"]:
+        has_own_mounts = words[4:6] == ["sh", "-c"] and words[6].endswith('exec "$@"')
+        request["host"] = words[: 8 if has_own_mounts else 4]
+        del words[: len(request["host"])]
+    if words[: len(_AS_USER)] == _AS_USER:
+        request["as_user"] = True
+        del words[: len(_AS_USER)]
+    if words[:1] == ["env"]:
+        del words[0]
+        while words and (assignment := re.fullmatch(r"(\w+)=(.*)", words[0], re.DOTALL)):
+            env[assignment[1]] = assignment[2]
+            del words[0]
+    if words[:1] == [_MESH]:
+        words.insert(0, sys.executable)
+    return request
+
+
+def _runs_the_product(words: Sequence[str], cwd: Path) -> bool:
+    if words[:1] != [sys.executable]:
+        return False
+    rest = list(words[1:])
+    while rest[:1] in (["-u"], ["-P"]):
+        del rest[0]
+    match rest:
+        case ["-m", module, *_]:
+            return module.partition(".")[0] in {"cli", "tests"}
+        case ["-c", program, *_]:
+            return _IMPORTS_PRODUCT.search(program) is not None
+        case [script, *_] if (cwd / script).is_file():
+            return _IMPORTS_PRODUCT.search((cwd / script).read_text(errors="replace")) is not None
+    return False
+
+
+def _starts_alike(env: Mapping[str, str], source: Path) -> bool:
+    # Without LANG, Python chooses this locale.
+    started = {"LANG": "C.UTF-8"} | _SERVER_ENV | source_environment(source)
+    return all(value == started.get(it) for it, value in env.items() if READ_AT_START.match(it))
+
+
+def _fork(request: Mapping[str, Any], descriptors: Mapping[int, int]) -> int:
+    """Have the server fork a child of this process, with these *descriptors* by their numbers."""
     with ExitStack() as stack:
-        connection, *pipes = _connect(stack, source)
-        connection.sendall(json.dumps(request).encode() + b"\n")
-        replies = stack.enter_context(connection.makefile("rb", buffering=0))
-        pid = int(replies.readline())
-        try:
-            out, err, result = _communicate(stdin.encode(), *pipes, replies, timeout_s=timeout_s)
-        except BaseException as error:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-            if isinstance(error, TimeoutError):
-                raise subprocess.TimeoutExpired(command, timeout_s) from error
-            raise
-    code, cpu_s = result.split()
-    CPU_S.append(float(cpu_s))
-    return subprocess.CompletedProcess(command, int(code), out, err)
+        connection = stack.enter_context(socket.socket(socket.AF_UNIX))
+        namespaces = _open_namespaces(stack, request["host"])
+        with _LOCK:
+            address = _server(Path(request["source"]))
+            with _adopting_orphans():
+                connection.connect(address)
+                socket.send_fds(connection, [b"a"], [*namespaces, *descriptors.values()])
+                assert connection.recv(1), "the fork server has ended"
+        connection.sendall(ascii({**request, "numbers": list(descriptors)}).encode() + b"\n")
+        return int(stack.enter_context(connection.makefile("rb")).readline())
+
+
+def _open_namespaces(stack: ExitStack, host: Sequence[str]) -> list[int]:
+    """Open this thread's network and mount namespaces, or those that *host* gives a program."""
+    process = "thread-self"
+    if host:
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        holder = stack.enter_context(subprocess.Popen([*host, "sh", "-c", "echo; cat"], **pipes))
+        assert holder.stdout.readline(), f"{host} has failed"
+        process = str(holder.pid)
+    paths = [Path("/proc", process, "ns", kind) for kind in ("net", "mnt")]
+    return [stack.enter_context(path.open()).fileno() for path in paths]
+
+
+@contextmanager
+def _adopting_orphans() -> Iterator[None]:
+    """Only briefly, since nobody here would wait for the nodes that commands leave behind."""
+    prctl = ctypes.CDLL(None).prctl
+    prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    try:
+        yield
+    finally:
+        prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
 
 
 @cache
-def _server(source: Path) -> socket.socket:
-    """Start this process's server for *source*, which exits when the returned socket is closed."""
-    ours, theirs = socket.socketpair()
-    with theirs:
-        arguments = [str(theirs.fileno()), " " * COMMAND_BYTES_MAX]
+def _server(source: Path) -> str:
+    """Start a server for *source*, which ends with this process, and return its address."""
+    # A test may have replaced the folder for temporary files with one that is too long.
+    folder = tempfile.mkdtemp(prefix="mesh-fork-", dir="/tmp")
+    room = " " * ROOM_BYTES
+    token = _wants_fork.set(False)
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(f"{folder}/socket")
+        listener.listen()
+        program = Path(__file__).with_name("fork_server.py")
         process = subprocess.Popen(
-            [sys.executable, "-P", Path(__file__).with_name("fork_server.py"), *arguments],
-            env=_SERVER_ENV | source_environment(source),
+            [sys.executable, "-P", program, str(listener.fileno()), room],
+            env=_SERVER_ENV | source_environment(source) | {"ROOM": room},
             cwd=ROOT,
-            stdin=subprocess.DEVNULL,
+            stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
-            pass_fds=[theirs.fileno()],
+            pass_fds=[listener.fileno()],
         )
-    atexit.register(lambda: (ours.close(), process.kill(), process.wait()))
-    return ours
+    _wants_fork.reset(token)
+    atexit.register(_end_server, process, folder)
+    return f"{folder}/socket"
 
 
-def _connect(
-    stack: ExitStack, source: Path
-) -> tuple[socket.socket, io.FileIO, io.FileIO, io.FileIO]:
-    """Request a process; return the connection to it, and our ends of its standard streams."""
-    ours, theirs = socket.socketpair()
-    stack.enter_context(ours)
-    with theirs, ExitStack() as sent:
-        near, far = [], []
-        for mode in "wrr":
-            ends = dict(zip("rw", os.pipe(), strict=True))
-            near.append(stack.enter_context(io.FileIO(ends.pop(mode), mode)))
-            far += ends.values()
-            sent.callback(os.close, far[-1])
-        network = sent.enter_context(Path("/proc/thread-self/ns/net").open())
-        with _LOCK:
-            socket.send_fds(_server(source), [b"\n"], [theirs.fileno(), network.fileno(), *far])
-    return ours, *near
-
-
-def _communicate(
-    data: bytes, stdin: io.FileIO, *sources: io.RawIOBase, timeout_s: float
-) -> list[str]:
-    """Write *data* and close *stdin*, while reading each of the *sources* to its end."""
-    deadline_s = time.monotonic() + timeout_s
-    received = {source: bytearray() for source in sources}
-    os.set_blocking(stdin.fileno(), False)
-    with selectors.PollSelector() as selector:
-        selector.register(stdin, selectors.EVENT_WRITE)
-        for source in sources:
-            selector.register(source, selectors.EVENT_READ)
-        while selector.get_map():
-            if (left_s := deadline_s - time.monotonic()) <= 0:
-                raise TimeoutError(*map(bytes, received.values()))
-            for key, _ in selector.select(left_s):
-                if key.fileobj is stdin:
-                    try:
-                        rest = data = data[stdin.write(data) :]
-                    except BrokenPipeError:
-                        rest = b""
-                else:
-                    received[key.fileobj] += (rest := key.fileobj.read(1 << 16))
-                if not rest:
-                    selector.unregister(key.fileobj)
-                    key.fileobj.close()
-    return [io.TextIOWrapper(io.BytesIO(text), "locale").read() for text in received.values()]
+def _end_server(process: subprocess.Popen, folder: str) -> None:
+    with process:
+        process.kill()
+    shutil.rmtree(folder, ignore_errors=True)
