@@ -46,21 +46,31 @@ SINCE_0_8 = tuple(COMMITS)[7:]
 
 
 def release_source(release: str) -> Path:
-    """Export the release, unless that is done. Skips the test if git does not have the commit."""
-    git, commit = ["git", "-C", str(ROOT)], COMMITS[release]
-    if (source := RELEASES / commit).exists():
+    """Return a folder with the release, apart from its tests."""
+    return _export(COMMITS[release], COMMITS[release], ":!tests")
+
+
+def release_tests(release: str) -> Path:
+    """Return a folder with the release's package `tests`, apart from its samples."""
+    return _export(COMMITS[release], f"tests of {release}", "tests", ":!tests/released")
+
+
+def _export(commit: str, name: str, *paths: str) -> Path:
+    """Export *paths*, unless that is done. Skips the test if git does not have the commit."""
+    git = ["git", "-C", str(ROOT)]
+    if (source := RELEASES / name).exists():
         return source
     try:
         subprocess.run([*git, "cat-file", "-e", commit], capture_output=True, check=True)
     except (FileNotFoundError, subprocess.CalledProcessError):
         pytest.skip(f"needs git and a clone that contains commit {commit[:7]}")
-    exported = subprocess.check_output([*git, "archive", "--format=zip", "-0", commit, ":!tests"])
+    exported = subprocess.check_output([*git, "archive", "--format=zip", "-0", commit, *paths])
     RELEASES.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=RELEASES) as folder:
         with zipfile.ZipFile(io.BytesIO(exported)) as archive:
-            archive.extractall(Path(folder, commit))
+            archive.extractall(Path(folder, name))
         try:
-            Path(folder, commit).rename(source)
+            Path(folder, name).rename(source)
         except OSError:
             # Another test process may have been faster.
             if not source.exists():

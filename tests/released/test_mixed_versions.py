@@ -9,7 +9,7 @@ from mesh.replica.bootstrap.sender import BOOTSTRAP_ENTRIES_MIN
 from tests.bench.aged import finished
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.mixed import converge, mixed_mesh
-from tests.released.release import COMMITS, LATEST, ReleasedMachine
+from tests.released.release import COMMITS, LATEST, SINCE_0_6, SINCE_0_8, ReleasedMachine
 
 pytestmark = pytest.mark.integration
 
@@ -42,7 +42,7 @@ def test_old_and_new_node_share_a_backlog(machines, release):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         is_old = type(peer) is ReleasedMachine
         assert row["version"] == (release if is_old else VERSION)
-        if is_old:
+        if is_old and release not in SINCE_0_8:
             limits = " ".join(row["limits"])
             assert "replay=True" in limits
             assert ("when_apart" in limits) == (release < "0.7.0")
@@ -50,7 +50,7 @@ def test_old_and_new_node_share_a_backlog(machines, release):
         expected = ["hard budget" if is_old else "upgrade this one"]
         if release == "0.1.0" and is_old:
             expected = ["files", "confirm claims", "progress", "hard budget"]
-        if release in {"0.5.0", "0.6.0", "0.7.0"}:
+        if release in {"0.5.0", *SINCE_0_6}:
             expected = []
         for words, problem in zip(expected, row["problems"], strict=True):
             assert words in problem
