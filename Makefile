@@ -1,5 +1,6 @@
 # All targets use one virtual environment, .venv, which is created on first use and updated when
-# pyproject.toml changes. `make PYTHON=python3.13 test` selects another Python.
+# pyproject.toml or the pinned versions change.
+# `make PYTHON=python3.13 test` selects another Python.
 
 PYTHON ?= python3
 VENV   := .venv
@@ -9,9 +10,18 @@ RUNS   := $(VENV)/.runs
 READY  := $(VENV)/.ready
 # pip prints only warnings and errors.
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
+# The versions to install, which `make pins` renews. With PINS= they are the newest.
+PINS   := tests/pins.txt
+PINNED := $(if $(PINS),--constraint $(PINS),--upgrade)
+UV     := $(VENV)/installer/bin/uv
+# uv installs several times faster than pip, but does not read pip's settings. So pip takes over if
+# it has an index of its own, or if uv fails. Most modules are never loaded, so none is compiled.
+install = { ! $(BIN)/python -m pip config list | grep -q '\.index-url' && \
+  $(UV) pip install --quiet --python $(BIN)/python $(PINNED) --editable '$(1)'; } || \
+  $(PIP) install --no-compile $(PINNED) --editable '$(1)'
 
 .DEFAULT_GOAL := help
-.PHONY: help setup generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools newest-python slow fuzz breaks seeds coverage mutants bench docs clean distclean
+.PHONY: help setup pins generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools newest-python newest-packages slow fuzz breaks seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
@@ -23,10 +33,11 @@ help:
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
 	@echo "make sandbox-tools  install sandbox-runtime for make test-full and test-agents"
 	@echo "make newest-python  install the newest Python for make slow"
-	@echo "make slow    the long tests, with new seeds and examples (MINUTES=$(MINUTES))"
+	@echo "make slow    the long tests, with fixed seeds; resumes (RESUME=always: after a change too)"
+	@echo "make newest-packages  make test with the newest packages; make pins: renew the pinned ones"
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
 	@echo "make coverage  measure coverage; make mutants: run mutation testing"
-	@echo "make seeds   simulate with new seeds and all faults, and record the results (MOST=runs)"
+	@echo "make seeds   search for faults on new seeds (MINUTES=$(MINUTES)), then simulate (MOST=runs)"
 	@echo "make bench   run the benchmarks, including comparisons with pycrdt and loro"
 	@echo "make docs    build the documentation into reports/docs"
 	@echo "make clean   remove caches and builds; make distclean: the environment, too"
@@ -34,7 +45,7 @@ help:
 setup: $(READY)
 
 # A stamp is written last, so an interrupted setup starts over.
-$(RUNS): pyproject.toml
+$(RUNS): pyproject.toml $(PINS)
 	@command -v $(PYTHON) >/dev/null || { \
 	  echo "$(PYTHON) is missing. On Debian: apt-get install python3 python3-venv" >&2; exit 1; }
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
@@ -45,14 +56,24 @@ $(RUNS): pyproject.toml
 	    "On Debian: apt-get install python3-venv" >&2; exit 1; }
 	@echo "Setting up $(VENV) (once) ..."
 	@$(PYTHON) -m venv $(VENV)
-	@$(PIP) install --upgrade --editable .
+	@$(PIP) install $(PINNED) --upgrade --target $(VENV)/installer uv || true
+	@$(call install,.)
 	@touch $@
 
+TEST_EXTRAS := .[dev,docs]
+
 $(READY): $(RUNS)
-	@echo "Installing the test and docs dependencies (once; a minute or so) ..."
-	@# Most of these modules are never loaded, and Python compiles the others as it needs them.
-	@$(PIP) install --no-compile --upgrade --editable '.[dev,docs]'
+	@echo "Installing the test and docs dependencies (once) ..."
+	@$(call install,$(TEST_EXTRAS))
 	@touch $@
+
+# For every supported Python and system. Markers say where a line applies.
+PINNED_EXTRAS := dev docs installer langchain openai-agents pydantic-ai framework-tests
+
+pins: $(RUNS)
+	$(UV) pip compile --quiet --upgrade --universal --python-version 3.11 --no-annotate \
+	  --custom-compile-command 'make pins' $(addprefix --extra ,$(PINNED_EXTRAS)) \
+	  pyproject.toml --output-file tests/pins.txt
 
 # Rewrite the files that are derived from the operation specs and the SDK.
 generate: $(READY)
@@ -71,31 +92,30 @@ CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1)
 SPARE := $(CORES)
 test quick: SPARE := 1
 JOBS  ?= $(shell expr $(CORES) + $(SPARE))
-# SLOWEST=20 lists that many of the slowest tests and files.
+# SLOWEST=20 lists that many of the slowest tests and files. COST=FILE records each one's CPU time.
 OPTIONS = -n $(JOBS) --maxprocesses=8 $(if $(SLOWEST),--durations=$(SLOWEST))
-PYTEST = $(BIN)/python -m pytest $(OPTIONS)
+PYTEST = $(BIN)/python -m pytest $(OPTIONS) --collect-once $(if $(COST),--cost=$(COST))
 # The markers of the tiers after the first.
 LATER := full or slow or bench
-# The time budget of `make slow`.
+# The time budget of the searches of `make seeds`.
 MINUTES ?= 30
 
 # The tests start thousands of commands, so bytecode is cached even if the environment disables it.
-# One process compiles the tests first; otherwise every pytest worker would do that.
 # mypy runs beside the tests and prints only errors, so that pytest's summary ends a good run.
-test test-full test-released quick slow: export PYTHONDONTWRITEBYTECODE :=
+demo test test-full test-released quick slow seeds breaks: export PYTHONDONTWRITEBYTECODE :=
 test: lint
 	@echo "$(BIN)/mypy, beside the tests"
 	@$(BIN)/mypy --no-error-summary & types=$$!; trap 'kill $$types; exit 130' INT; \
-	  $(BIN)/python -m pytest -n 0 --quick-files --collect-only --quiet >/dev/null 2>&1; \
 	  $(PYTEST) --quick-files --dist worksteal -m 'not ($(LATER))'; status=$$?; \
 	  wait $$types || { echo "mypy failed; its errors are above" >&2; exit 1; }; exit $$status
 
 # The agent frameworks of `mesh.integrations`, which the quick tests do without.
 FRAMEWORKS := $(VENV)/.frameworks
+FRAMEWORK_EXTRAS := .[dev,langchain,openai-agents,pydantic-ai,framework-tests]
 
 $(FRAMEWORKS): $(READY)
 	@echo "Installing the agent frameworks (once) ..."
-	@$(PIP) install --no-compile --editable '.[dev,langchain,openai-agents,pydantic-ai,framework-tests]'
+	@$(call install,$(FRAMEWORK_EXTRAS))
 	@touch $@
 
 test-full: $(FRAMEWORKS)
@@ -105,6 +125,7 @@ test-full: $(FRAMEWORKS)
 test-released: $(READY)
 	$(BIN)/python -m tests.released.suite $(if $(CHANGED),--changed) $(OPTIONS) $(TESTS)
 	$(if $(CHANGED)$(TESTS),,$(PYTEST) -m full tests/released/test_scripts.py)
+	$(if $(CHANGED)$(TESTS),,$(PYTEST) -m '' tests/released/test_ledgers.py)
 
 lint: $(READY)
 	$(BIN)/ruff format --check .
@@ -168,10 +189,20 @@ $(VENV)/.fuzz: $(READY)
 
 # Tests are handed out one by one and in order, so that the campaigns come last (tests/tiers.py).
 # A separate cache, so that `pytest --last-failed` reruns only the other tiers.
+LONG = --dist load --maxschedchunk=1 --timeout=3600 --ignore=tests/mutants \
+  -o cache_dir=.pytest_cache/$@ --junit-xml=reports/$@.xml
+
+# Leaves out what has passed in an interrupted or failed run of the same source. The newest packages
+# come first, so a run that resumes has tried them.
 slow: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools newest-python
-	$(PYTEST) --dist load --maxschedchunk=1 -m 'slow or hypothesis' --hypothesis-profile=slow \
-	  --minutes=$(MINUTES) --timeout=3600 --ignore=tests/mutants \
-	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml
+	@test -e .slow/passed || $(MAKE) --no-print-directory newest-packages
+	MESH_SIM_SEED=1 $(PYTEST) $(LONG) -m 'slow and not search' --resume=.slow/passed \
+	  $(if $(RESUME),--resume-after-changes)
+
+# Users get the newest versions of our dependencies, so this tries them in a new environment.
+newest-packages: $(RUNS)
+	rm -rf $(VENV)/unpinned
+	$(MAKE) --no-print-directory VENV=$(VENV)/unpinned PINS= test
 
 # Resumes if interrupted. TARGETS='wire manifest' selects some decoders.
 fuzz: $(VENV)/.fuzz
@@ -198,8 +229,12 @@ $(VENV)/.mutants: $(READY)
 mutants: $(VENV)/.mutants
 	@$(BIN)/python -m tests.mutants $(PACKAGES)
 
-# The count resumes from the last run. A changed source gets a new count, and the old one is kept.
-seeds: $(READY)
+# The simulator's count resumes. A changed source gets a new count, and the old one is kept.
+NEW_SEED = $$($(BIN)/python -c 'import secrets; print(secrets.randbits(32))')
+
+seeds: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools
+	MESH_SIM_SEED=$${MESH_SIM_SEED:-$(NEW_SEED)} $(PYTEST) $(LONG) -m 'search or hypothesis' \
+	  --hypothesis-profile=search --minutes=$(MINUTES)
 	$(BIN)/python -m simulations.tally $(if $(MOST),--most $(MOST))
 
 # The libraries for comparison are installed only here, since development does not need them.

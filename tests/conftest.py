@@ -1,9 +1,10 @@
-"""Shared test setup: hypothesis profiles, SIGINT handling, the tiers and the random seed."""
+"""Shared test setup: hypothesis profiles, SIGINT handling, the tiers and the first seed."""
 
 import os
-import random
 import signal
+import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
@@ -14,6 +15,7 @@ classes.checks_every_write = True
 
 pytest_plugins = ["tests.tiers"]
 pytest_plugins += ["tests.quick_tier", "tests.garbage_collection"]
+pytest_plugins += ["tests.collecting", "tests.cost", "tests.resuming"]
 
 # A shell starts background jobs with SIGINT ignored, which their children would inherit.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -24,9 +26,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 settings.register_profile(
     "default", max_examples=100, derandomize=True, deadline=None, print_blob=True
 )
-# New examples on every run: `make slow`. `pytest_configure` sets their number.
+# New examples on every run: `make seeds`. `pytest_configure` sets their number.
 settings.register_profile(
-    "slow",
+    "search",
     derandomize=False,
     database=None,
     deadline=None,
@@ -48,20 +50,30 @@ settings.register_profile(
 )
 settings.load_profile("default")
 
-#: Examples of each property in the profile `slow`, per minute of the time budget.
+#: Examples of each property in the profile `search`, per minute of the time budget.
 EXAMPLES_PER_MINUTE = 5
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--minutes", type=float, default=30, help="The slow tests' time budget.")
+    parser.addoption("--minutes", type=float, default=30, help="The searches' time budget.")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     # Worker processes inherit the variable, so all use the same seed.
-    os.environ.setdefault("MESH_SIM_SEED", str(random.SystemRandom().randrange(1 << 32)))
+    os.environ.setdefault("MESH_SIM_SEED", str(_seed_of_commit(config.rootpath)))
     examples = max(100, round(EXAMPLES_PER_MINUTE * config.getoption("minutes")))
-    settings.register_profile("slow", settings.get_profile("slow"), max_examples=examples)
+    settings.register_profile("search", settings.get_profile("search"), max_examples=examples)
+
+
+def _seed_of_commit(root: Path) -> int:
+    """Each commit tries other seeds, and a second run of a commit repeats the first."""
+    try:
+        words = ["git", "rev-parse", "HEAD"]
+        commit = subprocess.check_output(words, cwd=root, stderr=subprocess.DEVNULL)
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        return 0
+    return int(commit[:8], 16)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -3,6 +3,7 @@ The rules that mark tests `slow`, so that CI stays short. `make slow` runs them.
 
 They move the releases between the oldest and the latest, the seeded bugs that test our checkers,
 and further variants of a journey. A name is the start of a test's id below `tests`.
+Every campaign is also marked `search`, which leaves it to `make seeds`.
 """
 
 from __future__ import annotations
@@ -120,6 +121,8 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
             if case.startswith(start):
                 seen[file, start] += 1
                 is_slow |= seen[file, start] > kept
+        if "share_s" in item.fixturenames:
+            item.add_marker(pytest.mark.search)
         if is_slow:
             item.add_marker(pytest.mark.slow)
 

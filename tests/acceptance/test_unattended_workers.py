@@ -7,6 +7,7 @@ is broken throughout. The test also plays the person who decides about interrupt
 
 from __future__ import annotations
 
+import os
 import random
 import signal
 import subprocess
@@ -28,6 +29,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import REPOSITORY, CallFailed, wait_equal, wait_until
 from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import form_mesh
+from tests.tiers import SEED
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow(shares=2)]
 
@@ -233,8 +235,8 @@ def check_ledger(soak: Soak, shown: dict[str, Any]) -> int:
 def test_no_work_is_lost_or_falsely_completed(
     network: Networks, tmp_path: Path, share_s: float
 ) -> None:
-    seed = random.SystemRandom().randrange(1 << 32)
-    print(f"seed {seed}")
+    seed = int(os.environ[SEED])
+    print(f"{SEED}={seed}")
     hosts = network(["one", "two", "three"])
     soak = Soak(hosts, tmp_path, random.Random(seed))
     (tmp_path / "ledger").touch()

@@ -17,6 +17,8 @@ HARNESS = (
 )
 #: The same for these helpers, which find the processes that a test has to end.
 HARNESS_NAMES = frozenset({"_has_children", "_is_node_of", "is_process_of"})
+#: Here, only fixtures matter to what a test checks. The rest chooses plugins, profiles and seeds.
+MAIN_CONFTEST = Path("tests/conftest.py")
 
 
 def pytest_addoption(parser):
@@ -45,7 +47,10 @@ def has_changed(old, new, path, test):
 @cache
 def _lost(old, new, path):
     """Return the names of a file's top-level statements that *new* lacks; "" for unnamed ones."""
-    return {name for name, _ in _statements(old / path) - _statements(new / path)} - HARNESS_NAMES
+    lost = _statements(old / path) - _statements(new / path)
+    if path == MAIN_CONFTEST:
+        lost = {(name, text) for name, text in lost if "fixture'" in str(text)}
+    return {name for name, _ in lost} - HARNESS_NAMES
 
 
 def _statements(path):

@@ -14,7 +14,7 @@ TREE = {
     "tests/test_a.py": "from tests import aid\ndef test_a(): own\ndef test_b(): other",
     "tests/aid.py": "from tests.deep import x",
     "tests/deep.py": "x = helper",
-    "tests/conftest.py": "fixture; tests.tiers",
+    "tests/conftest.py": "fixture; tests.tiers; seed",
     "tests/tiers.py": "table",
 }
 
@@ -47,6 +47,7 @@ def test_an_unexplained_or_outdated_difference_is_refused(tmp_path, edit):
         (("other", "other\npytestmark = slow"), True),
         (("other", "edited"), False),
         (("table", "edited"), False),
+        (("seed", "edited"), False),
         (("helper", "helper\ny = added"), False),
     ],
 )

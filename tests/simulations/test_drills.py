@@ -56,6 +56,7 @@ def test_seeded_bug_is_removed_after_the_run() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.parametrize("name", DRILLS)
 def test_a_seeded_bug_is_found_by_fresh_seeds(name: str) -> None:
     drill, begin_s = DRILLS[name], time.process_time()

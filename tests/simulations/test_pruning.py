@@ -59,6 +59,7 @@ def test_a_seed_that_once_failed_holds(seed):
 
 
 @pytest.mark.slow
+@pytest.mark.search
 def test_many_fresh_seeds_hold_and_reach_every_case(record_property):
     first, reached = int(os.environ["MESH_SIM_SEED"]), Counter()
     for seed in range(first, first + int(os.environ.get("MESH_SIM_SEEDS", "100"))):
