@@ -23,7 +23,7 @@ import pytest
 
 pytest_plugins = ["tests.cli.forked", "tests.slow_tier"]
 
-#: The first of this run's random seeds.
+#: The first of this run's seeds.
 SEED = "MESH_SIM_SEED"
 #: The name of the test property whose values are printed at the end, from any worker process.
 SUMMARY = "summary"
@@ -147,7 +147,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reports = [report for reports in terminalreporter.stats.values() for report in reports]
     properties = [pair for report in reports for pair in getattr(report, "user_properties", ())]
-    for wanted, title in ((SUMMARY, "fresh seeds"), ("expensive", "consider marking these `full`")):
+    for wanted, title in ((SUMMARY, "seeds"), ("expensive", "consider marking these `full`")):
         if lines := sorted({str(line) for name, line in properties if name == wanted}):
             terminalreporter.section(title)
             terminalreporter.write_line("\n".join(lines))

@@ -50,7 +50,7 @@ def test_attackers_are_revoked_and_cannot_revoke_others() -> None:
 def test_random_seed_violates_no_invariant(
     number: int, record_property: Callable[[str, object], None]
 ) -> None:
-    # tests/conftest.py draws MESH_SIM_SEED and prints the `summary` property.
+    # tests/conftest.py sets MESH_SIM_SEED and prints the `summary` property.
     seed = int(os.environ["MESH_SIM_SEED"]) + number
     plan = evolve(plan_of("byzantine", nodes=6, minutes=1), seed=seed)
     result, revocations = run(plan)

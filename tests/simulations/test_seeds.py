@@ -31,7 +31,7 @@ def plans() -> list[Plan]:
 def test_random_seed_violates_no_invariant(
     number: int, record_property: Callable[[str, object], None]
 ) -> None:
-    # tests/conftest.py draws MESH_SIM_SEED and prints the `summary` property.
+    # tests/conftest.py sets MESH_SIM_SEED and prints the `summary` property.
     plan = plans()[number]
     result = simulate(plan)
     record_property("summary", format_result(result))

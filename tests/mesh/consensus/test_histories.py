@@ -16,7 +16,7 @@ KINDS = 12
 
 
 def first() -> int:
-    # tests/conftest.py draws it, and prints it.
+    # tests/conftest.py sets it, and prints it.
     return int(os.environ["MESH_SIM_SEED"])
 
 
