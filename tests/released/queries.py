@@ -95,6 +95,10 @@ def _queries_since_0_6(ids):
         yield "budget_show", {"node": ids[name]}
     if "halfway" in ids:
         yield from _queries_since_0_7(ids)
+    if "credited" in ids:
+        for name in ("credited", "pydantic_ai killed", "langchain asking"):
+            yield "history", {"node": ids[name]}
+            yield "why", {"node": ids[name]}
 
 
 def _queries_since_0_7(ids):

@@ -7,7 +7,7 @@ paths, host name and addresses out of the samples:
     unshare -rmnupf --mount-proc sh -c 'mount -t tmpfs none /srv && ip link set lo up &&
         hostname laptop && python -m tests.released.record'
 
-It needs bubblewrap and `make forge-tools`.
+It needs bubblewrap, `make forge-tools`, and the frameworks that `make test-full` installs.
 The keys, token and passphrase belong to a throwaway mesh.
 """
 
@@ -25,10 +25,10 @@ import time
 from functools import partial
 from pathlib import Path
 
-from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
-from tests.released import refund_agent, release
+from tests.released import refund_agent, release, replaying_agents
 from tests.released.home import HERE, IMPORTED, archived_file
 from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
@@ -300,6 +300,10 @@ with mesh.connect(home="/srv/sample/home", session="labeller") as session:
     excused = session.create("Excused", kind="project", after=[hopeless])
     session.create("Unblocked", under=excused)
     session.ask("dep_waive", node=excused.id, on=hopeless.id)
+"""
+REPLAYING_AGENTS = """
+from tests.released.replaying_agents import leave_unfinished
+leave_unfinished("/srv/sample/home")
 """
 #: A limit per task, a rate that is used up, and an override.
 LIMITS = """
@@ -676,11 +680,21 @@ def _serve_values(laptop, ids):
 
 
 def _leave_steps(laptop, ids):
-    run_python(HERE / "refund_agent.py", HOME)
+    # A failed run's log has the path of this file.
+    run_python(shutil.copy(HERE / "refund_agent.py", RECORDED_IN.parent), HOME)
     titles = (*refund_agent.TITLES, "Refunds", "Squares")
     ids |= {task["title"]: task["id"] for task in laptop.ok("list") if task["title"] in titles}
     waiting = {"awaiting": "needs_answer", "halfway": "needs_answer"}
     _require_stages(laptop, ids, interrupted="failed", confirmed="ready", **waiting)
+
+
+def _leave_replaying_agents(laptop, ids):
+    run_python("-c", REPLAYING_AGENTS)
+    titles = (*replaying_agents.SWARMS, *replaying_agents.TITLES)
+    ids |= {task["title"]: task["id"] for task in laptop.ok("list") if task["title"] in titles}
+    _wait_until(lambda: all(laptop.ok("show", ids[it]).get("stage") != "running" for it in titles))
+    asking = [title for title in replaying_agents.TITLES if not title.endswith("killed")]
+    _require_stages(laptop, ids, **dict.fromkeys(asking, "needs_answer"))
 
 
 def _race_on_stops(laptop, ids):
@@ -825,6 +839,7 @@ def _write_home():
         _run_script(laptop, TASKS, ids)
         _serve_values(laptop, ids)
         _leave_steps(laptop, ids)
+        _leave_replaying_agents(laptop, ids)
         _run_script(laptop, LIMITS, ids)
         _race_on_stops(laptop, ids)
         _change_the_check(laptop, ids)
@@ -903,6 +918,8 @@ def _record(name, write, answers):
     facts = write() | {"now_ms": time.time_ns() // 1_000_000}
     Path("facts.json").write_text(json.dumps(facts, indent=1))
     shutil.rmtree("bin")
+    files = (it for it in RECORDED_IN.rglob("*") if it.is_file())
+    assert not (found := [it for it in files if bytes(ROOT) in it.read_bytes()]), found
     with tarfile.open(SAMPLES / f"{name}.tar.xz", "w:xz") as archive:
         archive.add(RECORDED_IN, ".", filter=_relocatable)
     for file, results in json.loads(run_python("-c", answers, HERE / "queries.py")).items():

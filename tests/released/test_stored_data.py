@@ -15,11 +15,15 @@ from mesh.node.repair import repair_home
 from mesh.node.restore import restore_home
 from mesh.storage import Home
 from mesh.worknode.text import id_bytes
+from tests.mesh.integrations.conftest import model  # noqa: F401 - a fixture
+from tests.mesh.integrations.desk import results as tool_results
+from tests.mesh.integrations.frameworks import FRAMEWORKS
 from tests.released.compare import differences
 from tests.released.home import HERE
 from tests.released.queries import read_home, read_lifecycles, read_task_file
 from tests.released.refund_agent import TITLES, refund_agent
-from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7
+from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7, SINCE_0_8
+from tests.released.replaying_agents import credit_agent, framework_agent
 from tests.released.sample import RECORDED_IN, stop_clock, unpack
 
 #: Keys that hold sentences for people. They must stay, but may be reworded.
@@ -136,7 +140,7 @@ def fields_of(result):
 def test_home_gives_the_released_results(tmp_path, facts, release):
     results = relocated(read_home(perform, tmp_path / "home", facts["ids"]), tmp_path)
     expected = corrected(release, recorded(release, "home"))
-    if release in SINCE_0_7:
+    if release == "0.7.0":
         report = "report 2020-01-01T00:00:00Z"
         drop_displaced(expected[report]["causes"], results[report]["causes"])
     found = differences(comparable(expected), comparable(results))
@@ -259,3 +263,47 @@ async def test_unfinished_agents_resume_with_their_steps_and_answers(tmp_path, f
     }
     expected = [f"{title}: {action}" for title in TITLES for action in remaining[title]]
     assert sorted(effects) == sorted(expected)
+
+
+def answer_until_done(m, handler, swarm):
+    """Serve *swarm* and say yes, until no question is left. Return the questions' texts."""
+    asked = []
+    while True:
+        m.serve(handler, under=swarm, until_empty=True, replay=True)
+        if not (questions := m.questions(under=swarm)):
+            return asked
+        for question in questions:
+            asked.append(question["text"])
+            m.answer(question, "yes")
+
+
+@pytest.fixture
+def m(tmp_path):
+    with mesh.init(home=tmp_path / "home", listen=(), mdns=False) as session:
+        yield session
+
+
+@pytest.mark.parametrize("release", SINCE_0_8)
+def test_a_stored_error_is_raised_again_without_a_call(m, facts):
+    ids, effects = facts["ids"], []
+    assert answer_until_done(m, credit_agent(effects), ids["Credits"]) == ["Refund B too?"]
+    assert m.result(ids["credited"]) == "credited after 402: the refund of A was declined"
+    assert effects == ["refund B"]
+    assert m.show(ids["credited"])["flags"] == []
+
+
+@pytest.mark.parametrize("release", SINCE_0_8)
+@pytest.mark.parametrize("package", FRAMEWORKS)
+def test_a_frameworks_agents_resume_without_paying_again(m, facts, model, package):  # noqa: F811
+    pytest.importorskip(package, reason="`make test-full` installs the frameworks")
+    ids, effects = facts["ids"], []
+    handler = framework_agent(package, effects.append)
+    asked = answer_until_done(m, handler, ids[f"{package} desk"])
+    assert asked == ["Refund $30 for order 17?"] * 2
+    for title in (f"{package} asking", f"{package} killed"):
+        expected = ["order 17 is paid", "order 18 is paid", "refunded"]
+        assert tool_results(m.result(ids[title])) == expected
+        assert m.show(ids[title])["flags"] == []
+    # The killed agent lacks its second tool and two requests, and the other one its last request.
+    assert sorted(effects) == ["look up 18", "refund 17", "refund 17"]
+    assert model.paid == 3
