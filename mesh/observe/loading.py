@@ -22,4 +22,9 @@ def collector_paused() -> Iterator[None]:
     try:
         yield
     finally:
+        # This moves the new objects to the oldest generation, which spares them two scans. It would
+        # also release what the program has frozen itself, as a server does before it forks.
+        if not gc.get_freeze_count():
+            gc.freeze()
+            gc.unfreeze()
         gc.enable()

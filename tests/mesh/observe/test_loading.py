@@ -24,6 +24,13 @@ def test_the_collector_runs_again_after_a_failed_import():
     assert gc.isenabled()
 
 
+def test_what_the_program_has_frozen_stays_frozen():
+    gc.freeze()
+    with collector_paused():
+        pass
+    assert gc.get_freeze_count() > 0
+
+
 def test_a_collector_that_the_program_has_disabled_stays_so():
     gc.disable()
     try:
