@@ -17,7 +17,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from uuid import UUID
 
-from mesh.api.sdk.values import fields_of, json_text, usual_form
+from mesh.api.sdk.values import fields_of, result_json, usual_form
 from mesh.core.errors import UsageError
 
 if TYPE_CHECKING:
@@ -32,10 +32,10 @@ NOT_COMPUTED: Final[Any] = object()
 def text_for(value: object, kind: Any, step: str) -> str:
     """Return the result of the step *step* as JSON; if possible, as JSON that *kind* accepts."""
     name = f"the result of step {step!r}"
-    text = json_text(value, name, is_lenient=True)
+    text = result_json(value, name)
     if kind is not None:
         # A model's ordinary dump has its computed fields, which the model itself may forbid.
-        own_text = json_text(value, name, is_lenient=True, is_round_trip=True)
+        own_text = result_json(value, name, is_round_trip=True)
         if own_text != text and not _fits(text, kind) and _fits(own_text, kind):
             return own_text
     return text

@@ -28,23 +28,44 @@ _TEXTUAL: Final = (date, time, PurePath, UUID, Decimal)
 _HINT: Final = (
     "use JSON values, dataclasses, attrs or Pydantic models, or NumPy arrays; convert anything else"
 )
+_NAN_HINT: Final = (
+    "use None for a missing number; pandas reads an empty cell as nan, unless you pass "
+    "keep_default_na=False"
+)
 
 
-def json_text(
-    value: object, name: str, *, is_lenient: bool = False, is_round_trip: bool = False
-) -> str:
+class FormlessResult(UsageError):
+    """The result of a handler or step has no JSON form."""
+
+
+def json_text(value: object, name: str, *, is_lenient: bool = False) -> str:
     """
     Return *value* as JSON, or raise a UsageError that refers to the value as *name*.
 
-    With *is_lenient*, dates, UUIDs, decimals, paths and enums get their usual form. With
-    *is_round_trip*, Pydantic models get the form that they accept as their input.
+    With *is_lenient*, dates, UUIDs, decimals, paths and enums get their usual form.
+    """
+    return _storable(_dumped(value, name, is_lenient=is_lenient, is_round_trip=False), name)
+
+
+def result_json(value: object, name: str, *, is_round_trip: bool = False) -> str:
+    """
+    Like a lenient `json_text`, but raise FormlessResult if *value* has no JSON form.
+
+    With *is_round_trip*, Pydantic models get the form that they accept as their input.
     """
     try:
+        text = _dumped(value, name, is_lenient=True, is_round_trip=is_round_trip)
+    except UsageError as error:
+        raise FormlessResult(error.message, hint=error.hint) from error.__cause__
+    return _storable(text, name)
+
+
+def _dumped(value: object, name: str, *, is_lenient: bool, is_round_trip: bool) -> str:
+    try:
         plain = _plain(value, (name,), is_lenient=is_lenient, is_round_trip=is_round_trip)
-        text = json.dumps(plain, ensure_ascii=False)
+        return json.dumps(plain, ensure_ascii=False)
     except (TypeError, ValueError) as error:
         raise UsageError(f"{name} has no JSON form: {error}", hint=_HINT) from error
-    return _storable(text, name)
 
 
 def result_arguments(value: object, *, is_strict: bool) -> dict[str, str]:
@@ -54,7 +75,7 @@ def result_arguments(value: object, *, is_strict: bool) -> dict[str, str]:
     if isinstance(value, str):
         return {"result": _storable(str.__str__(value), "the result"), "result_type": TEXT}
     if is_strict:
-        return {"result": json_text(value, "the result", is_lenient=True), "result_type": JSON}
+        return {"result": result_json(value, "the result"), "result_type": JSON}
     lossy: set[str] = set()
 
     def convert(other: object) -> object:
@@ -69,7 +90,7 @@ def result_arguments(value: object, *, is_strict: bool) -> dict[str, str]:
     try:
         text = json.dumps(value, ensure_ascii=False, default=convert)
     except (TypeError, ValueError, RecursionError) as error:
-        raise UsageError(f"the result has no JSON form: {error}", hint=_HINT) from error
+        raise FormlessResult(f"the result has no JSON form: {error}", hint=_HINT) from error
     if lossy:
         log_warning(f"a result stores only the str() of {', '.join(sorted(lossy))}; {_HINT}")
     return {"result": _storable(text, "the result"), "result_type": JSON}
@@ -126,7 +147,7 @@ def _plain(
     if len(path) > NESTING_MAX:
         raise _refusal(path[:1], f"contains itself, or nests more than {NESTING_MAX} levels deep")
     if isinstance(value, float) and not math.isfinite(value):
-        raise _refusal(path, f"is {value}, which JSON has no number for")
+        raise _refusal(path, f"is {value}, which JSON has no number for", hint=_NAN_HINT)
     if isinstance(value, str | int | float | None):
         return value
     if isinstance(value, list | tuple):
@@ -134,7 +155,8 @@ def _plain(
     if isinstance(value, Mapping):
         for key in value:
             if not isinstance(key, str):
-                raise _refusal(path, f"has the {type(key).__name__} key {key!r:.40}, not a string")
+                problem = f"has the {type(key).__name__} key {key!r:.40}, not a string"
+                raise _refusal(path, problem, hint="convert the keys with str()")
         return {key: plain(member, (*path, key)) for key, member in value.items()}
     if (form := _unpacked(value, is_round_trip=is_round_trip)) is value and is_lenient:
         form = usual_form(value)
@@ -156,10 +178,10 @@ def usual_form(value: object) -> Any:
     return str(value) if isinstance(value, _TEXTUAL) else value
 
 
-def _refusal(path: tuple[object, ...], problem: str) -> UsageError:
+def _refusal(path: tuple[object, ...], problem: str, *, hint: str = _HINT) -> UsageError:
     name, *keys = path
     place = " at " + "".join(f"[{key!r:.40}]" for key in keys) if keys else ""
-    return UsageError(f"{name}{place} {problem}", hint=_HINT)
+    return UsageError(f"{name}{place} {problem}", hint=hint)
 
 
 def seconds_of(duration: object, name: str) -> float:

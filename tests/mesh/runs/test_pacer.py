@@ -196,16 +196,59 @@ def test_a_loop_spares_tasks_for_as_long_as_that_can_help(patience_s, outlook, s
     assert spared == list(range(120, spared_until_s, 60))
 
 
-@pytest.mark.parametrize(("patience_s", "is_waited_out"), [(None, False), (600, True)])
-def test_tasks_that_arrive_a_few_at_a_time_outlast_an_outage_only_with_patience(
-    patience_s, is_waited_out
-):
-    pacer = new_pacer(patience_s)
+def arrive_and_fail(pacer, tasks, error, *, is_first_failure=True):
+    """Fail each of the *tasks* as it arrives, while the earlier ones wait for their retries."""
     spared = []
-    for task in range(40):
-        outlook = Outlook(others=Others.NONE, open=task + 1, untried=1)
-        spared.append(is_spared(pacer, task, task, LIMITED, outlook))
-    assert spared == [False] * 2 + [is_waited_out] * 38
+    for task in tasks:
+        outlook = Outlook(
+            others=Others.NONE,
+            open=task + 1,
+            untried=sum(spared) + is_first_failure,
+            is_first_failure=is_first_failure,
+        )
+        spared.append(is_spared(pacer, task, task, error, outlook))
+    return spared
+
+
+@pytest.mark.parametrize(
+    ("error", "patience_s", "tried"),
+    [(LIMITED, None, 20), (DOWN, None, 20), (DOWN, 600, 2), (BUG, None, 40)],
+)
+def test_tasks_that_arrive_steadily_are_a_backlog_only_in_an_outage(error, patience_s, tried):
+    spared = arrive_and_fail(new_pacer(patience_s), range(40), error)
+    assert spared == [False] * tried + [True] * (40 - tried)
+
+
+def test_tasks_that_had_failed_before_an_outage_are_no_backlog():
+    assert not any(arrive_and_fail(new_pacer(), range(40), DOWN, is_first_failure=False))
+
+
+def test_after_a_success_the_tasks_of_an_outage_count_as_tried():
+    pacer = new_pacer()
+    assert not any(arrive_and_fail(pacer, range(18), DOWN))
+    succeed(pacer, "good", 18)
+    assert not any(arrive_and_fail(pacer, range(18, 36), DOWN))
+
+
+def formless(key):
+    return f"the result at [{key!r}] has the int key 0, not a string", Source.RESULT
+
+
+def test_results_without_a_json_form_pause_a_loop_and_spare_no_task():
+    pacer = new_pacer()
+    for task in ("apple", "pear", "plum"):
+        assert pacer.pause is None
+        assert not is_spared(pacer, task, 0, formless(task))
+    assert pacer.pause.begin_try(1) is not None
+    assert not is_spared(pacer, "fig", 1, formless("fig"))
+    assert pacer.pause.next_try_s == 3
+
+
+def test_after_the_first_success_a_result_without_a_json_form_is_its_inputs_fault():
+    pacer = new_pacer()
+    succeed(pacer, "good", 0)
+    assert not any(is_spared(pacer, task, 1, formless("score")) for task in range(30))
+    assert pacer.pause is None
 
 
 def test_a_success_gives_the_next_outage_its_ten_minutes():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 import trio
+from attrs import evolve
 
 from tests.nights.swarm.draw import Batch, Input, Worker
 from tests.nights.swarm.ledger import End
@@ -65,3 +66,19 @@ def test_a_backlog_outlasts_five_minutes_of_mixed_errors(tmp_path, kind):
     assert day.unfinished() == {"x7", "x30"}
     assert len(day.provider.refusals) > 2
     assert day.provider.refusals.total() < 50
+
+
+@pytest.mark.slow
+def test_tasks_that_arrive_eight_at_a_time_outlast_an_outage(tmp_path):
+    day = Day(tmp_path, lambda it: it.outage(), 200)
+    (whole,) = day.batches
+    day.batches = [
+        evolve(
+            whole,
+            name=name,
+            at_s=10 * number,
+            inputs=tuple(evolve(it, batch=name) for it in whole.inputs[number::5]),
+        )
+        for number, name in enumerate("vwxyz")
+    ]
+    assert day.run().unfinished() == set()

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from mesh.api.sdk import state
+from mesh.runs.pacer import Pacer
 from tests.nights.swarm.draw import QUIRKS
 from tests.nights.swarm.night import SwarmNight
 from tests.nights.swarm.people import FAULTS
@@ -22,6 +24,16 @@ def test_a_swarm_keeps_its_promises_by_its_own_ledger(seed, tmp_path):
     night = SwarmNight(seed, tmp_path).run()
     assert night.submitted == {batch.name for batch in night.batches}
     assert night.ledger.charged(None) > 0
+
+
+@pytest.mark.slow
+def test_patience_spares_a_short_queue_that_meets_wrong_keys_and_a_rate_limit(
+    tmp_path, monkeypatch
+):
+    # Without it, this night meets two limits of the manual: 16 open tasks are no backlog, and the
+    # rate limit lets a task succeed every few seconds.
+    monkeypatch.setattr(state, "Pacer", lambda jobs, **_: Pacer(jobs=jobs, patience_s=600))
+    assert SwarmNight(81051, tmp_path).run().faults_left == 0
 
 
 @pytest.mark.slow(shares=2)
