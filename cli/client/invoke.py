@@ -119,8 +119,7 @@ def execute(
         args["project" if operation.name == "trigger_add" else "under"] = project
     if isinstance(args.get("node"), list):
         _resolve_titles(app, operation, args["node"])
-    if operation.name == "answer":
-        _choose_confirmation(app, args)
+    _ask_first(app, operation, args)
     has_more = args.get("claim") or args.get("explain")
     if operation.name in _LISTINGS and not app.is_json and not has_more:
         args["answer"] = "short"
@@ -139,8 +138,23 @@ def execute(
     _note_project(app, operation, args, data)
     app.done(*present(data) if present else (data, renderer_of(operation)(data)))
     _note_claim(app, operation, args, data)
+    _note_kept_results(app, operation, args)
     _note_truncation(app, operation, args, data)
     return 0
+
+
+def _ask_first(app: App, operation: Operation, args: dict[str, Any]) -> None:
+    if operation.name == "answer":
+        _choose_confirmation(app, args)
+    elif operation.name == "redrive" and args.get("fresh"):
+        from cli.client import fresh_redrive  # noqa: PLC0415 - for this command only
+
+        fresh_redrive.confirm(app, args)
+
+
+def _note_kept_results(app: App, operation: Operation, args: dict[str, Any]) -> None:
+    if operation.name == "redrive" and "batch" in args and not app.is_json:
+        app.note("done tasks keep their results; to run those again too: mesh reopen --batch KEY")
 
 
 def _choose_confirmation(app: App, args: dict[str, Any]) -> None:

@@ -28,6 +28,10 @@ def export(app: App, operation: Operation, args: dict[str, Any]) -> int:
         sys.stdout.reconfigure(encoding="utf-8", errors="replace")
 
     def write(part: dict[str, Any]) -> None:
+        if "read" in part:
+            app.progress(f"read {part['read']:,} of {part['count']:,} rows")
+            return
+        app.clear_progress()
         # A file gets the exact text; a terminal gets no control characters.
         app.raw(printable(part["text"]) if is_terminal else part["text"])
 

@@ -23,6 +23,10 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     )
     state = " (cancelled)" * batch["is_cancelled"]
     lines = [f"batch {key} in {truncate(batch['under']['title'], 30)}{state}: {', '.join(counts)}"]
+    # Older nodes do not send it.
+    latest = batch.get("latest_size")
+    if latest is not None and latest < batch["tasks"]:
+        lines.append(f"  that counts every task that it has had; its latest run had {latest:,}")
     if outlook := ", ".join(_outlook(batch)):
         lines.append(f"  {outlook}")
     for group in batch["failures"]:
@@ -36,6 +40,17 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     if batch["failed"]:
         lines.append(f"  → mesh redrive {short(batch['under'])} --batch={shlex.quote(key)}")
     return ["", *lines]
+
+
+def without_grouped_failures(
+    cause: dict[str, Any], batches: Iterable[Mapping[str, Any]]
+) -> dict[str, Any]:
+    """Leave those failed tasks out of a report's *cause* that the lines of *batches* explain."""
+    keys = {batch["key"] for batch in batches if batch["failed"]}
+    others = [task for task in cause["tasks"] if task.get("batch") not in keys]
+    if cause["code"] != "failed" or len(others) == len(cause["tasks"]):
+        return cause
+    return {**cause, "tasks": others, "has_grouped_tasks": True}
 
 
 def tasks_to_come(batches: Iterable[Mapping[str, Any]]) -> int:

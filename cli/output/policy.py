@@ -152,6 +152,8 @@ def budget_line(budget: Mapping[str, Any]) -> str:
     line = f"{budget['percent']} % used: {', '.join(parts)} {period}{kind}{state}"
     if resumes_at := budget.get("resumes_at"):
         line += f"\n    work resumes at {datetime.fromisoformat(resumes_at).astimezone():%F %H:%M}"
+    if task := budget.get("waits_for_person"):
+        line += f"\n    {short(task)} has used all that one task may: mesh resume {short(task)}"
     shares = map(_share_line, budget.get("out_of_reach", ()))
     return "\n    ".join([line, *_uncounted_lines(budget), *shares])
 

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable
 from typing import Any, Final
 
-from cli.output.batches import batch_lines, tasks_to_come
+from cli.output.batches import batch_lines, tasks_to_come, without_grouped_failures
 from cli.output.policy import budget_line, costliest_lines, pruned_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
@@ -24,6 +24,8 @@ from mesh.core.durations import span
 from mesh.core.report_texts import counted, model_name, model_outcomes, progress
 
 #: Tasks named in each list of a report.
+#: An agent has replied in words, which may claim more than it has done.
+_ANSWERED: Final = "answered, with no changes"
 _TASKS_SHOWN: Final = 20
 _LANDINGS: Final = {
     "checked": "landed and checked",
@@ -57,7 +59,8 @@ def report(data: dict[str, Any]) -> str:
     lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:
-        lines += _causes(data["causes"], _behind(work), is_stale=bool(warning))
+        causes = [without_grouped_failures(it, data.get("batches", ())) for it in data["causes"]]
+        lines += _causes(causes, _behind(work), is_stale=bool(warning))
     else:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
     lines += _finished(data, when)
@@ -203,7 +206,7 @@ def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
         how = task["landing"]["summary"] if task.get("landing") else ""
         how = how or (f"landed on {task['landed_on']}" if task.get("landed_on") else "")
         if task.get("line") and task["landing"] and task["landing"]["status"] == "no_changes":
-            how = "answered"
+            how = _ANSWERED
         how = ", ".join(filter(None, (plain(how), "flagged" if task.get("flags") else "")))
         lines += task_lines("  ", task, how and f"  ({how})")
         if pull := task.get("pull_request"):
@@ -213,7 +216,7 @@ def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
         if line := plain(task.get("line", "")):
             # An answer is all that its task has to show.
             lines.append(
-                f"    {line if how == 'answered' else truncate(line, terminal_width() - 4)}"
+                f"    {line if how == _ANSWERED else truncate(line, terminal_width() - 4)}"
             )
         if images := task.get("images"):
             lines.append(f"    images: {plain(', '.join(image['name'] for image in images))}")

@@ -95,7 +95,8 @@ def cause_lines(causes: Iterable[Mapping[str, Any]], indent: str = "") -> Iterat
     for cause in causes:
         tasks = batches_last(sorted(cause["tasks"], key=lambda task: -(task.get("holds_up") or 0)))
         count = cause["count"]
-        is_list = any(task["message"] for task in tasks)
+        is_grouped = cause.get("has_grouped_tasks", False)
+        is_list = is_grouped or any(task["message"] for task in tasks)
         head = f"{cause['message']}: {count}" if is_list else brief_message(cause["message"])
         lasted = "" if is_list else _lasted(cause)
         # With one task, its own line has the number. Older nodes send none.
@@ -107,7 +108,10 @@ def cause_lines(causes: Iterable[Mapping[str, Any]], indent: str = "") -> Iterat
             own = "" if task["message"] == cause["message"] else task["message"]
             message = by_machine(brief_message(own or ""))
             yield from task_lines(f"{indent}  ", task, held and f"  ({held})", message)
-        if count > len(shown):
+        if is_grouped:
+            rest = f"and {count - len(shown):,} more; " if shown else ""
+            yield f"{indent}  {rest}those of batches are grouped by their reasons above"
+        elif count > len(shown):
             yield f"{indent}  and {count - len(shown)} more"
         if cause["hint"]:
             yield f"{indent}  → {one_line(cause['hint'])}"

@@ -310,6 +310,14 @@ def close(data: dict[str, Any]) -> str:
 
 
 def reopen(data: dict[str, Any]) -> str:
+    if batch := data.get("batch"):
+        name = f"the batch {one_line(batch['key'])} in {truncate(data['title'], 40)}"
+        if not batch["reopened"]:
+            return f"{name} has no done or failed task"
+        tasks = counted(batch["reopened"], "task")
+        return f"✓ reopened {name}: {tasks} will run again, without any stored steps"
+    if data.get("was_open"):
+        return f"nothing has changed: {short(data)}  {truncate(one_line(data['title']))}"
     lines = [confirmation("reopened", data)]
     if revert := data.get("revert"):
         lines += [

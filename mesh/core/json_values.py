@@ -51,6 +51,16 @@ def _members(value: object) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
+def value_or_text(text: str | None) -> Any:
+    """Return the value of a JSON text; the text itself if it is invalid, as after a redaction."""
+    if text is None:
+        return None
+    try:
+        return json.loads(text, parse_constant=_finite, parse_float=_finite)
+    except (ValueError, RecursionError):
+        return text
+
+
 def is_same_input(one: str | None, other: str | None) -> bool:
     """Compare two inputs, apart from spacing and the order of keys."""
     if one == other or one is None or other is None:

@@ -94,6 +94,18 @@ class BatchArgs(TypedDict):
     under: str | None
 
 
+class BatchListArgs(TypedDict):
+    under: str | None
+
+
+class BatchPageArgs(TypedDict):
+    under: str | None
+    batch: str
+    stage: str | None
+    offset: int
+    limit: int
+
+
 class BoardArgs(TypedDict):
     under: str | None
     state: Literal["stuck", "waiting", "ready", "claimed", "review", "ended"] | None
@@ -393,6 +405,7 @@ class EscalationShowArgs(TypedDict):
 class ExportArgs(TypedDict):
     node: str | None
     format: Literal["jsonl", "csv", "md"]
+    batch: str | None
 
 
 class FailArgs(TypedDict):
@@ -1163,9 +1176,11 @@ class RenewArgs(TypedDict):
 
 
 class ReopenArgs(TypedDict):
-    node: str
+    node: str | None
     reason: str | None
     revert: bool
+    batch: str | None
+    under: str | None
 
 
 class ReportArgs(TypedDict):
@@ -1461,6 +1476,15 @@ class UsageRecordArgs(TypedDict):
     attempt: int | None
 
 
+class ValuesBeginArgs(TypedDict):
+    under: str | None
+    batch: str | None
+    by_input: bool
+    size: int | None
+    owner: str | None
+    skip_others: bool
+
+
 class ValuesCreateArgs(TypedDict):
     tasks: tuple[tuple[str, Any], ...]
     made_by: str | None
@@ -1469,6 +1493,10 @@ class ValuesCreateArgs(TypedDict):
 
 class ValuesInputArgs(TypedDict):
     node: str
+
+
+class ValuesOffsetArgs(TypedDict):
+    time: str
 
 
 class ValuesResultsArgs(TypedDict):

@@ -444,6 +444,12 @@ class Backlog:
         found = (node for node, row in self._rows.items() if row.is_task and row.is_open)
         return sorted(filter(self._is_in_tree, found), key=self.urgency)
 
+    def open_children(self, parent: WorknodeId) -> list[WorknodeId]:
+        """Return an item's unfinished tasks, in no particular order. Cost: O(unfinished items)."""
+        self.refresh()
+        found = (node for node, row in self._rows.items() if row.is_task and row.is_open)
+        return [node for node in found if self.parent(node) == parent]
+
     def with_rules(self) -> list[WorknodeId]:
         """Return the plans, and the items that have or had a gate, except finished tasks."""
         self.refresh()

@@ -79,3 +79,18 @@ def with_input(task: WorknodeId, creation: Sequence[Write], text: str) -> list[l
         *(list[Write]([part]) for part in rest),
         [*own] or [SetRegister(task, NS_PLAIN, _NOT_BEFORE, None)],
     ]
+
+
+def deferred_for_input(task: WorknodeId, writes: list[Write]) -> list[Write]:
+    """Like `with_input`, for the *writes* that create a task and already have its input's parts."""
+    registers = {write.name: write for write in writes if isinstance(write, SetRegister)}
+    if INPUT not in registers:
+        return writes
+    last = registers.get(_NOT_BEFORE, SetRegister(task, NS_PLAIN, _NOT_BEFORE, None))
+    creation, *rest = (write for write in writes if write is not last)
+    return [
+        creation,
+        SetRegister(task, NS_PLAIN, _NOT_BEFORE, instant_value(_NEVER_MS)),
+        *rest,
+        last,
+    ]

@@ -16,12 +16,14 @@ Sessions:
 - `blocking` and the generated `blocking_verbs` offer a session without `await`, on an event loop
   from `portals`.
 - `link` is what the other modules need from a session.
+- `zones` warns of a time that the node reads in another zone than the program.
 - `helpers` runs background tasks, and masks the secrets in a call.
 - `sqlite` implements the task methods on a file, without a node.
 
 Submitting tasks:
 
 - `mapping` has `m.map`, and the keys by which a repeated call finds the same tasks.
+- `reruns` has the keys of `by_input`, and warns of what earlier maps have left.
 - `results` waits for tasks to end, and reads their results.
 - `values` converts inputs and results to JSON.
 

@@ -252,6 +252,18 @@ class BlockingVerbs:
         place = {"node" if batch is None else "under": name_of(node)}
         return Worknode(self.ask("cancel", **place, reason=reason, batch=batch))
 
+    def reopen(
+        self, node: Named | None = None, *, reason: str | None = None, batch: str | None = None
+    ) -> Worknode:
+        """
+        Run a finished task again, without its stored steps.
+
+        With *batch*, do that for the done and failed tasks of the `map` with that key, below *node*
+        if that is given.
+        """
+        place = {"node" if batch is None else "under": name_of(node)}
+        return Worknode(self.ask("reopen", **place, reason=reason, batch=batch))
+
     def redrive(
         self, node: Named | None = None, *, batch: str | None = None, fresh: bool = False
     ) -> Worknodes:

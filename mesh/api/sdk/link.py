@@ -94,6 +94,7 @@ class Link:
         self.root: Link = root or self
         self._has_loops: bool | None = False if home is None else None
         self._has_runs = False
+        self._has_reruns: bool | None = None
 
     @property
     def caller(self) -> Caller:
@@ -135,6 +136,14 @@ class Link:
         if self.root is not self:
             return await self.root.has_runs()
         return await self.has_loops() and self._has_runs
+
+    async def has_reruns(self) -> bool:
+        """Whether there is a node of 0.9.0 or later, which tells a map of the earlier ones."""
+        if self.root is not self:
+            return await self.root.has_reruns()
+        if self._has_reruns is None:
+            self._has_reruns = await self.has_runs() and await self._knows("values_begin")
+        return self._has_reruns
 
     async def has_values(self) -> bool:
         """Whether inputs and the types of results can be stored."""

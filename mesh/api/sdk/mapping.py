@@ -1,8 +1,8 @@
 """
 `map`: a task for each input, and the results as they come.
 
-Each task's key is the map's key and the input's index. So a repeated call finds the same tasks,
-and the submitter has nothing to store.
+Each task's key is the map's key and the input's index, or with `by_input` its digest. So a repeated
+call finds the same tasks, and the submitter has nothing to store.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from mesh.api.sdk.documents import pairs
 from mesh.api.sdk.errors import Unsupported, error_of, log_warning
 from mesh.api.sdk.helpers import RETRY_S, masked
 from mesh.api.sdk.link import Link
+from mesh.api.sdk.reruns import InputKeys, Rerun
 from mesh.api.sdk.results import WAIT_S, Awaited, ResultWaits, value_of
 from mesh.api.sdk.values import json_text, task_fields
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
@@ -74,7 +75,8 @@ class _Input(NamedTuple):
     position: int
     value: Any
     text: str
-    number: int
+    #: The key of its task.
+    key: str
 
 
 class Batch:
@@ -89,6 +91,7 @@ class Batch:
         key: object,
         *,
         options: Mapping[str, Any],
+        by_input: bool = False,
         name: str | None = None,
         number_of: Callable[[str], int] | None = None,
     ) -> None:
@@ -105,6 +108,11 @@ class Batch:
             raise UsageError(
                 f"invalid key: {key!r:.40}", hint="pass a name for this batch, or None"
             )
+        if by_input and key is None:
+            raise UsageError(
+                "by_input needs a key, by which a later call finds the tasks",
+                hint='pass a name for this batch, such as key="march"',
+            )
         self.outcomes: deque[Outcome] = deque()
         self.is_read = False
         self._link = link
@@ -113,6 +121,13 @@ class Batch:
         self._options = options
         self._number_of = number_of
         self._key = str(key or "") or os.urandom(12).hex()
+        self._input_keys = InputKeys() if by_input else None
+        # The children of `task.map` need no recorded batch, since they are shown and cancelled with
+        # the task that has created them.
+        self._rerun = None if number_of else Rerun(link, under, self._key, _warn, by_input=by_input)
+        #: Whether an input may still lack its task, and how many tasks were done before this call.
+        self._is_creating = True
+        self._stored = 0
         size = len(inputs) if isinstance(inputs, Sized) else None
         self._total = None if size is None or size > BATCH_SIZE_MAX else size
         self._unsent: list[_Input] = []
@@ -136,7 +151,7 @@ class Batch:
 
     @property
     def is_over(self) -> bool:
-        return self.is_read and not self._unsent and not self._open
+        return self.is_read and not (self._unsent or self._open or self._is_creating)
 
     @property
     def _has_enough_tasks(self) -> bool:
@@ -153,20 +168,36 @@ class Batch:
         self.is_read = True
         self._is_unused = False
 
+    def _end_early(self) -> None:
+        """Read no further inputs. Those read so far say nothing about the batch's size."""
+        self._is_creating = False
+        self.end_inputs()
+
     def add(self, value: object) -> None:
         self._is_unused = False
         text = json_text(value, f"input {self._read}")
-        number = self._read if self._number_of is None else self._number_of(text)
-        self._unsent.append(_Input(self._read, value, text, number))
+        self._unsent.append(_Input(self._read, value, text, self._task_key(text)))
         self._read += 1
         self._unsent_characters += len(text)
+
+    def _task_key(self, text: str) -> str:
+        if self._input_keys is not None:
+            return f"input:{self._key}:{self._input_keys.next(text)}"
+        if self._number_of is not None:
+            # With the prefix `map` and no recorded batch, a pruning would mistake these tasks for a
+            # map of 0.6.0, whose tasks it only removes together.
+            return f"step:{self._key}:{self._number_of(text)}"
+        return f"map:{self._key}:{self._read}"
 
     async def step(self) -> None:
         """Create the tasks for the inputs so far, and collect outcomes. Wait only if need be."""
         is_shown = self._show_progress()
+        self._set_awaited(is_awaited=True)
         try:
             if self._unsent:
                 await self._create()
+            if self.is_read and not self._unsent and self._is_creating:
+                await self._end_creation()
             if self._open:
                 await self._count_running()
                 is_first = time.monotonic() < self._began_s + _QUIET_S
@@ -178,11 +209,30 @@ class Batch:
                 self._collect(await self._awaited.ended(0 if may_go_on else wait_s))
             elif self._unsent:
                 await anyio.sleep(RETRY_S)
+        except BaseException:
+            self._set_awaited(is_awaited=False)
+            raise
         finally:
+            if self.is_over:
+                self._set_awaited(is_awaited=False)
             self._stepped_s = time.monotonic()
             # Clear the progress line, since the program may print next.
             if is_shown:
                 _draw("")
+
+    def _set_awaited(self, *, is_awaited: bool) -> None:
+        if self._rerun is not None:
+            self._rerun.set_awaited(is_awaited=is_awaited)
+
+    async def _end_creation(self) -> None:
+        if self._rerun is not None and self._read:
+            await self._rerun.end_inputs(self._read)
+            if self._stored and _is_terminal():
+                _draw("")
+                sys.stderr.write(
+                    f"{self._stored:,} of {self._read:,} results were already stored\n"
+                )
+        self._is_creating = False
 
     async def _count_running(self) -> None:
         """Find out whether the mesh has jobs for more tasks than this map has open."""
@@ -198,9 +248,9 @@ class Batch:
     async def _create(self) -> None:
         if not await self._link.has_values():
             raise Unsupported.of("map")
-        # The children of `task.map` need no recorded batch, since they are shown and cancelled with
-        # the task that has created them.
-        is_recorded = self._number_of is None and await self._link.has_runs()
+        if self._rerun is not None:
+            await self._rerun.begin(self._total)
+        is_recorded = self._rerun is not None and await self._link.has_runs()
         batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
         tasks = [self._creation(it, batch) for it in self._unsent]
         response = await self._link.repeated("values_create", tasks=tasks, answer="short")
@@ -214,11 +264,15 @@ class Batch:
             raise Conflict(
                 f"input {self._unsent[len(created) - 1].position} differs from that of the earlier "
                 f"map with the key {self._key!r:.60}, in task {created[-1]['short']}",
-                hint="pass the same inputs in the same order, or use a new key",
+                hint="pass the same inputs in the same order, or use a new key, under which every "
+                "input runs again; with by_input=True on that key, an edit costs only its row",
             )
         for task, sent in zip(created, self._unsent, strict=False):
             self._open[task["id"]] = sent
             self._awaited.add(task["id"])
+            self._stored += task["status"] == "completed"
+            if self._rerun is not None:
+                self._rerun.note_task(task["id"])
             self._open_characters += len(sent.text)
             self._unsent_characters -= len(sent.text)
         del self._unsent[: len(created)]
@@ -227,7 +281,7 @@ class Batch:
             _warn(f"the batch is cancelled, so this map ends after {count:,} of its inputs")
             self._read = count
             self._unsent = []
-            self.end_inputs()
+            self._end_early()
         # A swarm that is at its limit of open tasks has room again when some have ended.
         if response["refusal"] and not isinstance(
             error := error_of(response["refusal"]), BackPressure
@@ -240,15 +294,13 @@ class Batch:
         title = "".join(c if c.isprintable() else " " for c in title).strip()
         if len(title) > _TITLE_CHARACTERS_MAX:
             title = title[: _TITLE_CHARACTERS_MAX - 1] + "…"
-        # The children of `task.map` get the prefix `step`. With `map` and no recorded batch, a
-        # pruning would mistake them for a map of 0.6.0, whose tasks it only removes together.
-        key = f"{'map' if self._number_of is None else 'step'}:{self._key}:{sent.number}"
-        return [title, {**self._options, **batch, **arguments, "under": self._under, "key": key}]
+        place = {"under": self._under, "key": sent.key}
+        return [title, {**self._options, **batch, **arguments, **place}]
 
     def _collect(self, ended: list[dict[str, Any]]) -> None:
         if not self.is_read and any("swarm" in end for end in ended):
             _warn(f"the swarm is cancelled, so this map ends after {self._read:,} of its inputs")
-            self.end_inputs()
+            self._end_early()
         for end in sorted(ended, key=lambda end: self._open[end["id"]].position):
             sent = self._open.pop(end["id"])
             self._open_characters -= len(sent.text)

@@ -49,6 +49,7 @@ from mesh.features.imports.source_digests import (
 )
 from mesh.worknode.compose import shared_key
 from mesh.worknode.fuzzy_match import is_deferred
+from mesh.worknode.inputs import deferred_for_input
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import is_archived
 from mesh.worknode.pruned import is_spent, was_created
@@ -243,6 +244,7 @@ class ImportPlan:
         writes += self._comments(item_id, issue)
         if is_new:
             self._created.add(issue.id)
+            writes = deferred_for_input(item_id, writes)
         elif writes:
             self._changed.add(issue.id)
         return writes

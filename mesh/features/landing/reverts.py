@@ -51,6 +51,7 @@ from mesh.features.tasks.batches.batches import CancelledBatch
 from mesh.features.tasks.claiming.eligibility import REPOSITORY, REVERT, is_unprepared_revert
 from mesh.features.tasks.claiming.stacking import layers_of
 from mesh.features.tasks.managing import shortcuts
+from mesh.features.tasks.managing.batch_reopening import ReopenedBatch, reopen_batch
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import CancelArgs, LandingRevertsArgs, ReopenArgs
 from mesh.operations.context import Context
@@ -100,19 +101,34 @@ class DueRevert(WorknodeRef):
     original: Original
 
 
-async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopened:
+async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopened | ReopenedBatch:
+    name = args["node"]
+    key = args["batch"]
+    if key is not None and name is None and not args["revert"]:
+        return await reopen_batch(context, context.subtree(args["under"]), key, args["reason"])
+    if key is not None or name is None:
+        raise UsageError(
+            "name either the items to reopen, or a batch",
+            hint="mesh reopen ITEM, or: mesh reopen --batch KEY --under ITEM",
+        )
+    return await _reopen_item(context, name, args["reason"], with_revert=args["revert"])
+
+
+async def _reopen_item(
+    context: Context, name: str, reason: str | None, *, with_revert: bool
+) -> WorknodeSummary | Reopened:
     replica = context.node.replica
-    task = resolve(replica, args["node"])
+    task = resolve(replica, name)
     require_unpruned(replica.store, task)
     if (original := original_of(replica, task)) and replica.store.task_state(task).result:
         raise Precondition(
             f"{short_id(replica, task)} is a revert that has landed, and is not made twice",
             hint=f"its task lands the change again: mesh show {original['task'][:8]}",
         )
-    if not args["revert"]:
-        return await shortcuts.reopen(context, args)
+    if not with_revert:
+        return await shortcuts.reopen(context, task, reason)
     dependants = list(_dependants(context, task))
-    reverts, writes = _reverts(context, task, args["reason"], dependants)
+    reverts, writes = _reverts(context, task, reason, dependants)
     revert = reverts[0]
     if not replica.store.exists(revert):
         _require_own_landing(context, task)
@@ -120,11 +136,11 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
             context.warn(
                 f"{short_id(replica, other)} landed in its pull request, and is reopened too"
             )
-            writes += shortcuts.reopen_writes(context, other, args["reason"])
+            writes += shortcuts.reopen_writes(context, other, reason)
             writes.append(AddToSet(other, NS_PLAIN, "depends_on", node_value(revert)))
     if writes:
         _require_idle(context, task)
-        await context.submit([*writes, *shortcuts.reopen_writes(context, task, args["reason"])])
+        await context.submit([*writes, *shortcuts.reopen_writes(context, task, reason)])
         for each in reverts:
             await _order(context, task, each, dependants)
     else:
@@ -158,7 +174,7 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary | Reopen
     if not args["revert"]:
         return await shortcuts.cancel(context, name, reason)
     # The task waits for its revert, so nothing starts it between these two steps.
-    reopened = await reopen(context, {"node": name, "reason": reason, "revert": True})
+    reopened = await _reopen_item(context, name, reason, with_revert=True)
     await context.node.settled()
     summary: WorknodeSummary = reopened
     summary.update(await shortcuts.cancel(context, name, reason))

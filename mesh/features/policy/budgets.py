@@ -51,6 +51,7 @@ from mesh.operations.args import (
 )
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
+from mesh.operations.periods import warn_if_meant_as_months
 from mesh.operations.specs.policy import USD_MAX
 from mesh.operations.timeslice import TimeSlices
 from mesh.operations.token_scope import is_within
@@ -109,6 +110,8 @@ class BudgetView(TypedDict):
     per_task_usd: NotRequired[float | None]
     #: When it has room again, if it is exhausted and that is known.
     resumes_at: NotRequired[str | None]
+    #: Present if time does not help, because each task that is left has used a whole limit.
+    waits_for_person: NotRequired[WorknodeRef]
 
 
 class RecordedUsage(WorknodeRef):
@@ -131,6 +134,7 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
     if not limits and all(kept[unit] is None for unit in UNITS):
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
+    warn_if_meant_as_months(context, args["per"] or "")
     named = {**limits, **({} if args["per"] is None else {PERIOD: _period_s(args["per"])})}
     if has_mark:
         writes = budget_registers.edit_writes(store, subtree, kept, named)

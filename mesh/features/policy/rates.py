@@ -14,6 +14,7 @@ from mesh.features.policy.starts import RATE, Rate, Starts, rate_of, rates_on
 from mesh.operations import provisional
 from mesh.operations.args import BudgetRateArgs
 from mesh.operations.context import Context
+from mesh.operations.periods import warn_if_meant_as_months
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json, parse_duration
@@ -69,6 +70,7 @@ async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
     """Set or remove the rate of a subtree, and return the rates that then apply to it."""
     subtree = resolve(context.node.replica, args["node"])
     parsed = parse_rate(args["rate"])
+    warn_if_meant_as_months(context, args["rate"])
     wanted = None if parsed is None else Rate(subtree, *parsed)
     if is_job_session(context.session):
         raise Denied("a worker's command cannot change a rate", hint="ask a person: mesh ask")

@@ -18,18 +18,24 @@ import trio
 
 from capability.ids import WorknodeId
 from mesh.core.errors import UsageError
+from mesh.core.json_values import value_or_text
 from mesh.features.agents.claim_views import ResultView, results_of
 from mesh.features.index.subtrees import descendants
 from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX
+from mesh.worknode.batches import batch_of
+from mesh.worknode.inputs import input_of
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.redaction import redacted
 from mesh.worknode.text import Json
 from mesh.worknode.view import Views, WorknodeView
 
+TABLE_HINT: Final = "for those of a batch: mesh export --batch KEY --format csv"
 #: Items per chunk; other tasks run between chunks.
 _CHUNK_ITEMS: Final = 50
+#: The most text in one item of the stream.
+PART_CHARACTERS: Final = 500_000
 #: Leading characters that make a spreadsheet read a cell as a formula, including the full-width
 #: forms. An import may trim spaces before them.
 #: Source: OWASP, "CSV Injection".
@@ -71,6 +77,7 @@ class ExportedView(WorknodeView, total=False):
 
     result: ResultView | None
     alternates: list[ResultView]
+    input: Json
 
 
 def exported_view(context: Context, views: Views, item: WorknodeId) -> ExportedView:
@@ -79,6 +86,27 @@ def exported_view(context: Context, views: Views, item: WorknodeId) -> ExportedV
         return view
     # Once it is escaped or in a file, a secret can no longer be found.
     return {**view, **redacted(context.node.replica, results_of(context, item))}
+
+
+def _with_input(context: Context, views: Views, item: WorknodeId) -> ExportedView:
+    replica = context.node.replica
+    view = exported_view(context, views, item)
+    if (text := input_of(replica, item)) is not None:
+        view["input"] = redacted(replica, value_or_text(text))
+    return view
+
+
+async def emit_text(context: Context, text: str) -> None:
+    """Send *text* in parts, since one input or result can be longer than a message may be."""
+    for at in range(0, len(text), PART_CHARACTERS):
+        await context.emit({"text": text[at : at + PART_CHARACTERS]})
+
+
+def json_line(document: object) -> str:
+    # Only JSON's escapes can hold an unpaired surrogate, which an input may have.
+    return (
+        json.dumps(document, ensure_ascii=False).encode(errors="backslashreplace").decode() + "\n"
+    )
 
 
 async def export(context: Context, args: ExportArgs) -> Export:
@@ -93,14 +121,17 @@ async def export(context: Context, args: ExportArgs) -> Export:
             hint="stream them (Accept: application/x-ndjson), or export a smaller subtree",
         )
     (head, write), parts = _FORMATS[args["format"]], []
+    view_of = _with_input if args["format"] == "jsonl" else exported_view
     for begin in range(0, count, _CHUNK_ITEMS):
         await context.node.settled()
         views = context.views()
-        chunk = islice(items, _CHUNK_ITEMS)
+        chunk = list(islice(items, _CHUNK_ITEMS))
+        if args["format"] == "csv" and any(batch_of(context.node.replica, it) for _, it in chunk):
+            context.warn(f"this table has no inputs or results; {TABLE_HINT}")
         text = "" if begin else head
-        text += write((depth, exported_view(context, views, item)) for depth, item in chunk)
+        text += write((depth, view_of(context, views, item)) for depth, item in chunk)
         if context.has_listener:
-            await context.emit({"text": text})
+            await emit_text(context, text)
         else:
             parts.append(text)
         await trio.lowlevel.checkpoint()
@@ -109,7 +140,7 @@ async def export(context: Context, args: ExportArgs) -> Export:
 
 def _lines(views: Iterator[tuple[int, WorknodeView]]) -> str:
     """Render each item as one line of JSON, in the format of `mesh show --json`."""
-    return "".join(json.dumps(view, ensure_ascii=False) + "\n" for _, view in views)
+    return "".join(json_line(view) for _, view in views)
 
 
 def _table(views: Iterator[tuple[int, WorknodeView]]) -> str:
@@ -124,11 +155,11 @@ def _table(views: Iterator[tuple[int, WorknodeView]]) -> str:
             "updated_by": view["updated"]["by"],
         }
         row = {**view["fields"], **view, **authorship}
-        table.writerow([_cell(row.get(name)) for name in _COLUMNS])
+        table.writerow([cell(row.get(name)) for name in _COLUMNS])
     return out.getvalue()
 
 
-def _cell(value: Json) -> str | float | None:
+def cell(value: Json) -> str | float | None:
     """Convert a value to a cell that a spreadsheet displays and never evaluates."""
     if value is None or isinstance(value, int | float):
         return value

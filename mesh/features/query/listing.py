@@ -19,6 +19,7 @@ from mesh.features.index import text as text_index
 from mesh.features.index.items import State, tag
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import EVERYTHING, NOT_INTERNAL, TASKS, Where, descendants, inside
+from mesh.features.query.export import TABLE_HINT
 from mesh.features.query.stage_words import is_stage_word, stage_filter, stages_named
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.arguments import any_of
@@ -233,10 +234,21 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
                 f"nothing was found, and no kind of item has a field {name!r:.60}",
                 hint=f"for a custom field, use {NEW}{name}",
             )
-    if order is None:
-        return rows
-    rows = order.first(rows, limit)
-    return [_select_fields(view, columns) for view in rows] if columns else rows
+    if order is not None:
+        rows = order.first(rows, limit)
+        rows = [_select_fields(view, columns) for view in rows] if columns else rows
+    _warn_of_missing_values(context, columns, rows)
+    return rows
+
+
+def _warn_of_missing_values(
+    context: Context, columns: list[FieldRef], rows: Sequence[Mapping[str, Json]]
+) -> None:
+    for name in {column.name for column in columns} & {"input", "result"}:
+        if rows and all(row[name] is None for row in rows):
+            context.warn(
+                f"a task's input and result are not fields; `mesh show` has them, or {TABLE_HINT}"
+            )
 
 
 async def _walk(

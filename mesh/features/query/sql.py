@@ -21,6 +21,7 @@ from typing import Final, TypedDict
 
 import trio
 
+from capability.ids import WorknodeId
 from crdt.classes import field, frozen
 from mesh.core.errors import Conflict, StorageError, Unavailable, UsageError
 from mesh.features.index.subtrees import descendants
@@ -29,8 +30,10 @@ from mesh.features.query.export import ExportedView, exported_view
 from mesh.features.query.listing import each_view
 from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
-from mesh.worknode.text import Json
-from mesh.worknode.view import WorknodeView
+from mesh.worknode.inputs import joined_text
+from mesh.worknode.redaction import redacted
+from mesh.worknode.text import Json, id_bytes
+from mesh.worknode.view import Views, WorknodeView
 
 #: Limits of one query: its result, its running time, and the memory that SQLite may allocate.
 ROWS_MAX: Final = 10_000
@@ -138,7 +141,7 @@ async def _copy(context: Context, path: Path) -> int:
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"
         )
         batch: list[tuple[int, ExportedView]] = []
-        async for row in each_view(context, worknodes, make=partial(exported_view, context)):
+        async for row in each_view(context, worknodes, make=partial(_with_result_text, context)):
             batch.append(row)
             if len(batch) >= _INSERT_BATCH:
                 await trio.to_thread.run_sync(_insert, database, batch)
@@ -147,6 +150,19 @@ async def _copy(context: Context, path: Path) -> int:
         # `executescript` first commits the open transaction.
         await trio.to_thread.run_sync(database.executescript, _INDEXES)
     return len(below) + 1
+
+
+def _with_result_text(context: Context, views: Views, item: WorknodeId) -> ExportedView:
+    """Return the item's view, in which a result of several lines has its text too."""
+    replica = context.node.replica
+    view = exported_view(context, views, item)
+    result = view.get("result")
+    if result and (document := id_bytes(result["document"] or "")):
+        view["result"] = {
+            **result,
+            "text": redacted(replica, joined_text(replica, document, "body")),
+        }
+    return view
 
 
 def _insert(database: sqlite3.Connection, views: list[tuple[int, ExportedView]]) -> None:

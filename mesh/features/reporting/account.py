@@ -26,6 +26,7 @@ from mesh.features.reporting.outcomes import (
 )
 from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_on
+from mesh.features.tasks.claiming.hard_budgets import with_waits_for_people
 from mesh.features.tasks.goals.judgement import Judgement, judgement_of
 from mesh.features.tasks.outcomes.returns import returns_of
 from mesh.operations.context import Context
@@ -182,7 +183,7 @@ async def account(
         "changed_tests": changed["tests"],
         "changed_checks": changed["check"],
         "costliest": await costliest(node, root, since_ms, until_ms),
-        "hard_budgets": hard_budgets_around(context, root),
+        "hard_budgets": with_waits_for_people(context, hard_budgets_around(context, root)),
         "pruned": pruned_work(node, root, since_ms, until_ms),
         "is_partial": is_partial,
         "are_landings_partial": has_unread or (is_partial and batches_land),

@@ -16,9 +16,11 @@ from mesh.features.index.items import FINISHED_STAGES, State
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import Where
 from mesh.features.index.tallies import Tally, cost_micros, scan_tallied
+from mesh.features.tasks.batches.batches import latest_size
+from mesh.operations.args import BatchListArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
-from mesh.worknode.batches import batch_of, cancelled_batches
+from mesh.worknode.batches import cancelled_batches
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import iso
@@ -69,6 +71,13 @@ class Progress(TypedDict):
     ended: list[int]
 
 
+class BatchName(TypedDict):
+    """What identifies a batch."""
+
+    key: str
+    under: WorknodeRef
+
+
 class BatchView(TypedDict):
     """
     The tasks of one `m.map`.
@@ -80,6 +89,8 @@ class BatchView(TypedDict):
     key: str
     under: WorknodeRef
     size: int | None
+    #: The inputs of the latest `map`. With `by_input`, the batch may have had more tasks.
+    latest_size: int | None
     tasks: int
     done: int
     failed: int
@@ -124,9 +135,24 @@ class _Batch:
 
 async def batches(context: Context, root: WorknodeId, since_ms: int) -> tuple[int, list[BatchView]]:
     """Count the batches below *root* that are open or have ended since then; return the latest."""
-    node = context.node
+    index = await current_index(context.node)
+    current = await _latest_first(index, root, since_ms)
+    listed = current[:BATCHES_MAX]
+    if listed:
+        await _count(index, root, listed)
+    return len(current), [await _view(context, batch) for batch in listed]
+
+
+async def listing(context: Context, args: BatchListArgs) -> list[BatchName]:
+    index = await current_index(context.node)
+    found = await _latest_first(index, context.subtree(args["under"]), 0)
+    replica = context.node.replica
+    return [{"key": it.key, "under": reference(replica, it.parent)} for it in found[:BATCHES_MAX]]
+
+
+async def _latest_first(index: Index, root: WorknodeId, since_ms: int) -> list[_Batch]:
+    node = index.node
     found = dict[tuple[WorknodeId, str], _Batch]()
-    index = await current_index(node)
     now_ms = node.now().wall_ms
 
     def note(
@@ -155,10 +181,7 @@ async def batches(context: Context, root: WorknodeId, since_ms: int) -> tuple[in
         index, root, columns, Where("batch IS NOT NULL"), take=note_task, take_tally=note_tally
     )
     current = [it for it in found.values() if it.has_open or it.last_ms >= since_ms]
-    listed = sorted(current, key=lambda it: (it.has_open, it.last_ms), reverse=True)[:BATCHES_MAX]
-    if listed:
-        await _count(index, root, listed)
-    return len(current), [await _view(context, batch) for batch in listed]
+    return sorted(current, key=lambda it: (it.has_open, it.last_ms), reverse=True)
 
 
 async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
@@ -207,8 +230,8 @@ async def _view(context: Context, batch: _Batch) -> BatchView:
     stages = batch.stages
     ends_ms = sorted(batch.ends_ms)
     tasks = stages.total()
-    stated = batch_of(replica, batch.latest[1])
-    size = None if stated is None or stated.size is None else max(stated.size, tasks)
+    inputs = latest_size(replica, batch.parent, batch.key, batch.latest[1])
+    size = None if inputs is None else max(inputs, tasks)
     is_cancelled = batch.key in cancelled_batches(replica.store, batch.parent)
     unfinished = tasks - len(ends_ms) - stages[Stage.CANCELLED]
     left = unfinished if is_cancelled else None if size is None else unfinished + size - tasks
@@ -226,6 +249,7 @@ async def _view(context: Context, batch: _Batch) -> BatchView:
         "key": batch.key,
         "under": reference(replica, batch.parent),
         "size": size,
+        "latest_size": inputs,
         "tasks": tasks,
         "done": stages[Stage.DONE],
         "failed": stages[Stage.FAILED],

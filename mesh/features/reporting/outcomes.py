@@ -25,6 +25,7 @@ from mesh.features.tasks.claiming.stray_handlers import empty_stray_results
 from mesh.features.tasks.goals.judgement import Judgement, judgement_of
 from mesh.features.tasks.goals.rival_plans import built_twice
 from mesh.features.tasks.outcomes.reruns import was_cut_off
+from mesh.features.tasks.steering.instructions import conflicting_fields
 from mesh.features.tasks.steering.step_questions import discarded_yeses, late_answers
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
@@ -73,6 +74,7 @@ class Flag(TypedDict):
         "discarded_yes",
         "steps_mixed",
         "stray_handler",
+        "conflicting_edits",
     ]
     message: str
 
@@ -269,6 +271,12 @@ def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
     if any(run.reported.is_overage for run in runs):
         yield OVERAGE
     kept = [run for run in runs if run.is_delivered or (run.result and is_ok(run.result))]
+    if kept and (names := conflicting_fields(replica, task_id)):
+        yield {
+            "code": "conflicting_edits",
+            "message": f"conflicting edits: its run may have read two versions of its "
+            f"{' and '.join(names)}",
+        }
     if kept and kept[-1].reported.no_verdict:
         yield {
             "code": "no_verdict",

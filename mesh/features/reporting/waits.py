@@ -137,7 +137,10 @@ def _pauses(node_id: str, machine: str, reasons: list[str], now_ms: int) -> Iter
     timed = [it for it in reasons if now_ms < (resumes_at_ms(it) or 0) + _RESUMING_MS]
     if others := [it for it in reasons if it not in timed]:
         message = f"{who(len(others))} paused: {'; '.join(dict.fromkeys(others))}"
-        hint = "fix its command, login or quota; it resumes by itself"
+        hint = (
+            "fix its command, login or quota, and it resumes by itself; after a fix to a Python "
+            "handler, start its program again"
+        )
         yield Found({**new_wait("worker_paused", message, hint), "by": machine}, node_id)
     if timed:
         message = f"{who(len(timed))} paused {'; '.join(dict.fromkeys(timed))}"
@@ -172,7 +175,8 @@ class Waits:
             return Found(late)
         if stage in _BEFORE_A_RUN and (names := conflicting_fields(self._replica, task)):
             why = (
-                f"concurrent edits of its {' and '.join(names)} conflict, so no agent starts on it"
+                f"concurrent edits of its {' and '.join(names)} conflict, so no coding agent "
+                "starts on it; Python and command workers do, and read both versions"
             )
             return self._own("conflicting_edits", task, why)
         if stage in {Stage.REVIEW, Stage.LANDING}:

@@ -387,7 +387,7 @@ _SET: Final = Operation(
 
 _SHOW: Final = Operation(
     "budget_show",
-    "mesh.features.policy.budgets:show",
+    "mesh.features.tasks.claiming.hard_budgets:show_budgets",
     (_ITEM._replace(required=False, help="Show only the budgets that apply to this item."),),
     effect="read",
     help="Show budgets and how much of them is used.",

@@ -683,7 +683,8 @@ _REDRIVE: Final = Operation(
             "fresh",
             "flag",
             default=False,
-            help="Discard the stored steps and confirmations, so that everything runs again.",
+            help="Discard the stored steps and confirmations, so that everything runs again. "
+            "Without ITEM or --batch, this asks first at a shell prompt.",
         ),
         Argument("batch", value="KEY", help="Requeue only the tasks of the `map` with this key."),
     ),
@@ -881,6 +882,34 @@ _CANCEL: Final = _write(
     subtree=("under", "node"),
 )
 
+_REOPEN: Final = _write(
+    "reopen",
+    "Reopen a finished, failed or cancelled item.",
+    text="With --revert, the task runs again once the revert has landed, unless you cancel "
+    "it. Example: `mesh reopen 4ozx --revert --reason 'It breaks the login'`.",
+)._replace(
+    handler="mesh.features.landing.reverts:reopen",
+    arguments=(
+        _ITEMS._replace(required=False),
+        _REASON,
+        Argument(
+            "revert",
+            "flag",
+            default=False,
+            help="First take the task's landed change back, through the merge queue.",
+        ),
+        Argument(
+            "batch",
+            value="KEY",
+            help="In place of ITEM: run the done and failed tasks of the `map` with this key "
+            "again, without their stored steps.",
+        ),
+        Argument("under", value="ITEM", help="Look for that batch only in this subtree."),
+    ),
+    answer=_CANCEL.answer,
+    subtree=_CANCEL.subtree,
+)
+
 SHORTCUTS: Final = Family(
     "tasks",
     "Everyday shortcuts",
@@ -900,22 +929,7 @@ SHORTCUTS: Final = Family(
             text="On a task this is `mesh done`. The dependants of a duplicate wait for the "
             "original instead. Example: `mesh close 4ozx --reason 'Fixed in 1.2'`.",
         )._replace(subtree=("node", "duplicate_of"), needs="WRITE and CLAIM"),
-        _write(
-            "reopen",
-            "Reopen a finished, failed or cancelled item.",
-            _REASON,
-            Argument(
-                "revert",
-                "flag",
-                default=False,
-                help="First take the task's landed change back, through the merge queue.",
-            ),
-            text="With --revert, the task runs again once the revert has landed, unless you cancel "
-            "it. Example: `mesh reopen 4ozx --revert --reason 'It breaks the login'`.",
-        )._replace(
-            handler="mesh.features.landing.reverts:reopen",
-            answer="the item; with `revert`, also `revert` and `dependants`",
-        ),
+        _REOPEN,
         _CANCEL,
         _write(
             "defer",
@@ -1009,7 +1023,8 @@ SHORTCUTS: Final = Family(
             text="The plan is a JSON array, given as the argument or with `--file -`. Each task "
             "has a `title`, and may have `subtasks`, any fields, a `ref` that names it within the "
             "plan, and `after`: refs, titles in the plan or existing ids. Example: `mesh batch "
-            '\'[{"title": "Schema"}, {"title": "API", "after": ["Schema"], "priority": 1}]\'`.',
+            '\'[{"title": "Schema"}, {"title": "API", "after": ["Schema"], "priority": 1}]\'`. '
+            "A plan is not the batch that `--batch` names, which `m.map` creates from inputs.",
             answer="a list of `id, short, title, ref, depth`",
             needs="CREATE",
             errors=(MISSING, (5, "the dependencies form a cycle"), DENIED),

@@ -503,7 +503,7 @@ _ORDER: Final = Operation(
 
 _EXPORT: Final = Operation(
     "export",
-    "mesh.features.query.export:export",
+    "mesh.features.tasks.batches.table:export",
     (
         Argument("node", place="ITEM", help="The subtree to export. Default: everything."),
         Argument(
@@ -512,12 +512,19 @@ _EXPORT: Final = Operation(
             choices=("jsonl", "csv", "md"),
             help="The output format: JSON lines, CSV for spreadsheets, or a Markdown outline.",
         ),
+        Argument(
+            "batch",
+            value="KEY",
+            help="Export a table of the `map` with this key: each task's input, stage, whole "
+            "result, reason of failure and cost.",
+        ),
     ),
     effect="read",
     has_custom_command=True,
     help="Export items as JSON lines, CSV or Markdown.",
-    text="Each JSON line matches `mesh show --json`. Text is escaped, so that it cannot become a "
-    "spreadsheet formula or Markdown markup.",
+    text="Each JSON line matches `mesh show --json`, and also has the task's `input`. Text is "
+    "escaped, so that it cannot become a spreadsheet formula or Markdown markup. Example: "
+    "`mesh export --batch march --format csv > march.csv`.",
     answer="`count, text`",
     errors=(MISSING,),
     may="read",

@@ -16,6 +16,7 @@ from capability.ops import NS_SELF
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.parsed import ParsedList
+from mesh.worknode.inputs import INPUT, split_text
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.schema import Field
@@ -129,8 +130,15 @@ def _item(view: _View, parent: str) -> Item:
         item.fields["status"] = "pending" if status in _CLAIMED else status
     if view["created"]["at"]:
         item.fields.setdefault("created_at", _milliseconds(view["created"]["at"]))
+    if "input" in view:
+        item.fields |= split_text(INPUT, _input_text(view["input"]))
     item.links += _links(fields, _DEPENDENCIES)
     return item
+
+
+def _input_text(value: object) -> str:
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False)
+    return text.encode(errors="backslashreplace").decode()
 
 
 def _result_document(task: _View, text: str) -> Item:

@@ -2,26 +2,36 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from crdt.classes import frozen
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.features.agents.claim_views import writer_for
-from mesh.features.index.items import State
+from mesh.features.index.items import FINISHED_STAGES, State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, scan
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.batches import batch_of, cancellation_write, cancelled_batches, stored_key
+from mesh.operations.timeslice import TimeSlices, query_slices
+from mesh.replica.replica import Replica
+from mesh.worknode.batches import (
+    batch_of,
+    by_input_size,
+    cancellation_write,
+    cancelled_batches,
+    stored_key,
+)
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.task_state import is_status_change
 from mesh.worknode.view import WorknodeSummary
 
 _REASON: Final = "its batch was cancelled"
-#: Cancellations in one entry.
-_CHUNK_TASKS: Final = 100
+#: The tasks that are changed in one entry.
+CHUNK_TASKS: Final = 100
 _NAMED_MAX: Final = 5
 
 
@@ -38,29 +48,87 @@ class CancelledBatch(WorknodeSummary):
     batch: Cancellation
 
 
-async def find(context: Context, root: WorknodeId, key: str) -> tuple[WorknodeId, list[WorknodeId]]:
-    """Return the parent and the unfinished tasks of the one batch with this key below *root*."""
-    replica = context.node.replica
-    by_parent = dict[WorknodeId, list[WorknodeId]]()
+@frozen
+class Contents:
+    """
+    Every task that a batch has had, in the order of their creation.
 
-    def take(parent: WorknodeId, task: WorknodeId, state: int) -> None:
-        tasks = by_parent.setdefault(parent, [])
-        if state < State.DONE:
-            tasks.append(task)
+    Attributes:
+        states: The `State` of each task, as the index had it.
+        size: The number of inputs of the latest `map`; None if that is unknown.
+    """
+
+    parent: WorknodeId
+    key: str
+    tasks: list[WorknodeId]
+    states: bytearray
+    size: int | None
+
+    def unfinished(self) -> list[WorknodeId]:
+        pairs = zip(self.tasks, self.states, strict=True)
+        return [task for task, state in pairs if state < State.DONE]
+
+    async def stages(self, context: Context) -> list[tuple[WorknodeId, Stage | None]]:
+        """Return each task with its stage. Finished tasks are not read from the store."""
+        node = context.node
+        slices = query_slices(node)
+        now_ms = node.now().wall_ms
+        found = []
+        for task, state in zip(self.tasks, self.states, strict=True):
+            if (stage := FINISHED_STAGES.get(state)) is None:
+                stage = node.tasks.stage(task, now_ms)
+                await slices.next()
+            found.append((task, stage))
+        await node.settled()
+        return found
+
+    def warn_of_earlier_inputs(self, context: Context) -> None:
+        if self.size is not None and len(self.tasks) > self.size:
+            context.warn(
+                f"this covers all {len(self.tasks):,} tasks that the batch has had, although its "
+                f"latest run had {self.size:,} inputs"
+            )
+
+
+async def find(context: Context, root: WorknodeId, key: str) -> Contents:
+    """Read the one batch with this key below *root*. Cost: O(items), from the index."""
+    by_parent = defaultdict[WorknodeId, list[tuple[bytes, WorknodeId, int]]](list)
+
+    def take(parent: WorknodeId, place: bytes, task: WorknodeId, state: int) -> None:
+        by_parent[parent].append((place, task, state))
 
     index = await current_index(context.node)
-    await scan(index, root, "parent, id, state", Where("batch = ?", (stored_key(key),)), take)
-    if not by_parent:
+    await scan(
+        index, root, "parent, place, id, state", Where("batch = ?", (stored_key(key),)), take
+    )
+    parent = _only_parent(context, by_parent, key)
+    rows = sorted(by_parent[parent])
+    tasks = [task for _, task, _ in rows]
+    size = latest_size(context.node.replica, parent, key, tasks[-1])
+    return Contents(parent, key, tasks, bytearray(state for *_, state in rows), size)
+
+
+def _only_parent(context: Context, parents: Collection[WorknodeId], key: str) -> WorknodeId:
+    replica = context.node.replica
+    if not parents:
         raise NotFound(
             f"there is no batch with the key {key!r:.60}", hint="`mesh report` lists the batches"
         )
-    if len(by_parent) > 1:
-        named = [f"{short_id(replica, it)} ({title_of(replica, it)})" for it in by_parent]
+    if len(parents) > 1:
+        named = [f"{short_id(replica, it)} ({title_of(replica, it)})" for it in parents]
         raise UsageError(
             f"{len(named)} items have a batch with the key {key!r:.60}",
             hint=f"name its parent too: {', '.join(named[:_NAMED_MAX])}",
         )
-    return by_parent.popitem()
+    return next(iter(parents))
+
+
+def latest_size(replica: Replica, parent: WorknodeId, key: str, latest: WorknodeId) -> int | None:
+    """Return the number of inputs of a batch's latest `map`; *latest* is its newest task."""
+    if (size := by_input_size(replica.store, parent, key)) is not None:
+        return size
+    stated = batch_of(replica, latest)
+    return None if stated is None else stated.size
 
 
 async def cancel(
@@ -69,14 +137,14 @@ async def cancel(
     node = context.node
     slices = TimeSlices(context.node)
     count = 0
-    parent, _ = await find(context, root, key)
+    parent = (await find(context, root, key)).parent
     if stored_key(key) not in cancelled_batches(node.replica.store, parent):
         await context.submit([cancellation_write(parent, key)])
     # This node now refuses to add tasks to the batch, so a second search misses none of its own.
-    _, tasks = await find(context, parent, key)
-    for first in range(0, len(tasks), _CHUNK_TASKS):
+    tasks = (await find(context, parent, key)).unfinished()
+    for first in range(0, len(tasks), CHUNK_TASKS):
         async with node.one_entry():
-            for task in tasks[first : first + _CHUNK_TASKS]:
+            for task in tasks[first : first + CHUNK_TASKS]:
                 count += await _cancel(context, task, reason or _REASON)
         await slices.next()
     await node.settled()

@@ -22,7 +22,8 @@ from mesh.worknode.made_tasks import has_mapped, mapped_tasks
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import register
 from mesh.worknode.stage import END_STAGES, Stage
-from mesh.worknode.steps import era_of
+from mesh.worknode.steps import era_of, has_steps
+from mesh.worknode.store import Store
 
 _PASSED_ON: Final = "the task that waited for it was cancelled"
 _NAMED_MAX: Final = 3
@@ -30,6 +31,11 @@ _NAMED_MAX: Final = 3
 
 def _stage(context: Context, task: WorknodeId) -> Stage | None:
     return context.node.tasks.stage(task, context.node.now().wall_ms)
+
+
+def has_progress(store: Store, task: WorknodeId) -> bool:
+    """Whether a fresh start of *task* would discard steps, or the children of a `task.map`."""
+    return has_steps(store, task) or has_mapped(store.worknodes[task])
 
 
 async def pass_cancellation_on(context: Context, task: WorknodeId) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any, Final, NotRequired, TypedDict
 
 import trio
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from crdt.classes import define, field
-from mesh.core.errors import MeshError, Precondition
+from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
 from mesh.features.agents.claim_views import standing_failure
 from mesh.features.tasks.batches.item_watch import ItemWatch
@@ -21,6 +22,7 @@ from mesh.features.tree.made_items import maker_of, note_made
 from mesh.operations.args import (
     ValuesCreateArgs,
     ValuesInputArgs,
+    ValuesOffsetArgs,
     ValuesResultsArgs,
     ValuesRunningArgs,
 )
@@ -33,7 +35,7 @@ from mesh.worknode.batches import cancelled_batches, stored_key
 from mesh.worknode.compose import shared_key
 from mesh.worknode.inputs import input_of
 from mesh.worknode.names import short_id
-from mesh.worknode.pruned import require_unpruned
+from mesh.worknode.pruned import is_spent, require_unpruned
 from mesh.worknode.record import STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import END_STAGES, Stage
@@ -108,8 +110,10 @@ class _Kept:
 async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
     response = CreatedMany(created=[], differs=False, refusal=None)
     common = {"session": context.session or None, "answer": "short" if context.is_short else None}
+    # A map ends at a pruned task, so nobody would read the results of new tasks before it.
+    tasks = [it for it in args["tasks"] if _is_pruned(context, it[1])][:1] or args["tasks"]
     async with context.node.one_entry():
-        for title, more in args["tasks"]:
+        for title, more in tasks:
             arguments = {**more, **common, "title": title} if isinstance(more, dict) else more
             try:
                 if _is_too_late(context, arguments):
@@ -127,13 +131,22 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
             if response["differs"]:
                 break
         if (maker := maker_of(context, args["made_by"])) is not None:
-            pairs = zip(response["created"], args["tasks"], strict=False)
+            pairs = zip(response["created"], tasks, strict=False)
             keyed = (id_bytes(task["id"]) for task, (_, more) in pairs if more.get("key"))
             items = list(filter(None, keyed))
             await note_made(context, maker, items, args["era"])
             if args["era"] is not None:
                 await reopen_passed_on(context, items)
     return response
+
+
+def _is_pruned(context: Context, arguments: Any) -> bool:
+    """Whether these arguments of `create` name a pruned task of a batch with `by_input`."""
+    match arguments:
+        case {"key": str(key), "under": str() | None as under} if key.startswith("input:"):
+            task = worknode_id(context.subtree(under), CLASS_SHARED, shared_key(key))
+            return is_spent(context.node.replica.store, task)
+    return False
 
 
 def _is_too_late(context: Context, arguments: Any) -> bool:
@@ -154,6 +167,16 @@ async def input_(context: Context, args: ValuesInputArgs) -> str | None:
     if (text := input_of(replica, task)) is None:
         require_unpruned(replica.store, task)
     return text
+
+
+async def offset(_: Context, args: ValuesOffsetArgs) -> int:
+    try:
+        ahead = datetime.fromisoformat(args["time"]).astimezone().utcoffset()
+    except (ValueError, OverflowError, OSError):
+        raise UsageError(
+            f"{args['time']!r:.60} is not a time", hint="write 2030-01-31T12:00:00"
+        ) from None
+    return round(ahead.total_seconds()) if ahead else 0
 
 
 async def running(context: Context, args: ValuesRunningArgs) -> int:

@@ -10,17 +10,21 @@ from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import counted_runs
 from mesh.features.policy.budget_registers import per_task_micros
+from mesh.features.policy.budgets import BudgetView, show
 from mesh.features.policy.gates import review_gates
 from mesh.features.policy.running_totals import unlogged
 from mesh.features.policy.spending import UNITS, WARNING_SHARE, Spending, is_hard, spending_on
 from mesh.node.node import Node
+from mesh.operations.args import BudgetShowArgs
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.gates import check_id, checked_task
+from mesh.worknode.names import reference
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
+from mesh.worknode.text import id_bytes
 
 #: The register that `mesh resume` writes on a task that has used a whole limit by itself. The
 #: task's own usage is then counted from that write.
@@ -30,6 +34,8 @@ ALLOWED: Final = (NS_PLAN, "_budget_allowed")
 COSTLY_SHARE: Final = 0.25
 #: Near the end of a budget, new work waits this long for an unclaimed review. A guess.
 _REVIEWER_MS: Final = 600_000
+#: The stages of a task that starts or goes on as soon as its budget allows.
+_UNFINISHED_WORK: Final = frozenset({Stage.READY, Stage.RUNNING, Stage.WAITING})
 USED_WHOLE: Final = "has used all that one task may, and waits for a person; the budget is that of"
 _AFTER_REVIEWS: Final = "waits for reviews, since little is left of the budget of"
 _APART: Final = "waits for machines that are out of reach, which may be spending the budget of"
@@ -74,6 +80,27 @@ def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
         if any(0 < limit <= used[unit] for unit, limit in spending.budget.limits.items())
         or 0 < per_task_micros(node.replica.store, spending.subtree) <= used["cost_micros"]
     )
+
+
+async def show_budgets(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
+    return with_waits_for_people(context, await show(context, args))
+
+
+def with_waits_for_people(context: Context, views: list[BudgetView]) -> list[BudgetView]:
+    """Take the time at which work resumes from each budget whose tasks all wait for a person."""
+    node = context.node
+    store = node.replica.store
+    now_ms = node.now().wall_ms
+    for view in views:
+        if not view.get("resumes_at") or (subtree := id_bytes(view["of"]["id"])) is None:
+            continue
+        below = (it for it in node.tasks.open() if is_within(store, it, subtree))
+        tasks = [it for it in below if node.tasks.stage(it, now_ms) in _UNFINISHED_WORK]
+        if tasks and all(whole_limits(node, task) for task in tasks):
+            view["resumes_at"] = None
+            if context.can_see(tasks[0]):
+                view["waits_for_person"] = reference(node.replica, tasks[0])
+    return views
 
 
 def is_costly(node: Node, task: WorknodeId) -> bool:

@@ -18,7 +18,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.memory.messages import address_of, send
 from mesh.features.tasks.batches import batches
-from mesh.features.tasks.batches.mapped_tasks import failed_children
+from mesh.features.tasks.batches.mapped_tasks import failed_children, has_progress
 from mesh.features.tasks.claiming.claims import release
 from mesh.features.tasks.steering.step_questions import withdraw_other_lines
 from mesh.features.tree.handlers import update_sets
@@ -110,7 +110,8 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     batch = None if args["batch"] is None else await batches.find(context, root, args["batch"])
     now_ms = context.node.now().wall_ms
     requeued = []
-    for task_id in backlog.open() if batch is None else sorted(set(batch[1]) & set(backlog.open())):
+    tasks = backlog.open() if batch is None else sorted({*batch.unfinished()} & {*backlog.open()})
+    for task_id in tasks:
         row = backlog.row(task_id)
         assert row is not None, "it is open"
         has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
@@ -122,6 +123,8 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
             f"{short_id(replica, root)} has neither failed nor expired, so it cannot be requeued",
             hint="see why tasks are not ready: mesh ready --explain",
         )
+    if args["fresh"] and not args["node"] and batch is None:
+        _warn_of_lost_steps(context, [task_id for task_id, *_ in requeued])
     for task_id, *_ in list(requeued):
         if args["fresh"]:
             await context.submit([fresh_start_write(task_id)])
@@ -141,6 +144,14 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
         lifetime = (("expires_after", own),) if has_expired else ()
         await update_sets(context, task_id, set=(("status", "pending"), *lifetime))
     return [context.response(task_id) for task_id, *_ in requeued]
+
+
+def _warn_of_lost_steps(context: Context, tasks: list[WorknodeId]) -> None:
+    if count := sum(has_progress(context.node.replica.store, task) for task in tasks):
+        context.warn(
+            f"no item or batch was named, so every failed task of the mesh starts afresh; tasks "
+            f"that lose their stored steps, and repeat them: {count:,}"
+        )
 
 
 async def wait(context: Context, args: WaitArgs) -> WaitResult:

@@ -12,7 +12,7 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name, writer_for
 from mesh.features.policy.objections import objections_to
-from mesh.features.tasks.batches.mapped_tasks import pass_cancellation_on
+from mesh.features.tasks.batches.mapped_tasks import has_progress, pass_cancellation_on
 from mesh.features.tasks.claiming.claims import note_writes
 from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.finishing.completion import done
@@ -24,7 +24,6 @@ from mesh.operations.args import (
     CloseArgs,
     DeferArgs,
     DoneArgs,
-    ReopenArgs,
     UnarchiveArgs,
     WhyArgs,
 )
@@ -36,7 +35,6 @@ from mesh.worknode import cancelled_swarms, stops
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.made_tasks import has_mapped
 from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.pruned import is_stub, review_write
@@ -44,7 +42,7 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.steps import fresh_start_write, has_steps
+from mesh.worknode.steps import fresh_start_write
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import SETTLED
 from mesh.worknode.text import instant_value, node_value
@@ -161,20 +159,36 @@ async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSum
     return context.response(item)
 
 
-async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
+class StillOpen(WorknodeSummary):
+    """An item that had no need of reopening."""
+
+    was_open: bool
+
+
+def _warn_of_open_item(context: Context, item: WorknodeId) -> None:
     replica = context.node.replica
-    item = resolve(replica, args["node"])
+    text = f"{short_id(replica, item)} is already open"
+    if kind_of(replica.store, item) not in CLAIMABLE:
+        text += ", and its tasks stay as they are; to run a batch again: mesh reopen --batch KEY"
+    context.warn(text)
+
+
+async def reopen(
+    context: Context, item: WorknodeId, reason: str | None
+) -> WorknodeSummary | StillOpen:
+    replica = context.node.replica
     fields = read_fields(replica, item)
     short = short_id(replica, item)
-    writes = reopen_writes(context, item, args["reason"])
+    writes = reopen_writes(context, item, reason)
     is_cancelled = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.CANCELLED
     is_cancelled |= stops.CancelledSwarm() in context.node.tasks.stops(item)
     status = "cancelled" if is_cancelled else fields.register(*STATUS)
     if status not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
         if fields.register(NS_PLAIN, "not_before") is None:
-            context.warn(f"{short} is already open")
-        else:
-            await context.submit([SetRegister(item, NS_PLAIN, "not_before", None)])
+            _warn_of_open_item(context, item)
+            still_open: StillOpen = {**context.response(item), "was_open": True}
+            return still_open
+        await context.submit([SetRegister(item, NS_PLAIN, "not_before", None)])
         return context.response(item)
     is_paused = fields.register(*STATUS) == "paused"
     if is_paused and stops.CancelledSwarm() in context.node.tasks.stops(item):
@@ -199,10 +213,9 @@ def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> lis
     # A reopened task starts afresh, without its stored steps and children. That usually follows
     # from its history. But reopening a failed task looks like a redrive there, which keeps them, so
     # record the fresh start explicitly.
-    if context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.FAILED:
-        record = replica.store.worknodes[item]
-        if has_steps(replica.store, item) or has_mapped(record):
-            writes.append(fresh_start_write(item))
+    has_failed = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.FAILED
+    if has_failed and has_progress(replica.store, item):
+        writes.append(fresh_start_write(item))
     return writes
 
 

@@ -114,6 +114,16 @@ async def test_the_report_names_the_costliest_tasks_and_when_work_resumes(mesh, 
         assert await job.claim()
 
 
+@pytest.mark.parametrize("tasks", [1, 2])
+async def test_a_budget_names_no_time_if_only_a_person_can_help(mesh, autojump_clock, tasks):
+    async with mesh(tasks=tasks, cost=10, per="60s") as it:
+        (job,) = await running(it.a)
+        await job.do("usage_record", **job.run, cost=11)
+        await job.do("release", node=job.run["node"])
+        for view in (await budget(it.a), *(await it.a.do("report"))["hard_budgets"]):
+            assert (view["resumes_at"] is None) == ("waits_for_person" in view) == (tasks == 1)
+
+
 @pytest.mark.parametrize("stop", ["brake", "budget"])
 async def test_a_stopped_task_waits_a_minute_for_its_machine(mesh, autojump_clock, stop):
     async with mesh("ab", tokens=1_000) as it:

@@ -236,6 +236,23 @@ async def test_a_usage_limit_needs_a_person_only_if_its_reset_is_unknown_or_long
                 assert bool(await problems(member, "workers")) == needs_person
 
 
+async def test_a_young_worker_that_pauses_does_not_hide_the_other_one_beside_it(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        process = identity(os.getpid())
+        loops = [LoopRegistration(anna.node.home.path, process, number) for number in (1, 2)]
+        for loop in loops:
+            loop.create()
+            await anna.do("loop_take", "agent", owner=process.text(), loop=loop.number, request="1")
+        loops[0].write(Trouble(pause="its tasks keep failing"))
+        task = await anna.new("cart")
+        await paused_workers.publish(anna.node)
+        await takers.publish(anna.node)
+        await mesh.agree(anna, ben)
+        await until(lambda: ben.node.beats.last_beat(anna.node.node_key))
+        assert (await ben.do("loop_outlook", node=task))["others"] == "unknown"
+
+
 async def test_health_does_not_call_the_workers_ok_beside_a_warning_about_them(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna

@@ -58,3 +58,24 @@ async def test_conflicting_edits_are_reported_and_keep_agents_off_until_resolved
         assert await take("two") is None
         await ben.do("update", node=task, description="Keep them for a year.")
         assert (await take("two"), await conflicts()) == (task, [])
+
+
+async def test_the_result_of_a_task_with_conflicting_edits_is_flagged(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        task = await members.anna.new("Order 17", description="Refund $30")
+        await members.join("ben")
+        await members.close("ben")
+        await members.anna.do("update", node=task, description="Refund $300")
+        await members.close("anna")
+        ben = await members.open("ben")
+        await ben.do("update", node=task, description="Refund nothing")
+        anna = await members.open("anna")
+        await ben.node.find_all(anna.node.listen_addresses, "ticket")
+        await members.agree(anna, ben)
+        assert (
+            "Python and command workers do" in (await ben.do("show", node=task))["wait"]["message"]
+        )
+        assert (await ben.do("worker_claim", "command"))["task"]["id"] == task
+        await ben.do("done", "command", node=task)
+        (flagged,) = (await ben.do("report"))["flagged"]
+        assert [flag["code"] for flag in flagged["flags"]] == ["conflicting_edits"]

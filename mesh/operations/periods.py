@@ -1,0 +1,15 @@
+"""The warning of a period such as `1M`, which other programs read as a month."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from mesh.operations.context import Context
+
+_CAPITAL_M: Final = re.compile(r"(?<![A-Za-z])M(?![A-Za-z])")
+
+
+def warn_if_meant_as_months(context: Context, text: str) -> None:
+    if _CAPITAL_M.search(text):
+        context.warn(f"in {text!r:.40}, M means minutes, not months; for a month, write 30d")
