@@ -21,7 +21,7 @@ export async function signIn() {
 }
 
 async function request(path, options, token = localStorage.getItem(TOKEN_KEY)) {
-  const response = await fetch(path, { ...options, headers: { Authorization: `Bearer ${token}` } });
+  const response = await fetch(path, { ...options, headers: { ...options?.headers, Authorization: `Bearer ${token}` } });
   if (!response.ok) throw new ApiError((await response.json()).error, response.status);
   return response;
 }
@@ -35,6 +35,24 @@ const post = async (path, body) => JSON.parse(await (await request(path, { metho
 export const send = (operation, args = {}) => post(`/v1/op/${operation}`, JSON.stringify(args));
 
 export const call = async (operation, args) => (await send(operation, args)).data;
+
+/** Like `send`, but pass each item that the operation streams to `onItem`. */
+export async function stream(operation, args, onItem) {
+  const response = await request(`/v1/op/${operation}`, { method: 'POST', body: JSON.stringify(args), headers: { Accept: 'application/x-ndjson' } });
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = '';
+  for (;;) {
+    const { done, value } = await reader.read();
+    if (done) throw new Error('The connection was lost before the end of the response');
+    const lines = (rest + value).split('\n');
+    rest = lines.pop();
+    for (const message of lines.filter(Boolean).map((line) => JSON.parse(line))) {
+      if (message.error) throw new ApiError(message.error, message.status);
+      if ('data' in message) return message;
+      if ('told' in message) onItem(message.told);
+    }
+  }
+}
 
 export const download = async (file) => (await request(`/v1/files/${encodeURIComponent(file)}`)).blob();
 

@@ -2,9 +2,19 @@
 
 import { progressChart } from './charts.js';
 import { button, h } from './dom.js';
-import { duration, money } from './format.js';
+import { duration, money, plural } from './format.js';
 import { panel, taskLink } from './parts.js';
 import { shareBar } from './progress.js';
+import { background, to } from './router.js';
+
+/** The address of a batch's page. */
+export const toBatch = ({ key, under }) => to({ view: 'batch', under: under.id, key }, {});
+
+/** The latest batches, once they have arrived. */
+export const latestBatches = () => background('batches', 'batch_list') ?? [];
+
+export const earlierInputs = (tasks, size) => size != null && size < tasks
+  && h('p.meta', {}, `These are all ${tasks.toLocaleString()} tasks that the batch has had. Its latest run had ${plural(size, 'input')}.`);
 
 function outlook({ per_minute: pace, left_s: left, cost_usd: cost, expected_cost_usd: expected }) {
   return [
@@ -19,12 +29,13 @@ function batch(one) {
   const rest = (one.is_cancelled ? tasks : size ?? tasks) - done - failed - cancelled;
   const unexplained = failed + one.retrying - failures.reduce((sum, { count }) => sum + count, 0);
   return h('li.batch', { 'data-key': `${under.id} ${key}` },
-    h('div.line', {}, h('span.title', {}, key), h('span.meta', {}, `in ${under.title}`, one.is_cancelled && ', cancelled'),
+    h('div.line', {}, h('a.title', { href: toBatch(one) }, key), h('span.meta', {}, `in ${under.title}`, one.is_cancelled && ', cancelled'),
       failed > 0 && button('.ghost', 'retryBatch', 'Retry failed', { node: under.id, batch: key }, { 'aria-label': `Retry the failed tasks of ${key}` })),
     shareBar([['done', done, 'good'], ['failed', failed, 'bad'], ['rest', rest + cancelled, 'plain']]),
     h('p', {}, h('b', {}, `${done.toLocaleString()} of ${(size ?? tasks).toLocaleString()}`), size == null && ' so far', ' done',
       failed > 0 && `, ${failed.toLocaleString()} failed`, one.retrying > 0 && `, ${one.retrying.toLocaleString()} being retried`, cancelled > 0 && `, ${cancelled.toLocaleString()} cancelled`),
     h('p.meta', {}, outlook(one)),
+    earlierInputs(tasks, one.latest_size),
     one.overdue && h('p.failure', {}, taskLink(one.overdue.task), ` has run for ${duration(one.overdue.seconds)}, far longer than the others`),
     one.overdue?.count > 1 && h('p.affected', {}, h('span.meta', {}, 'So have'), one.overdue.tasks.slice(1).map((task) => taskLink(task)),
       one.overdue.count > one.overdue.tasks.length && h('span.meta', {}, `and ${(one.overdue.count - one.overdue.tasks.length).toLocaleString()} more`)),

@@ -15,7 +15,8 @@ export const COLUMNS = {
   ready: ['Ready', 'ready'],
   claimed: ['Running', 'running'],
   review: ['In review', 'review'],
-  ended: ['Done', 'done'],
+  // It also has the cancelled tasks, and is not limited to the overview's period.
+  ended: ['Ended', 'done'],
 };
 const FIRST_CARDS = 30;
 /** The most cards that the node returns for one column. */

@@ -1,5 +1,6 @@
 // The filters of the board and the list. They are part of the address, so a view can be shared.
 
+import { latestBatches, toBatch } from './batches.js';
 import { button, h } from './dom.js';
 import { PRIORITIES, STAGES, select, viewHeading } from './parts.js';
 import { to } from './router.js';
@@ -33,6 +34,8 @@ export function toolbar(title, address, { under, paused, columns }) {
       filter('priority', 'Priority', [...PRIORITIES.entries()]),
       filter('label', 'Label', known('label')),
       filter('assignee', 'Assignee', known('assignee')),
+      latestBatches().length > 0 && select({ 'aria-label': 'Batch', 'data-change': 'openBatch', 'data-key': 'batch' },
+        [['', 'Batch'], ...latestBatches().map((batch) => [toBatch(batch), `${batch.key} in ${batch.under.title}`])]),
       isFiltered(address) && [
         h('a.link', { href: to(Object.fromEntries(NAMES.map((name) => [name, null]))) }, 'Clear'),
         button('.ghost', 'nameView', 'Save view'),
@@ -48,6 +51,9 @@ document.addEventListener('input', ({ target }) => {
 });
 
 export const actions = {
+  openBatch({ value }) {
+    if (value) location.hash = value;
+  },
   filter({ name, value }) {
     location.hash = to({ [name]: value });
   },

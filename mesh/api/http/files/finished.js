@@ -24,7 +24,7 @@ export function finishedWork(summary) {
   const tasks = summary.finished_work.filter(({ batch }) => batch == null);
   const unlisted = total - inBatches - tasks.length;
   return panel('Done', total, total === 0 ? h('p.none', {}, 'Nothing was finished in this period.') : h('ul.rows.finished', {},
-    tasks.map((task) => h('li', { 'data-key': task.id }, stageIcon('done'), h('div.body', {}, taskLink(task), details(task)), time(task.at))),
+    tasks.map((task) => h('li', { 'data-key': task.id }, stageIcon(task.landing?.status === 'no_changes' ? null : 'done'), h('div.body', {}, taskLink(task), details(task)), time(task.at))),
     tasks.length >= LISTED_MAX && unlisted > 0 && h('li.none', {}, `and ${unlisted.toLocaleString()} more`),
     inBatches > 0 && h('li.none', {}, `${total > inBatches ? 'and ' : ''}${inBatches.toLocaleString()} in batches`),
     unread(summary) && h('li.none', {}, `${unread(summary)} of earlier tasks are left out. Choose a shorter period.`)));
@@ -43,6 +43,6 @@ const details = ({ line, landing, flags, assumed, review_notes: notes, images })
   notes.map((text) => remark('Reviewer', text)),
   images.length > 0 && h('div.shots', {}, images.map(preview)),
   (landing || flags.length > 0) && h('div.tags', {},
-    landing && (line && landing.status === 'no_changes' ? tag('answered', 'plain') : landingTag(landing)),
+    landing && (line && landing.status === 'no_changes' ? tag('answered, with no changes', 'plain') : landingTag(landing)),
     flags.length > 0 && tag('flagged', 'warn')),
 ];

@@ -3,6 +3,7 @@
 import * as alerts from './alerts.js';
 import { follow, signIn } from './api.js';
 import * as attachments from './attachments.js';
+import * as batch from './batch.js';
 import * as board from './board.js';
 import * as breakdown from './breakdown.js';
 import * as conflicts from './conflicts.js';
@@ -32,6 +33,7 @@ const VIEWS = {
   overview: overview.overview,
   board: board.board,
   list: list.list,
+  batch: batch.batch,
   graph,
   queue,
   mesh,
@@ -40,7 +42,7 @@ const VIEWS = {
   search: search.search,
 };
 const ACTIONS = Object.assign({}, ...[
-  alerts, attachments, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard, limits,
+  alerts, attachments, batch, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard, limits,
   log, notes, overview, search, selection, sidebar, task, tree,
 ].map((module) => module.actions));
 
@@ -50,7 +52,7 @@ let drawnKey;
 /** Draw the view and the task of an address; return whether the browser is signed in. */
 async function render(address) {
   const view = Object.hasOwn(VIEWS, address.view) ? VIEWS[address.view] : VIEWS.overview;
-  const key = `${address.view} ${address.under} ${address.q}`;
+  const key = `${address.view} ${address.under} ${address.q} ${address.key}`;
   if (key !== drawnKey) selection.clear();
   let content;
   try {

@@ -1,8 +1,9 @@
-// The navigation: views, projects and saved views.
+// The navigation: views, projects, swarms, batches and saved views.
 
+import { latestBatches, toBatch } from './batches.js';
 import { button, closeMenu, draw, h, notify, openPrompt } from './dom.js';
 import { isObstacle } from './outcomes.js';
-import { count, icon } from './parts.js';
+import { icon } from './parts.js';
 import { background, refresh, to } from './router.js';
 
 /** Each view with its name, its key after `g`, and its icon. */
@@ -22,20 +23,25 @@ const PROJECTS_MAX = 20;
 const savedViews = () => JSON.parse(localStorage.getItem(SAVED_KEY) ?? '[]');
 const currentView = () => to({ task: null, tab: null, attempt: null, log: null, more: null, limit: null });
 
-export function drawSidebar({ view, under }) {
+export function drawSidebar({ view, under, key }) {
   const root = background('root', 'show', { node: '/', answer: 'short' });
   const projects = background('projects', 'list', { kind: 'project', limit: PROJECTS_MAX, answer: 'short' }) ?? [];
+  const swarms = background('swarms', 'list', { kind: 'swarm', limit: PROJECTS_MAX, answer: 'short' }) ?? [];
   const decisions = waitingDecisions();
   const saved = savedViews();
   const scopedView = view in NAVIGATION && view !== 'mesh' ? view : 'board';
+  const scope = ({ id, title }) => h('li', { 'data-key': `scope ${id}` },
+    h('a', { href: to({ view: scopedView, under: id }, {}), 'aria-current': id === under && 'true' }, h('span', {}, title)));
   if (root) document.getElementById('name').textContent = root.title;
-  document.title = `${decisions ? `(${decisions}) ` : ''}${NAVIGATION[view]?.[0] ?? 'Search'} · ${root?.title ?? 'Mesh'}`;
+  document.title = `${decisions ? `(${decisions}) ` : ''}${NAVIGATION[view]?.[0] ?? (view === 'batch' ? key : 'Search')} · ${root?.title ?? 'Mesh'}`;
   draw(document.getElementById('sidebar'), [
     h('ul', {}, Object.entries(NAVIGATION).map(([name, [title, , path]]) => h('li', {},
       h('a', { href: to({ view: name, under }, {}), 'aria-current': name === view && 'page' },
-        icon(path), title, name === 'overview' && decisions > 0 && count(decisions))))),
-    group('Projects', projects.map(({ id, title }) => h('li', { 'data-key': `project ${id}` },
-      h('a', { href: to({ view: scopedView, under: id }, {}), 'aria-current': id === under && 'true' }, h('span', {}, title))))),
+        icon(path), title, name === 'overview' && decisions > 0 && h('span.count', {}, `${decisions.toLocaleString()} to decide`))))),
+    group('Projects', projects.map(scope)),
+    group('Swarms', swarms.map(scope)),
+    group('Batches', latestBatches().map((batch) => h('li', { 'data-key': `batch ${batch.under.id} ${batch.key}` },
+      h('a', { href: toBatch(batch), title: `In ${batch.under.title}`, 'aria-current': batch.under.id === under && batch.key === key && 'page' }, h('span', {}, batch.key))))),
     group('Saved views', saved.map(([name, href]) => h('li', {},
       h('a', { href, 'aria-current': href === currentView() && 'true' }, h('span', {}, name)),
       button('.ghost', 'removeView', '✕', { name }, { 'aria-label': `Remove the view ${name}` })))),
