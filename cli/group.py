@@ -24,7 +24,7 @@ HANDWRITTEN: Final[Mapping[str, tuple[str, str]]] = {
     "init": ("cli.commands.init:init", "Create a mesh with this machine as its first member."),
     "invite": ("cli.commands.cluster:invite", OPERATIONS["invite"].help),
     "join": ("cli.commands.join:join", "Join an existing mesh and copy its data."),
-    "up": ("cli.commands.up_down:up", "Start the node in the background."),
+    "up": ("cli.commands.up_down:up", "Start the node in the background; `mesh down` stops it."),
     "relay": ("cli.commands.relay:relay", "Run a relay for machines behind NAT or a proxy."),
     "down": ("cli.commands.up_down:down", OPERATIONS["down"].help),
     "status": ("cli.commands.status:status", OPERATIONS["status"].help),
@@ -128,7 +128,7 @@ _COMMON: Final = {
         *("review", "answer", "pause", "cancel", "budget"),
     ),
     "Work on tasks yourself": ("ready", "claim", "done"),
-    "Run machines": ("invite", "join", "init", "up", "status", "doctor"),
+    "Run machines": ("invite", "join", "init", "up", "status"),
 }
 
 
@@ -183,7 +183,8 @@ class _Commands(click.Group):
 @click.group(
     cls=_Commands,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Run `mesh help --all` to list every command, `mesh COMMAND --help` for one.",
+    epilog="\b\nFor batches from Python, read `mesh help --page run-a-batch`.\n"
+    "Run `mesh help --all` to list every command, `mesh COMMAND --help` for one.",
 )
 @click.version_option(VERSION, prog_name="mesh", message="%(prog)s %(version)s")
 @global_options

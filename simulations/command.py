@@ -226,7 +226,9 @@ def _with_strikes(plan: Plan, request: Request) -> Plan:
 
 
 def _regions(text: str) -> tuple[str, ...]:
-    names = tuple(word.strip() for word in text.split(","))
+    words = (word.strip() for word in text.split(","))
+    # The guides call a region `us`.
+    names = tuple("us-east" if word == "us" else word for word in words)
     for name in names:
         if name not in REGIONS:
             choices = ", ".join(REGIONS)

@@ -43,10 +43,13 @@ def init(app: App, name: str | None, node_name: str | None, region: str | None) 
         "mesh_name": name,
         "recovery_code": created.recovery_code,
     }
+    renaming = ""
+    if created.name == name != host_name():
+        renaming = f"\n  reports call this machine {name} too; to change that: mesh rename NAME"
     app.done(
         data,
         f"✓ created mesh {name} ({data['mesh_id'][:8]}) with this node, {created.name} "
-        f"({data['node_id'][:8]})\n  home: {created.home}\n  recovery code: "
+        f"({data['node_id'][:8]}){renaming}\n  home: {created.home}\n  recovery code: "
         f"{created.recovery_code}\n    write it down, it is not shown again: if this machine is "
         "lost or stolen, another\n    member takes over with it (mesh recover)\n  next: mesh up, "
         "then mesh invite",

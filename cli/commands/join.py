@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import select
+import shlex
 import stat
 import sys
 import threading
@@ -259,13 +260,24 @@ def _join_in_background(app: App, options: Options, timeout_s: float) -> None:
 
 
 def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
+    is_from_file = ticket is None and ticket_file is not None
+    if ticket and "wnjoin" not in ticket.lower() and os.path.isfile(ticket):  # noqa: PTH113 - any text
+        raise UsageError(
+            f"not a ticket, but the name of a file: {ticket!r:.80}",
+            hint=f"to read the ticket from it: mesh join --ticket-file {shlex.quote(ticket)}",
+        )
     if ticket == _STDIN:
         ticket = read_text(sys.stdin, characters_max=_TICKET_CHARACTERS_MAX)
-    elif ticket is None and ticket_file is not None:
+    elif is_from_file:
         ticket = read_text(ticket_file, characters_max=_TICKET_CHARACTERS_MAX)
     ticket = ticket or os.environ.get("MESH_TICKET", "") or _piped()
     if ticket.strip():
         return ticket
+    if is_from_file:
+        raise UsageError(
+            f"the ticket file {ticket_file.name} is empty",
+            hint="`mesh invite` may have failed; on a member, run `mesh up` and invite again",
+        )
     if not sys.stdin.isatty() or app.is_json:
         raise UsageError(
             "no ticket was given, and joining without one needs a terminal",

@@ -111,6 +111,7 @@ def work(app: App, *, checks: bool, role: str | None, words: tuple[str, ...], **
     if is_bare and agents.dry_run and agents.agent is None:
         return _show_only_settings(app, lands=more["target"] is not None)
     agents.check(app, words)
+    _warn_of_placeholder(app, words)
     forge = take_forge_settings(more)
     trust = more.pop("trust") or None
     options = git_settings(more)
@@ -247,6 +248,14 @@ def _model_of(roles: Sequence[Mapping[str, Any]], role: str) -> str | None:
     return models[role] or None
 
 
+def _warn_of_placeholder(app: App, words: Sequence[str]) -> None:
+    if "{}" in words and {"find", "xargs", "parallel", "jq"}.isdisjoint(words):
+        app.warning(
+            "{} reaches the command as it is; the task's input is in the file $MESH_INPUT_FILE, "
+            "and its title in $MESH_TASK_TITLE"
+        )
+
+
 def _run(app: App, worker: Worker, jobs: int) -> int:
     warn_of_surroundings(worker.connection, worker.landing.lander if worker.landing else None, jobs)
     with stop_signals(worker.connection.stopping) as received:
@@ -261,6 +270,8 @@ def _run(app: App, worker: Worker, jobs: int) -> int:
     if worker.reviewer is not None:
         counts["reviewed"] = worker.reviewer.counts["done"]
     summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
+    if counts.get("failed"):
+        summary += " (this worker's runs, with retries; `mesh report` counts the tasks)"
     try:
         app.done(counts, summary)
     finally:

@@ -41,8 +41,14 @@ def lock_home(home: Home) -> HomeLock:
     while True:
         try:
             return home.lock()
-        except HomeInUse:
-            if time.monotonic() >= deadline_s or client.is_served(home.find_socket()):
+        except HomeInUse as error:
+            if client.is_served(home.find_socket()):
+                raise HomeInUse(
+                    f"the node is already running: {error.message}",
+                    hint="to change its options, run `mesh down` first; for a second node, use "
+                    "another --home",
+                ) from None
+            if time.monotonic() >= deadline_s:
                 raise
         time.sleep(_POLL_S)
 

@@ -153,7 +153,9 @@ def _task_state(task: dict[str, Any]) -> list[str]:
         lines.append(f"  claimed   by {one_line(claim['name'])} since {claim['since']}{away}")
     if result is not None:
         lines.append(f"  done by   {one_line(result['by'])} in {span(task['took_s'] or 0)}")
-        reasons = (run["reason"] for run in task.get("attempts", ()) if run["outcome"] == "done")
+        # After a reopening, the earlier runs have other results.
+        runs = reversed(task.get("attempts", ()))
+        reasons = (run["reason"] for run in runs if run["outcome"] == "done")
         lines += _result("result", result, first_line=next(reasons, None))
         for other in task.get("alternates", ()):
             lines.append(f"  also by   {one_line(other['by'])} at {other['at']}")

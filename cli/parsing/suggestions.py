@@ -23,6 +23,8 @@ _SYNONYMS: Final = {
     **dict.fromkeys(("pick", "take"), "claim"),
     **dict.fromkeys(("message", "msg", "send"), "tell"),
     "blocked": "list --stage waiting",
+    **dict.fromkeys(("outputs", "results"), "export --batch KEY --format csv"),
+    "map": "help --page run-a-batch",
     "snooze": "defer",
     "undefer": "defer --until now",
     "ls": "list",
@@ -103,6 +105,10 @@ def _alternative(option: str, command: click.Command) -> str:
     fields = [field.name for field in BUILT_IN_KINDS["task"].fields]
     if option == "--title" and command.name == "create":
         return "the title needs no option: mesh create TITLE"
+    if option == "--batch" and command.name in {"archive", "delete"}:
+        return (
+            "to abandon a batch: mesh cancel --batch KEY; to run it again: mesh reopen --batch KEY"
+        )
     field = nearest(option.lstrip("-"), fields)
     if field is None or "--set" not in options:
         return ""

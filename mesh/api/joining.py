@@ -63,8 +63,10 @@ def raise_refusal(status: dict[str, Any], waited_s: float) -> None:
         return
     for goodbye in status.get("goodbyes") or ():
         if goodbye["code"] in _REFUSALS:
+            # The hint says the same.
+            reason = goodbye["text"].removesuffix(": ask for a new one")
             raise Denied(
-                f"a member refused this node: {goodbye['text']}",
+                f"a member refused this node: {reason}",
                 hint="ask a member for a new ticket: mesh invite",
             )
 

@@ -83,7 +83,8 @@ def set_up(
     data = _apply(app, plan)
     refinement = Refinement(app, plan, is_confirmed, breaks=bool(steps))
     offered = set(plan.dropped)
-    findings = refinement.run(drafts=drafts).findings
+    tried = refinement.run(drafts=drafts)
+    findings = tried.findings
     warn_of_older_members(app, plan.values)
     data["left_out"] = omissions.as_data(plan.left_out)
     code = int(not all(finding.ok for finding in findings))
@@ -93,7 +94,8 @@ def set_up(
     with suppress(MeshError):  # An older node has none.
         app.call("warnings")
     data["unattended"], waits = unattended.describe(app, plan.project.id)
-    app.done(data, f"{diagnostics.as_text(findings)}\n\n{_ending(plan, code, waits)}", code=code)
+    ending = _ending(plan, code, waits, tried.refused_token)
+    app.done(data, f"{diagnostics.as_text(findings)}\n\n{ending}", code=code)
     return code
 
 
@@ -152,11 +154,15 @@ def _apply(app: App, plan: Plan) -> dict[str, Any]:
     return {"project": plan.project.id, "recovery_code": recovery_code}
 
 
-def _ending(plan: Plan, code: int, waits: Sequence[str]) -> str:
+def _ending(plan: Plan, code: int, waits: Sequence[str], refused_token: str) -> str:
     if code:
         return "the settings are saved, but the trial run failed; after the remedy: mesh setup"
     lines = [f"✓ {plan.repository.top} is set up, with the project {plan.project.title}"]
+    step = "mesh create 'A task', then mesh work"
+    if refused_token:
+        lines = [f"the settings are saved, but the forge has refused the token: {refused_token}"]
+        step = "give this machine a valid token, then mesh setup"
     lines += [f"  {line}" for line in waits]
     if plan.is_own_file:
         lines.append(f"  commit and push {PATH}, so that every machine uses it")
-    return "\n".join([*lines, "  next: mesh create 'A task', then mesh work"])
+    return "\n".join([*lines, f"  next: {step}"])

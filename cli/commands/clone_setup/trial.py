@@ -82,6 +82,7 @@ class Trial:
         failed_again: The same of the additions that an earlier set-up had dropped.
         doubts: What a check that passes would miss.
         output: The end of a failed step's output.
+        refused_token: What the forge has answered, if it has refused this machine's token.
     """
 
     findings: list[Finding] = field(factory=list)
@@ -91,6 +92,7 @@ class Trial:
     failed_again: dict[Addition, Reason] = field(factory=dict)
     doubts: list[str] = field(factory=list)
     output: str = ""
+    refused_token: str = ""
 
     @property
     def failures(self) -> set[str]:
@@ -254,6 +256,8 @@ class _Run:
         uses_pulls = bool(self.settings.value("pull-request"))
         if protection.is_protected is None:
             reason = protection.why_unknown
+            if protection.is_token_refused:
+                self.trial.refused_token = reason
             if uses_pulls:
                 self.app.warning(
                     f"nothing lands unless another machine opens the pull requests, since {reason}"

@@ -28,7 +28,10 @@ _BEHIND_OTHERS: Final = frozenset(
 )
 #: Waits that need no attention in a report, but that no worker can end.
 _ENDED_BY_A_PERSON: Final = frozenset({"paused", "suspended", "assigned", "untaken", "breakdown"})
-_START_A_WORKER: Final = "unless all are busy, start one: m.serve(handler), or mesh work"
+_START_A_WORKER: Final = (
+    "a worker that is busy or still starting will take it; if there is none, start one: "
+    "m.serve(handler), or mesh work"
+)
 _HINTS: Final = {
     "budget": "`mesh report` has the amounts; raise it with m.set_budget, or wait",
     "question": "see m.questions(), or: mesh questions",

@@ -31,6 +31,9 @@ from mesh.worknode.text import Json, node_value
 from mesh.worknode.voters import nearest_voters
 
 _EXAMPLE: Final = 'write [{"title": "A"}, {"title": "B", "after": ["A"], "subtasks": […]}]'
+_FOR_INPUTS: Final = (
+    "this command creates a plan; for a task for each input, see `mesh help --page run-a-batch`"
+)
 _STRUCTURE: Final = frozenset(
     {"title", "kind", "ref", "after", "depends_on", "subtasks", "parent", "under"}
 )
@@ -66,7 +69,9 @@ def parse_plan(text: str) -> list[Step]:
     try:
         document = json.loads(text.removeprefix("\ufeff"))
     except (ValueError, RecursionError) as error:
-        raise UsageError(f"the batch is not valid JSON: {error}", hint=_EXAMPLE) from None
+        raise UsageError(
+            f"the batch is not valid JSON: {error}", hint=f"{_EXAMPLE}; {_FOR_INPUTS}"
+        ) from None
     steps: list[Step] = []
     stack: list[tuple[Json, int | None]] = [(child, None) for child in reversed(_as_list(document))]
     while stack:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 
 from attrs import frozen
 
@@ -12,6 +13,7 @@ from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.worker.forge import discovery
 from mesh.worker.forge.discovery import TOKEN_VARIABLES, Location
 from mesh.worker.forge.github import GitHub
+from mesh.worker.forge.protocol import ForgeRefused, TokenRefused
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH, Offline
 from mesh.worker.git.remotes.server_link import ServerLink
@@ -42,6 +44,7 @@ class Protection:
     site: str
     is_protected: bool | None
     why_unknown: str = ""
+    is_token_refused: bool = False
 
 
 def find_remote(repository: Repository) -> str:
@@ -132,5 +135,7 @@ def find_protection(
             return Protection(location.host, None, why)
         rules = discovery.connect(location, tokens, renew=renew).rules(target.branch)
     except MeshError as error:
-        return Protection(location.host, None, error.message)
+        is_forbidden = isinstance(error, ForgeRefused) and error.status == HTTPStatus.FORBIDDEN
+        is_refused = is_forbidden or error.code == TokenRefused.code
+        return Protection(location.host, None, error.message, is_token_refused=is_refused)
     return Protection(location.host, rules.is_protected)
