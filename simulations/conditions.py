@@ -58,6 +58,8 @@ class NetworkConditions:
     heavy_tail: float = 0.0
     #: (source, target) → additional latency in µs.
     slow: Counter[tuple[int, int]] = field(factory=Counter)
+    #: The hosts that cannot be dialled, as behind NAT. No healing changes that.
+    private: frozenset[int] = frozenset()
     #: Incremented whenever a path may have been cut or restored.
     path_changes: int = 0
     #: (source, target) → how many faults cut it.

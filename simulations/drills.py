@@ -269,6 +269,12 @@ DRILLS: Final[dict[str, Drill]] = {
         evolve(_CALM, nodes=20, overlay="tree", load=Load(0.3, 0, intruders=0)),
         ("heads",),
     ),
+    "always dials": Drill(
+        "workers of a hub keep dialling each other (`mesh.gossip.undialable`)",
+        plant("mesh.gossip.targets:Target", "note_heard", always_return(None)),
+        evolve(_CALM, nodes=3, minutes=0.2, overlay="hub", load=Load(0.1, 0, intruders=0)),
+        ("settled links",),
+    ),
     "deaf to grafts": Drill(
         "requests for announced entries are ignored (`mesh.gossip.broadcast`)",
         plant("mesh.gossip.broadcast:Broadcast", "_on_graft", always_return([])),

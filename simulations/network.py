@@ -78,7 +78,8 @@ class Network:
         if target is None:
             self.world.after(self._delay(host, host), self._failed, *args, "no such host")
             return
-        if not self._both_ways(host, target) or (not target.is_up and target.is_powered_off):
+        is_off = not target.is_up and target.is_powered_off
+        if is_off or target.number in self.conditions.private or not self._both_ways(host, target):
             self.world.after(DIAL_US_MAX, self._failed, *args, "no answer")
             return
         delay = sum(self._delay(host, target) for _ in range(DIAL_TRIPS))

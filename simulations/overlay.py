@@ -3,7 +3,8 @@ Overlays: network topologies, defined by which peer addresses each host is given
 
 With `full`, hosts exchange addresses and every pair is connected, as in a real mesh of up to
 sixteen nodes. With `chosen`, they also exchange addresses but select their peers, as in a larger
-mesh. With the other overlays they keep the connections that they are given.
+mesh. So they do with `hub`, but only the first host can be dialled. With the other overlays they
+keep the connections that they are given.
 """
 
 from __future__ import annotations
@@ -69,19 +70,27 @@ def chosen(count: int, random: Random) -> Edges:
     return list(dict.fromkeys(drawn))
 
 
+def hub(count: int, _random: Random) -> Edges:
+    """Return an edge from each other host to the first."""
+    return [(number, 0) for number in range(1, count)]
+
+
 OVERLAYS: Final[dict[str, Callable[[int, Random], Edges]]] = {
     "full": full,
     "sparse": sparse,
     "tree": tree,
     "clusters": clusters,
     "chosen": chosen,
+    "hub": hub,
 }
 #: The overlay in which hosts select their own links, like real nodes.
 CHOSEN: Final = "chosen"
+#: The overlay in which they do so too, but can dial only the first host.
+HUB: Final = "hub"
 #: An overlay chosen by the seed. A full one costs as much as several others, and with few hosts
 #: `chosen` becomes full too.
 DRAWN: Final = "drawn"
-_WEIGHTS: Final = (1, 4, 2, 3, 0)
+_WEIGHTS: Final = (1, 4, 2, 3, 0, 0)
 
 
 def edges_of(name: str, count: int, seed: int) -> Edges | None:

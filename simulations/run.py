@@ -20,11 +20,12 @@ from crdt.hlc import milliseconds
 from mesh.core.limits import BEAT_MS, SKEW_MS_MAX
 from simulations.checkers import CHECKERS
 from simulations.checkers.bounds import Bounds
+from simulations.checkers.settled_links import SettledLinks
 from simulations.clock import WALL_MS_START
 from simulations.coverage import Coverage
 from simulations.faults import FAULTS, GROUPS, kinds
 from simulations.latency import MODELS
-from simulations.overlay import CHOSEN, edges_of
+from simulations.overlay import CHOSEN, HUB, edges_of
 from simulations.pruning.pruners import Pruners
 from simulations.regional_work import WorkSharingLoad
 from simulations.strike import SECOND_US, Strike, draw_schedule
@@ -231,6 +232,8 @@ def simulate(
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
     world.beat_ms = _beat_ms(plan)
     checkers = [make(world) for make in CHECKERS.values()]
+    if plan.overlay == HUB:
+        checkers.append(SettledLinks(world))
     coverage = Coverage(checkers)
     for watcher in (*checkers, coverage, *(make(world) for make in watchers)):
         world.watch.add(watcher)
@@ -279,7 +282,7 @@ def simulate(
 
 
 def _beat_ms(plan: Plan) -> int:
-    if _has_agents(plan):
+    if _has_agents(plan) or plan.overlay == HUB:
         return BEAT_MS
     # The claims of `pruning` have no lease, but the checkers of tasks run only with heartbeats.
     return 10 * BEAT_MS if plan.load.prune_every_s else 0
@@ -313,7 +316,9 @@ def _crash(error: Exception) -> str:
 def _settle(world: World, plan: Plan) -> None:
     """Create the hosts, and let them connect before the workload and faults begin."""
     edges = edges_of(plan.overlay, plan.nodes, plan.seed)
-    is_open = plan.overlay == CHOSEN or None
+    is_open = plan.overlay in {CHOSEN, HUB} or None
+    if plan.overlay == HUB:
+        world.network.conditions.private = frozenset(range(1, plan.nodes))
     world.spawn(
         plan.nodes,
         regions=plan.regions,

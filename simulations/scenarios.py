@@ -16,7 +16,7 @@ from attrs import evolve, field, frozen
 
 from simulations.byzantine import HOSTS_PER_ATTACKER
 from simulations.faults import FAULTS
-from simulations.overlay import DRAWN
+from simulations.overlay import DRAWN, HUB
 from simulations.run import Plan
 from simulations.strike import SECOND_US, Strike
 from simulations.workload import Load
@@ -239,6 +239,14 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         faults=tuple(FAULTS),
         overlay="sparse",
         # Agents bring heartbeats, from which hosts learn the size of the mesh.
+        load=Load(0.05, 0.02, agents=1),
+    ),
+    "hub": Scenario(
+        "random faults among 20 hosts that can dial only one hub",
+        nodes=21,
+        minutes=1.0,
+        faults=tuple(FAULTS),
+        overlay=HUB,
         load=Load(0.05, 0.02, agents=1),
     ),
     "pruning": Scenario(

@@ -46,8 +46,8 @@ MESSAGE_BYTES_MAX: Final = 1024 * 1024
 WINDOW_BYTES: Final = 256 * 1024
 #: Up to this many nodes, every pair is linked. In a larger mesh, regions up to this size are dense.
 ALL_PAIRS_MAX: Final = 16
-#: Concurrent links.
-LINKS_MAX: Final = 64
+#: Concurrent links, and so the most workers that one hub serves.
+LINKS_MAX: Final = 256
 #: Known peers that are remembered.
 PEERS_MAX: Final = 1_024
 #: Addresses that are remembered per peer.

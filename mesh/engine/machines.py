@@ -39,6 +39,7 @@ from mesh.engine.peer_exchange import PeerExchange
 from mesh.engine.wire import encode_message
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Hello
+from mesh.gossip.undialable import RareDials
 from mesh.gossip.views import Views, pin_link
 from mesh.replica.bootstrap.backfill import Backfill
 from mesh.replica.bootstrap.sender import BootstrapSender
@@ -101,6 +102,7 @@ class Machines:
             random=membership.random,
             beat_ms=config.beat_ms,
             selection_feature=FEATURE_BEATS,
+            rare_dials=RareDials(beats.relayed_ms),
         )
         # Link selection learns its candidates from heartbeats.
         is_choosing = config.chooses_links and config.beat_ms > 0

@@ -51,6 +51,7 @@ from mesh.gossip.messages import (
     Roots,
     RootsReply,
     Rows,
+    Surplus,
 )
 from mesh.gossip.messages import Message as GossipMessage
 from mesh.gossip.push_codec import (
@@ -116,6 +117,7 @@ Message = (
     | Written
     | Seen
     | ForwardedConfirmation
+    | Surplus
     | Report
     | Totals
     | Inquiry
@@ -375,6 +377,11 @@ def _read_clock(fields: Fields) -> Clock:
     return Clock(unsigned(wall_ms, "wall_ms"))
 
 
+def _read_surplus(fields: Fields) -> Surplus:
+    record(fields, 0, "surplus")
+    return Surplus()
+
+
 def _read_beat(fields: Fields) -> Beat:
     author, wall, region, idle, beat, signature = record(fields, 6, "beat")
     return Beat(
@@ -433,6 +440,7 @@ _TABLE: Final[
     (37, pruning.GetKept, pruning.write_message, pruning.read_get_kept),
     (38, pruning.Kept, pruning.write_message, pruning.read_kept),
     (39, ForwardedConfirmation, write_forwarded, read_forwarded),
+    (40, Surplus, _plain, _read_surplus),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}

@@ -116,7 +116,7 @@ SETTLE_MS: Final = 500
 IDLE_COMPARE_MS: Final = 15_000
 #: Longest anti-entropy backoff for a peer that does not deliver what it advertises, in ms.
 REPAIR_BACKOFF_MS_MAX: Final = 60_000
-#: Nodes whose addresses fit one message; as many as `mesh.core.limits.LINKS_MAX`.
+#: Nodes whose addresses fit one message. Released nodes accept no more.
 PEERS_ANNOUNCED_MAX: Final = 64
 #: A link may announce PEERS_ANNOUNCED_MAX nodes per this interval, in ms. Each may be dialled, so
 #: without a limit a member could direct unlimited connection attempts at any address.
@@ -136,12 +136,12 @@ OWN_ADDRESSES_MAX: Final = 64
 #: Size of one encoded peer record.
 PEER_BYTES_MAX: Final = 4096
 #: In a large mesh, a node in a region of up to `ALL_PAIRS_MAX` nodes dials peers of that region
-#: until it has `DENSE_MIN` links. No node keeps more than `LINKS_KEPT_MAX`. An estimate: a dozen
-#: idle links cost little.
+#: until it has `DENSE_MIN` links. A node offers to close those above `LINKS_KEPT_MAX`. An
+#: estimate: a dozen idle links cost little.
 DENSE_MIN: Final = 10
 LINKS_KEPT_MAX: Final = 12
-#: In a larger region, a node dials until it has `VIEW_MIN` links within the region, and drops those
-#: above `VIEW_MAX`.
+#: In a larger region, a node dials until it has `VIEW_MIN` links within the region, and offers to
+#: close those above `VIEW_MAX`.
 #: Source: HyParView's active view is 5 for 10,000 nodes. The slack admits newcomers without churn.
 VIEW_MIN: Final = 5
 VIEW_MAX: Final = 8

@@ -225,6 +225,10 @@ class Membership:
             return None
         return target.node or None
 
+    def is_outbound(self, link: int) -> bool:
+        """Whether this node has dialled *link*."""
+        return link in self._links and self._links[link].outbound
+
     def link_of(self, node: NodeKey) -> int | None:
         """Return the link to a peer, if any."""
         return self._by_peer.get(node)
@@ -254,6 +258,9 @@ class Membership:
             if hint is not None:
                 target.configured |= hint.configured
             target.add(dialled, now.wall_ms)
+            if target.is_undialable:
+                self._retry_undialable(now)
+        target.forget_unreached()
         effects: list[Effect] = []
         old = self._by_peer.get(event.peer)
         if old is not None:
@@ -276,6 +283,13 @@ class Membership:
         target.accepted = False
         target.reached = True
         return effects
+
+    def _retry_undialable(self, now: Now) -> None:
+        """Dial all undialable members again, since one of them has been reached."""
+        for target in self.targets.values():
+            if target.is_undialable:
+                target.forget_unreached()
+                target.next_ms = now.mono_ms
 
     def _oldest_unverified(self) -> int | None:
         """Return the id of the oldest connection whose peer is not yet verified as a member."""
@@ -427,6 +441,8 @@ class Membership:
         if target is not None and target.link is None:
             target.reached = False
             target.failed(reason, now.mono_ms, self.random)
+            if not target.round:
+                target.note_unreached(now.mono_ms)
         return target
 
     def _other_answered(self, address: Address, dialled: Target | None, now: Now) -> None:

@@ -293,6 +293,15 @@ class Peers:
 
 
 @frozen
+class Surplus:
+    """
+    The sender can spare this link. The receiver closes it if it can spare it too.
+
+    There is no feature bit: earlier releases ignore the message, and so keep the link.
+    """
+
+
+@frozen
 class Clock:
     """The sender's wall clock after an adjustment. It replaces the value in its hello."""
 

@@ -87,10 +87,21 @@ class Target:
     pinned_until_ms: int = 0
     #: It is alive, but this node has enough links without it.
     is_spare: bool = False
+    #: When the present series of failed dials began; monotonic ms.
+    failing_since_ms: int | None = None
+    #: It has been heard through others since then, so it is neither dead nor cut off.
+    is_heard: bool = False
+    #: A dial has failed even so; see `mesh.gossip.undialable`.
+    is_undialable: bool = False
 
     @property
     def idle(self) -> bool:
         return self.link is None and self.dialing is None and bool(self.addresses)
+
+    @property
+    def reached_ms(self) -> int:
+        """The wall time of this node's last successful dial of this peer; 0 if there was none."""
+        return max(self.addresses.values(), default=0)
 
     def add(self, address: Address, success_ms: int = 0) -> None:
         """
@@ -134,6 +145,28 @@ class Target:
         self.failures += 1
         self.pause(now_ms, random)
 
+    def note_unreached(self, now_ms: int) -> None:
+        """Record that dials have reached this peer at none of its addresses."""
+        if self.failing_since_ms is None:
+            self.failing_since_ms = now_ms
+        self.is_undialable = self.is_heard
+
+    def note_heard(self, heard_ms: int | None) -> None:
+        """Record when this peer was last heard through others; None if it is not heard now."""
+        since_ms = self.failing_since_ms
+        if heard_ms is None or since_ms is None:
+            self.is_heard = False
+            self.is_undialable = False
+        else:
+            # What a peer sent just before it died may take a while to arrive.
+            self.is_heard = heard_ms >= since_ms + REDIAL_MS_MAX
+
+    def forget_unreached(self) -> None:
+        """Discard the evidence that this peer is undialable."""
+        self.failing_since_ms = None
+        self.is_heard = False
+        self.is_undialable = False
+
     def disconnected(self, opened_ms: int, now_ms: int, random: Random) -> None:
         """
         Record the end of a healthy link, and schedule a prompt redial.
@@ -163,9 +196,11 @@ class Target:
         connection to the peer is needed, or if one side rejected the other: every dial by that peer
         makes other nodes report it again, which would defeat the backoff.
         """
-        should_dial = not (self.refused or self.is_postponed) or address not in self.addresses
+        is_new = address not in self.addresses
         self.add(address)
-        if should_dial:
+        if is_new:
+            self.forget_unreached()
+        if is_new or not (self.refused or self.is_postponed):
             self._wake(now_ms)
 
     def _wake(self, now_ms: int) -> None:

@@ -4,11 +4,13 @@ Partial views: the choice of links in a mesh too large to link every pair.
 Up to `ALL_PAIRS_MAX` nodes, every pair is linked. In a larger mesh:
 
 - Within a region larger than that, a node keeps a few links, its *view*. It dials while it has
-  fewer than `VIEW_MIN`, and drops links above `VIEW_MAX`. Smaller regions are linked densely, with
-  `DENSE_MIN` to `LINKS_KEPT_MAX` links per node.
+  fewer than `VIEW_MIN`, and links above `VIEW_MAX` are surplus. Smaller regions are linked densely,
+  with `DENSE_MIN` to `LINKS_KEPT_MAX` links per node.
 - Two regions are linked by a few pairs of nodes, the *gateways*. Rendezvous hashing over the live
   nodes gives every node the same pairs without coordination, and replaces a gateway that fails.
-- No node keeps more than `LINKS_KEPT_MAX` links; see `surplus`.
+- Links above `LINKS_KEPT_MAX` are surplus too; see `surplus`.
+- A surplus link closes only if both ends can spare it, since only the peer knows whether it reaches
+  any other node. So a hub keeps the links of all workers that cannot dial each other.
 - Unresponsive nodes are probed one at a time. Otherwise two sides of a partition that each have
   enough links would never reconnect.
 
@@ -16,7 +18,7 @@ Source: Leitão, Pereira, Rodrigues, "HyParView: a membership protocol for relia
     broadcast", DSN 2007, §4.
 
 Differs: The passive view is the peer list of `Membership`. A full node sends a caller other
-    addresses and disconnects it. Two watermarks replace the paper's priorities and random walks.
+    addresses and offers to close. Two watermarks replace the paper's priorities and random walks.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ from mesh.core.ports import Peer
 from mesh.gossip.limits import (
     CROSS_REGION_GRACE_MS,
     DENSE_MIN,
+    FULL_MS,
     GATEWAY_LINKS_MAX,
     GATEWAYS,
     LINKS_KEPT_MAX,
@@ -47,8 +50,9 @@ from mesh.gossip.limits import (
     VIEW_MIN,
 )
 from mesh.gossip.membership import Membership
-from mesh.gossip.messages import Message, PeerAddresses, Peers
+from mesh.gossip.messages import Message, PeerAddresses, Peers, Surplus
 from mesh.gossip.targets import Target
+from mesh.gossip.undialable import RareDials
 
 #: How long the set of live nodes is cached, in ms. Many dials may need it at once.
 REGIONS_CACHE_MS: Final = 1_000
@@ -56,6 +60,9 @@ NOT_NEEDED: Final = "not needed: there are enough connections"
 #: How long a link is kept after `pin_link`, in ms. An estimate: the next request to that peer
 #: follows soon, and a voter has room for `LINKS_MAX` links.
 PIN_MS: Final = 5_000
+#: A node with few links keeps dialling this many of the peers that it has reached most recently.
+#: An estimate: the hubs of a fleet.
+_PROVEN_MAX: Final = 3
 
 
 @frozen
@@ -80,13 +87,14 @@ class Views:
     membership: Membership
     #: Returns the live nodes and their regions.
     alive: Callable[[Now], Mapping[NodeKey, str]]
-    encode: Callable[[Message], bytes]
+    encode: Callable[[Message | Surplus], bytes]
     random: Random
     #: Every live node sends a heartbeat within this time.
     beat_ms: int
     #: The hello feature bit of nodes that also select their links. Other nodes dial every peer, and
     #: would redial immediately.
     selection_feature: int
+    rare_dials: RareDials
     links: dict[int, LinkInfo] = field(factory=dict)
     #: When to review the links, and when to send addresses next.
     review_ms: int = 0
@@ -97,8 +105,10 @@ class Views:
     _probed_ms: int = -REDIAL_MS_MAX
     _live_regions: Mapping[NodeKey, str] = field(factory=dict)
     _live_regions_ms: int = -REGIONS_CACHE_MS
+    #: When this node last offered to close each link.
+    _offered_ms: dict[int, int] = field(factory=dict)
 
-    message_types: tuple[type, ...] = ()
+    message_types: tuple[type, ...] = (Surplus,)
 
     # -- whom to dial ---------------------------------------------------------------------------
 
@@ -106,7 +116,7 @@ class Views:
         """Return the due targets that are needed, and postpone the others."""
         regions = self._regions(now)
         if len(regions) <= ALL_PAIRS_MAX and not self._may_be_large(now):
-            return self._postpone_others(due, due, regions, now)
+            return self._postpone_others(due, self.rare_dials.select(due, now), regions, now)
         # Consider the postponed targets too, since one may be needed before it is due.
         orders = {target.order for target in due}
         postponed = [
@@ -119,7 +129,7 @@ class Views:
         local: list[Target] = []
         absent: list[Target] = []
         remote: defaultdict[str, list[Target]] = defaultdict(list)
-        for target in due:
+        for target in self.rare_dials.select(due, now):
             region = regions.get(target.node)
             if (not target.node and target.configured) or target.pinned_until_ms > now.mono_ms:
                 wanted.append(target)
@@ -133,16 +143,18 @@ class Views:
         linked = Counter(map(regions.get, self._linked()))
         if linked.total() >= VIEW_MIN:
             local = [target for target in local if not target.is_full(now.mono_ms)]
-        if self._is_large(regions):
-            lacking = VIEW_MIN - linked[self.region]
-        else:
-            lacking = DENSE_MIN - linked.total()
-        wanted += local[: max(0, lacking)]
+        wanted += local[: max(0, self._lacking(linked, regions))]
         for region, targets in sorted(remote.items()):
             wanted += self._gateway(region, targets, regions, now, has_link=linked[region] > 0)
         if absent:
             wanted += self._probes(absent, now)
         return self._postpone_others(due, wanted, regions, now)
+
+    def _lacking(self, linked: Counter[str | None], regions: Mapping[NodeKey, str]) -> int:
+        """Return how many more links this node wants in its region, given its links by region."""
+        if self._is_large(regions):
+            return VIEW_MIN - linked[self.region]
+        return DENSE_MIN - linked.total()
 
     def _may_be_large(self, now: Now) -> bool:
         """Whether the mesh may be large, with some heartbeats not received yet."""
@@ -160,6 +172,11 @@ class Views:
         # Fewest failures first, so that every node gets a turn.
         ranked = sorted((target.failures, self.random.random(), target.order) for target in absent)
         chosen = {order for _, _, order in ranked[: max(count, 0)]}
+        if len(self.links) < VIEW_MIN:
+            # A hub that is away must not wait for its turn among all the workers behind it.
+            proven = [target for target in self.membership.targets.values() if target.reached_ms]
+            proven.sort(key=lambda target: -target.reached_ms)
+            chosen.update(target.order for target in proven[:_PROVEN_MAX])
         return [target for target in absent if target.order in chosen]
 
     def _postpone_others(
@@ -176,6 +193,7 @@ class Views:
             if target.is_postponed:
                 # Postpone them all to the same time, so that an idle node wakes rarely.
                 target.next_ms = max(self.review_ms, now.mono_ms + REVIEW_MS // 2)
+        self.rare_dials.note_dials(wanted, now)
         return list(wanted)
 
     def _linked(self) -> list[NodeKey]:
@@ -255,35 +273,72 @@ class Views:
         )
         effects = self._send_addresses(link, now)
         regions = self._regions(now)
-        links = self._dispensable(now)
+        # The links that were offered lately are about to close, or their peers need them.
+        links = self._not_offered(self._dispensable(now), now)
         if len(regions) <= ALL_PAIRS_MAX or len(links) <= LINKS_KEPT_MAX:
             return effects
         needed = {other for other, info in links.items() if self._is_needed(info, regions)}
         excess = surplus(links, needed, own_region=self.region, now_ms=now.mono_ms)
-        return effects + self._disconnect(excess)
+        return effects + self._offer(excess, now)
 
     def _dispensable(self, now: Now) -> dict[int, LinkInfo]:
-        """Return the links that are closable, and that no local component has pinned."""
+        """
+        Return the links that are closable, and that no local component has pinned.
+
+        A node that cannot dial some members keeps the links that it has dialled. Such a link may be
+        the only way out of an office whose machines have plenty of links among themselves.
+        """
+        membership = self.membership
+        live = filter(None, map(membership.targets.get, self.alive(now)))
+        is_confined = any(target.failing_since_ms is not None for target in live)
         return {
             link: info
             for link, info in self.links.items()
-            if info.is_closable and not is_pinned(self.membership, info.key, now)
+            if info.is_closable
+            and not is_pinned(membership, info.key, now)
+            and not (is_confined and membership.is_outbound(link))
         }
 
-    def _disconnect(self, links: Iterable[int]) -> list[Effect]:
-        for link in links:
-            del self.links[link]
-        return [Disconnect(link, NOT_NEEDED) for link in links]
+    def _not_offered(self, links: Mapping[int, LinkInfo], now: Now) -> dict[int, LinkInfo]:
+        """Return those of *links* that this node has not offered to close within `FULL_MS`."""
+        return {
+            link: info
+            for link, info in links.items()
+            if link not in self._offered_ms or now.mono_ms >= self._offered_ms[link] + FULL_MS
+        }
+
+    def _offer(self, links: Collection[int], now: Now) -> list[Effect]:
+        self._offered_ms.update(dict.fromkeys(links, now.mono_ms))
+        return [Send(link, self.encode(Surplus())) for link in links]
+
+    def _can_spare(self, link: int, now: Now) -> bool:
+        """Whether this node would have enough links without *link*, and dial no other instead."""
+        info = self._dispensable(now).get(link)
+        if info is None:
+            return False
+        regions = self._regions(now)
+        rest: Counter[str | None] = Counter(other.region for other in self.links.values())
+        rest[info.region] -= 1
+        if info.region == self.region:
+            return self._lacking(rest, regions) <= 0
+        neighbours = sum(region == self.region for region in regions.values()) - 1
+        has_enough = rest.total() > 0 and rest[self.region] >= min(neighbours, VIEW_MIN)
+        return has_enough and not self._is_needed(info, regions)
 
     def closed(self, link: int) -> None:
+        self._offered_ms.pop(link, None)
         if self.links.pop(link, None) is not None:
             # Other targets may be needed now.
             for target in self.membership.targets.values():
                 target.next_ms = 0 if target.is_postponed else target.next_ms
             self.membership.invalidate_deadline()
 
-    def handle(self, link: int, message: object, now: Now) -> list[Effect]:  # noqa: ARG002
-        raise AssertionError("connection selection handles no peer messages, but received one")
+    def handle(self, link: int, message: Surplus, now: Now) -> list[Effect]:  # noqa: ARG002
+        """Close a link that the peer can spare, if this node can spare it too."""
+        if not self._can_spare(link, now):
+            return []
+        self.closed(link)
+        return [Disconnect(link, NOT_NEEDED)]
 
     @property
     def deadline(self) -> int | None:
@@ -291,7 +346,7 @@ class Views:
         return self.review_ms if self.is_large else None
 
     def tick(self, now: Now) -> list[Effect]:
-        """In a large mesh, close surplus links and send addresses to a random peer."""
+        """In a large mesh, offer to close surplus links, and send addresses to a random peer."""
         if now.mono_ms < self.review_ms:
             return []
         self.review_ms = now.mono_ms + REVIEW_MS
@@ -303,7 +358,7 @@ class Views:
         if self.links and now.mono_ms >= self.shuffle_ms:
             self.shuffle_ms = now.mono_ms + SHUFFLE_MS
             effects = self._send_addresses(self.random.choice(list(self.links)), now)
-        return effects + self._disconnect(self._surplus(regions, now))
+        return effects + self._offer(self._surplus(regions, now), now)
 
     def _surplus(self, regions: Mapping[NodeKey, str], now: Now) -> list[int]:
         settled_ms = now.mono_ms - CROSS_REGION_GRACE_MS
@@ -316,7 +371,11 @@ class Views:
         local = [link for link, info in links.items() if info.region == self.region]
         room = LINKS_KEPT_MAX - (len(links) - len(to_close) - len(local))
         limit = max(VIEW_MIN, min(room, VIEW_MAX if self._is_large(regions) else room))
-        return to_close + self.random.sample(local, max(0, len(local) - limit))
+        offerable = self._not_offered(links, now)
+        candidates = [link for link in local if link in offerable]
+        count = min(len(candidates), max(0, len(local) - limit))
+        others = [link for link in to_close if link in offerable]
+        return others + self.random.sample(candidates, count)
 
     def _send_addresses(self, link: int, now: Now) -> list[Effect]:
         """Send a peer the addresses of other live nodes (HyParView's shuffle)."""
@@ -388,7 +447,7 @@ def surplus(
     links: Mapping[int, LinkInfo], needed: Collection[int], *, own_region: str, now_ms: int
 ) -> list[int]:
     """
-    Choose the links to close so that at most `LINKS_KEPT_MAX` remain.
+    Choose the links to give up so that at most `LINKS_KEPT_MAX` remain.
 
     The least valuable link is closed first, and the newest among equals. Evicting an established
     peer would make it dial others in turn, whereas the newcomer has already received other

@@ -48,7 +48,7 @@ from mesh.transport.tcp import (
 #: with some key, and the engine needs a message to recognize a non-member.
 OPEN_LINKS_MAX: Final = 2 * LINKS_MAX
 #: Maximum concurrent dials. The engine redials, so refusing one only delays it.
-DIALS_MAX: Final = LINKS_MAX
+DIALS_MAX: Final = 64
 #: Maximum concurrent graceful refusals, each of which holds a file descriptor for up to
 #: `CLOSE_S_MAX`. Further connections are dropped without a reason. An estimate.
 REFUSALS_AT_ONCE_MAX: Final = 16

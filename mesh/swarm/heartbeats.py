@@ -207,6 +207,12 @@ class Beats:
             if author in sources and author not in linked and not self.heard[author].is_cut_off
         }
 
+    def relayed_ms(self, author: NodeKey, now: Now) -> int | None:
+        """Return when a node was last heard, in monotonic ms, if a link delivers its heartbeats."""
+        if author not in self.relays.source or self.is_silent(author, now):
+            return None
+        return self.heard[author].heard_ms
+
     def last_beat(self, author: NodeKey) -> Beat | None:
         """Return a node's latest heartbeat, which has its location and number of idle agents."""
         if author == self.signer.public:

@@ -28,6 +28,7 @@ Peers:
 
 - `push`: each new entry is pushed or announced to every neighbour that may lack it.
 - `synced`: a link is reported as in sync only for roots that the peer has sent.
+- `settled_links`: around a hub, links stay open at rest, and dials become rare.
 - `files`: downloaded files are intact, and no byte is fetched twice.
 - `bounds`: every queue, buffer and cache stays within its limit.
 

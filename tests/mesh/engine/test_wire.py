@@ -206,6 +206,7 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "seen": (Seen(300, 7), [33, 300, 7]),
     "forwarded_written": (ForwardedConfirmation(A, B, Written(300)), [39, A, B, [300]]),
     "forwarded_seen": (ForwardedConfirmation(B, A, Seen(300, 7)), [39, B, A, [300, 7]]),
+    "surplus": (m.Surplus(), [40]),
     "clock": (m.Clock(300), [18, 300]),
     "beat": (Beat(*BEAT), [19, *BEAT]),
     "relay": (Relay(wanted=True, authors=(A, B)), [22, True, [A, B]]),
@@ -255,7 +256,7 @@ def test_only_routine_gossip_is_recognized_as_broadcast(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 30), *range(32, 40)]
+    assert sorted(TAGS.values()) == [*range(1, 30), *range(32, 41)]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])

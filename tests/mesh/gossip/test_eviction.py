@@ -70,16 +70,17 @@ def test_full_peer_is_temporarily_dialled_last() -> None:
 
 
 @pytest.mark.full
-def test_link_limit_is_never_exceeded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_links_settle_within_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Covers a simultaneous start, and reconnection after half of the nodes crash."""
     for name in SMALL.keys() & vars(views).keys():
         monkeypatch.setattr(views, name, SMALL[name])
     world = World(1, beat_ms=2_000)
     world.spawn(16, regions=("eu", "asia"), edges=chosen(16, Random(1)), is_open=True)
-    for until_s in (20, 40):
-        while world.now_s < until_s:
-            world.run(until_s=world.now_s + 0.5)
-            assert max(len(links_of(host)) for host in world.up) <= MOST
+    for _ in range(2):
+        world.run(until_s=world.now_s + 20)
+        assert world.run_until(
+            lambda: max(len(links_of(host)) for host in world.up) <= MOST, within_s=60
+        )
         assert is_connected(world)
         for host in world.up[::2]:
             host.die(is_power_loss=True)

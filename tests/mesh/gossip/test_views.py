@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from mesh.core.effects import Disconnect
-from mesh.core.inputs import Now
+from mesh.core.inputs import DialFailed, LinkOpened, Now
 from mesh.core.limits import ALL_PAIRS_MAX
 from mesh.core.ports import Peer
 from mesh.engine.wire import encode_message
@@ -19,7 +19,9 @@ from mesh.gossip.limits import (
     VIEW_MIN,
 )
 from mesh.gossip.membership import Membership
-from mesh.gossip.views import Views, gateways
+from mesh.gossip.messages import Surplus
+from mesh.gossip.undialable import RareDials
+from mesh.gossip.views import NOT_NEEDED, Views, gateways
 from simulations.spread import large_world, links_of, lose_half, measure
 from simulations.world import World
 
@@ -63,26 +65,57 @@ def test_single_node_region_among_seven_large_ones_keeps_spare_capacity() -> Non
     assert sum(found) <= GATEWAY_LINKS_MAX
 
 
-def test_peer_that_would_redial_immediately_is_not_evicted() -> None:
-    keys = [bytes([n]) * 32 for n in range(1, 31)]
-    random, now = Random(1), Now(mono_ms=60_000, wall_ms=60_000)
-    views = Views(
+NOW = Now(mono_ms=60_000, wall_ms=60_000)
+KEYS = [bytes([n]) * 32 for n in range(1, 31)]
+
+
+def lone_views() -> Views:
+    """Return the views of a node that hears thirty others in its region."""
+    random = Random(1)
+    return Views(
         own=bytes(32),
         region="",
         membership=Membership(bytes(32), (), random),
-        alive=lambda _: dict.fromkeys(keys, ""),
+        alive=lambda _: dict.fromkeys(KEYS, ""),
         encode=encode_message,
         random=random,
         beat_ms=15_000,
         selection_feature=1,
+        rare_dials=RareDials(lambda *_: None),
     )
+
+
+def test_peer_that_would_redial_immediately_gets_no_offer_to_close() -> None:
+    views = lone_views()
     effects = []
-    for link, key in enumerate(keys):
-        effects += views.ready(link, Peer(key, features=link % 2, addresses=()), now)
-    effects += views.tick(now)
-    ended = [effect.link for effect in effects if isinstance(effect, Disconnect)]
-    assert len(ended) == 15 - VIEW_MAX
-    assert all(link % 2 for link in ended), "others are of a version that dials everybody"
+    for link, key in enumerate(KEYS):
+        effects += views.ready(link, Peer(key, features=link % 2, addresses=()), NOW)
+    effects += views.tick(NOW)
+    offered = [effect.link for effect in effects if effect.data == encode_message(Surplus())]
+    assert len(set(offered)) == len(offered) >= 15 - VIEW_MAX
+    assert all(link % 2 for link in offered), "others are of a version that dials everybody"
+    assert len(views.links) == len(KEYS), "only the peer closes a surplus link"
+
+
+@pytest.mark.parametrize(("links", "closes"), [(1, False), (VIEW_MIN, False), (VIEW_MIN + 1, True)])
+def test_surplus_link_is_closed_only_if_enough_others_remain(links: int, closes: bool) -> None:
+    views = lone_views()
+    for link, key in enumerate(KEYS[:links]):
+        views.ready(link, Peer(key, features=1, addresses=()), NOW)
+    assert views.handle(0, Surplus(), NOW) == ([Disconnect(0, NOT_NEEDED)] if closes else [])
+
+
+def test_node_that_cannot_dial_a_live_member_keeps_the_links_that_it_dialled() -> None:
+    views = lone_views()
+    membership = views.membership
+    for link, key in enumerate(KEYS[: VIEW_MIN + 2]):
+        dialled = ("hub", 1) if link == 0 else None
+        membership.handle(LinkOpened(link, key, link == 0, dialled, b""), NOW)
+        views.ready(link, Peer(key, features=1, addresses=()), NOW)
+    membership.learned(KEYS[-1], [("other office", 1)], NOW)
+    membership.handle(DialFailed(("other office", 1), "no answer"), NOW)
+    assert views.handle(0, Surplus(), NOW) == []
+    assert views.handle(1, Surplus(), NOW) == [Disconnect(1, NOT_NEEDED)]
 
 
 def test_each_of_many_regions_links_to_some_others() -> None:
@@ -116,8 +149,10 @@ def survives(world: World) -> None:
     """Check link limits, connectivity and delivery while half of the nodes crash."""
     assert most_links(world) <= LINKS_KEPT_MAX
     assert is_connected(world)
-    assert lose_half(world).links_most <= LINKS_KEPT_MAX
+    # A surplus link stays until its peer has others.
+    assert lose_half(world).links_most <= LINKS_KEPT_MAX + VIEW_MIN
     assert is_connected(world)
+    assert world.run_until(lambda: most_links(world) <= LINKS_KEPT_MAX, within_s=60)
     assert most_links(world) >= VIEW_MIN
     spread = measure(world, warm=30, counted=10)
     assert spread.copies < 1.5
