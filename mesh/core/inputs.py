@@ -242,6 +242,45 @@ class Confirm:
     request: int
     #: Peers to connect to, even if the mesh is too large to link every pair.
     peers: tuple[NodeKey, ...] = ()
+    #: Nodes that an arbiter keeps from making a competing claim.
+    barred: tuple[NodeKey, ...] = ()
+
+
+@frozen
+class SeekWork:
+    """This node has begun to look for tasks, so it asks arbiters and serves as one."""
+
+
+@frozen
+class RateCount:
+    """A rate on *subtree*, and how many runs one node's log shows to have *started* within it."""
+
+    subtree: WorknodeId
+    starts_max: int
+    period_ms: int
+    started: int
+
+
+@frozen
+class Consult:
+    """
+    Ask the arbiter of *task* whether this node may claim *attempt*; see `mesh.swarm.arbiters`.
+
+    *counts* has the task's rates, the innermost first.
+    """
+
+    request: int
+    task: WorknodeId
+    attempt: int
+    counts: tuple[RateCount, ...] = ()
+
+
+@frozen
+class Withdraw:
+    """This node will not use the permit for *task* that *arbiter* has given it."""
+
+    arbiter: NodeKey
+    task: WorknodeId
 
 
 @frozen
@@ -405,6 +444,9 @@ Requested = (
     | Idle
     | Metered
     | Confirm
+    | SeekWork
+    | Consult
+    | Withdraw
     | Decide
     | DecideValue
     | PassOn

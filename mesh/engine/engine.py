@@ -213,6 +213,7 @@ class Engine:
             self.version = self.replica.port.version
             self.reconcile.frontier_changed(now)
             effects += self.machines.tick(now)
+        self.machines.hiccups.review(now)
         return effects
 
     def committed(self) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import partial
 
 from capability.errors import FormError
-from capability.ids import NodeKey
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import OP_CLAIM, OP_REGISTER, Claim, Op, Register
 from capability.succession import read_voters
 from crdt.classes import field, frozen
@@ -24,6 +24,7 @@ from mesh.core.effects import Effect
 from mesh.core.inputs import (
     Confirm,
     Congested,
+    Consult,
     Decide,
     DecideValue,
     FileInput,
@@ -32,6 +33,8 @@ from mesh.core.inputs import (
     Metered,
     Now,
     PassOn,
+    SeekWork,
+    Withdraw,
 )
 from mesh.core.ports import LinkMachine, LogReader, Peer
 from mesh.engine.hello import EngineConfig, is_member
@@ -47,13 +50,20 @@ from mesh.replica.inquiry import Inquiries
 from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
 from mesh.replica.rights import would_be_valid
+from mesh.swarm.arbiters import Arbiters
+from mesh.swarm.askers import KnownAskers
 from mesh.swarm.confirmations import Confirmations
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
+from mesh.swarm.hiccups import Hiccups
 from mesh.swarm.meters import Meters
+from mesh.swarm.permits import Permits
 from mesh.swarm.progress import Progress
 from mesh.transfer.machine import FileTransfer
 from mesh.worknode.levels import latest_index, level_of
 from mesh.worknode.voters import nearest_voters
+
+_ForArbiters = SeekWork | Consult | Withdraw
+_ForVoters = Leave | Decide | DecideValue | PassOn
 
 
 @frozen
@@ -73,6 +83,8 @@ class Machines:
     meters: Meters
     backfill: Backfill
     prunings: Prunings
+    arbiters: Arbiters
+    hiccups: Hiccups
     _by_type: dict[type, LinkMachine] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -93,17 +105,7 @@ class Machines:
             beat_ms=config.beat_ms,
             region=config.region,
         )
-        views = Views(
-            own=replica.author,
-            region=config.region,
-            membership=membership,
-            alive=beats.alive,
-            encode=encode_message,
-            random=membership.random,
-            beat_ms=config.beat_ms,
-            selection_feature=FEATURE_BEATS,
-            rare_dials=RareDials(beats.relayed_ms),
-        )
+        views = _views(beats, membership)
         # Link selection learns its candidates from heartbeats.
         is_choosing = config.chooses_links and config.beat_ms > 0
         if is_choosing:
@@ -135,12 +137,13 @@ class Machines:
         meters = Meters(beats, encode_message)
         named = beats, voting, bootstrap_sender, files, confirmations, meters, backfill, prunings
         inquiries = Inquiries(replica, partial(is_member, replica), encode_message)
-        return cls((*machines, confirmations, progress, meters, prunings, inquiries), *named)
+        permits = Permits(partial(_claimed_attempt, replica))
+        arbiters = Arbiters(beats, KnownAskers(beats), permits, encode_message)
+        later = confirmations, progress, meters, prunings, inquiries, arbiters
+        return cls((*machines, *later), *named, arbiters, Hiccups(beats, confirmations.is_stalled))
 
     def handle_local(
-        self,
-        item: Idle | Metered | Confirm | Leave | Decide | DecideValue | PassOn | FileInput,
-        now: Now,
+        self, item: Idle | Metered | Confirm | _ForArbiters | _ForVoters | FileInput, now: Now
     ) -> list[Effect]:
         """Route a local request to its state machine."""
         if isinstance(item, FileInput):
@@ -153,6 +156,8 @@ class Machines:
             case Confirm():
                 dials = [dial for key in item.peers for dial in self.voting.pin_link(key, now)]
                 return dials + self.confirmations.confirm(item, now)
+            case SeekWork() | Consult() | Withdraw():
+                return self.arbiters.local(item, now)
             case Leave(request):
                 return self.voting.leave(request, now)
             case _:
@@ -204,6 +209,25 @@ class Machines:
         """When a `tick` is due, in monotonic ms."""
         deadlines = (machine.deadline for machine in self.all)
         return min((due for due in deadlines if due is not None), default=None)
+
+
+def _views(beats: Beats, membership: Membership) -> Views:
+    return Views(
+        own=beats.signer.public,
+        region=beats.region,
+        membership=membership,
+        alive=beats.alive,
+        encode=encode_message,
+        random=membership.random,
+        beat_ms=beats.beat_ms,
+        selection_feature=FEATURE_BEATS,
+        rare_dials=RareDials(beats.relayed_ms),
+    )
+
+
+def _claimed_attempt(replica: Replica, task: WorknodeId) -> int:
+    store = replica.store
+    return store.task_state(task).highest_attempt if store.exists(task) else 0
 
 
 def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:

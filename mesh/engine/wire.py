@@ -79,6 +79,7 @@ from mesh.replica.bootstrap.sender import (
 )
 from mesh.replica.inquiry import Heads, Inquiry, read_heads, read_inquiry, write_heads
 from mesh.replica.pruning import exchange as pruning
+from mesh.swarm import arbiter_messages as arbitration
 from mesh.swarm.confirmations import (
     ForwardedConfirmation,
     Seen,
@@ -118,6 +119,7 @@ Message = (
     | Seen
     | ForwardedConfirmation
     | Surplus
+    | arbitration.Message
     | Report
     | Totals
     | Inquiry
@@ -441,6 +443,9 @@ _TABLE: Final[
     (38, pruning.Kept, pruning.write_message, pruning.read_kept),
     (39, ForwardedConfirmation, write_forwarded, read_forwarded),
     (40, Surplus, _plain, _read_surplus),
+    (41, arbitration.Askers, _plain, arbitration.read_askers),
+    (42, arbitration.Question, arbitration.write_question, arbitration.read_question),
+    (43, arbitration.Answer, arbitration.write_answer, arbitration.read_answer),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}

@@ -16,7 +16,8 @@ only to announce them.
 
 The parts of the three machines:
 
-- Membership: `targets` remembers the peers and addresses to dial.
+- Membership: `targets` remembers the peers and addresses to dial. `undialable` paces the dials of
+  members that are heard through others, but cannot be reached.
 - Broadcast: `tree` records whose entries a link pushes and whose it only announces. `announcements`
   decides when to ask for an announced entry, and from which peer. `push_codec` encodes the
   messages.

@@ -254,12 +254,7 @@ class Membership:
             return [Disconnect(event.link, OWN_ADDRESS)]
         target = self._target(event.peer)
         if dialled is not None:
-            hint = self.targets.pop(dialled, None)
-            if hint is not None:
-                target.configured |= hint.configured
-            target.add(dialled, now.wall_ms)
-            if target.is_undialable:
-                self._retry_undialable(now)
+            self._reached(target, dialled, now)
         target.forget_unreached()
         effects: list[Effect] = []
         old = self._by_peer.get(event.peer)
@@ -284,12 +279,19 @@ class Membership:
         target.reached = True
         return effects
 
-    def _retry_undialable(self, now: Now) -> None:
-        """Dial all undialable members again, since one of them has been reached."""
-        for target in self.targets.values():
-            if target.is_undialable:
-                target.forget_unreached()
-                target.next_ms = now.mono_ms
+    def _reached(self, target: Target, address: Address, now: Now) -> None:
+        """Record a successful dial."""
+        hint = self.targets.pop(address, None)
+        if hint is not None:
+            target.configured |= hint.configured
+        target.add(address, now.wall_ms)
+        if not target.is_undialable:
+            return
+        # The network has changed, so the other undialable members may be within reach too.
+        for other in self.targets.values():
+            if other.is_undialable:
+                other.forget_unreached()
+                other.next_ms = now.mono_ms
 
     def _oldest_unverified(self) -> int | None:
         """Return the id of the oldest connection whose peer is not yet verified as a member."""

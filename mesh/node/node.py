@@ -34,8 +34,10 @@ from mesh.core.inputs import (
     Now,
     RunTotal,
     Seal,
+    SeekWork,
     Submit,
     SyncNow,
+    Withdraw,
 )
 from mesh.core.limits import BEAT_MS, BEAT_MS_MAX, BEAT_MS_MIN
 from mesh.core.regions import region_name
@@ -64,7 +66,9 @@ from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
+from mesh.swarm.arbiters import Arbiters
 from mesh.swarm.heartbeats import Beats
+from mesh.swarm.hiccups import Hiccups
 from mesh.swarm.meters import Meters
 from mesh.swarm.regions import IdleAgents
 from mesh.transport import tcp
@@ -421,6 +425,20 @@ class Node:
     def meters(self) -> Meters:
         """The running totals of the peers; for reading only, like `beats`."""
         return self._parts.driver.engine.machines.meters
+
+    @property
+    def arbiters(self) -> Arbiters:
+        """What this node knows of the nodes that ask arbiters; for reading only, like `beats`."""
+        return self._parts.driver.engine.machines.arbiters
+
+    @property
+    def hiccups(self) -> Hiccups:
+        """Whether this node has just lost its hub; for reading only, like `beats`."""
+        return self._parts.driver.engine.machines.hiccups
+
+    async def notify(self, item: SeekWork | Withdraw) -> None:
+        """Queue an input that gets no reply."""
+        await self._parts.driver.inbox.put(item)
 
     async def metered(self, runs: tuple[RunTotal, ...]) -> None:
         """Set the running totals that this node gossips."""

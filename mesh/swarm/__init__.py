@@ -13,6 +13,10 @@ Nodes may disagree about this soft state. That can waste work, but never makes r
   unresponsive holder. `selection` divides the best tasks among competing nodes, `head_starts` deals
   out new tasks, and `shares` divides the backlog among machines that are apart. `confirmations`
   detects a competing claim before work starts.
+- Asking first: `arbiters` routes a question to the node that decides who may claim a task or start
+  below a rate. `askers` knows which nodes take part, `permits` has an arbiter's decisions, and
+  `arbiter_messages` the wire format.
+- `hiccups` decides for how long a node that has lost its hub expects it back.
 - Regions: `regions` decides which need help. `delegation` gives idle nodes of other regions, the
   *helpers*, a temporary grant on a busy swarm that has opted in.
 - Running work: `progress` gossips percentages, and `meters` what the runs below hard budgets have

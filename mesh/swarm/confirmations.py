@@ -20,7 +20,8 @@ because no closing link would end the wait for it.
 
 A node that is further away, or runs an old version, does not answer. So for the *unasked* nodes,
 which are all that cannot be asked directly, the claimant also waits as long as their entries and
-heartbeats have lately taken to arrive.
+heartbeats have lately taken to arrive. An arbiter's yes replaces that wait for the nodes that ask
+too (`mesh.swarm.arbiters`).
 """
 
 from __future__ import annotations
@@ -206,7 +207,7 @@ class Confirmations:
         if self._requested_ms is None or now.mono_ms - self._requested_ms >= QUIET_MS:
             self._busy_since_ms = now.mono_ms
         self._requested_ms = now.mono_ms
-        earliest_ms = self._arrival_ms(unasked, now)
+        earliest_ms = self._arrival_ms(unasked.difference(item.barred), now)
         self._mark_rivals(has_unasked=bool(unasked))
         asked = list(self._links.values())
         if unasked and len(others) < ALL_PAIRS_MAX:
@@ -265,6 +266,10 @@ class Confirmations:
             for link, state in self._links.items()
             if state.peer == forwarded.receiver
         ]
+
+    def is_stalled(self) -> bool:
+        """Whether every connected peer has let a confirmation time out since its last answer."""
+        return bool(self._links) and all(state.missed_ms for state in self._links.values())
 
     def up_to_date(self) -> set[NodeKey]:
         """Return the connected peers that have said that they store this node's whole data lane."""

@@ -81,6 +81,8 @@ class _Liveness:
     delay_ms: int = SKEW_MS_MAX
     #: Whether its last link has closed since it was last heard.
     is_cut_off: bool = False
+    #: Its latest heartbeat when its last link closed.
+    parting_beat: Beat | None = None
 
 
 @define
@@ -207,6 +209,11 @@ class Beats:
             if author in sources and author not in linked and not self.heard[author].is_cut_off
         }
 
+    def heard_only_through_others(self, now: Now) -> set[NodeKey]:
+        """Return the live nodes whose latest heartbeat came while they had no link to this one."""
+        unlinked = self.alive(now).keys() - self.links.values()
+        return {key for key in unlinked if self.heard[key].beat != self.heard[key].parting_beat}
+
     def relayed_ms(self, author: NodeKey, now: Now) -> int | None:
         """Return when a node was last heard, in monotonic ms, if a link delivers its heartbeats."""
         if author not in self.relays.source or self.is_silent(author, now):
@@ -271,6 +278,7 @@ class Beats:
         peer = self.links.pop(link, None)
         if peer is not None and peer in self.heard and peer not in self.links.values():
             self.heard[peer].is_cut_off = True
+            self.heard[peer].parting_beat = self.heard[peer].beat
         self.relays.closed(link)
 
     def on_gone(self, peer: NodeKey) -> None:

@@ -39,7 +39,7 @@ _BATCH_WINDOW_MAX: Final = 768
 #: A claim may take this many times the longest delay that was last measured. A guess.
 _DELAY_MARGIN: Final = 1.5
 #: A node that has claimed a task within this time is expected to claim again. A guess.
-_ACTIVE_MS: Final = 60_000
+ACTIVE_MS: Final = 60_000
 
 
 def assumed_propagation_s(beats: Beats) -> float:
@@ -55,7 +55,7 @@ def measured_propagation_s(beats: Beats, authors: Collection[NodeKey], now: Now)
     the caller limits what a wrong clock may cost.
     """
     # A distant node that only watches must not slow down those that work.
-    active = [key for key in authors if beats.is_active(key, _ACTIVE_MS, now)]
+    active = [key for key in authors if beats.is_active(key, ACTIVE_MS, now)]
     delay_ms = max(map(beats.delay_ms, active or authors), default=0)
     return _DELAY_MARGIN * delay_ms / 1000
 
@@ -84,7 +84,7 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
     for key in beats.alive(now):
         beat = beats.last_beat(key)
         claimed_ms = backlog.claims.claimed_ms.get(key, -math.inf)
-        if beat is not None and (beat.idle or now.wall_ms - claimed_ms < _ACTIVE_MS):
+        if beat is not None and (beat.idle or now.wall_ms - claimed_ms < ACTIVE_MS):
             idle_by_node[key] = beat.idle
     return idle_by_node
 

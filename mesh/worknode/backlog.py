@@ -374,6 +374,10 @@ class Backlog:
         """Return how many of an item's children are claimed, as of the last `refresh`."""
         return len(self._held_below.get(parent, ()))
 
+    def is_limited(self, task: WorknodeId) -> bool:
+        """Whether an ancestor of *task* has a limit on concurrently claimed tasks."""
+        return bool(self._limited) and not self._limited.isdisjoint(ancestors_of(self.store, task))
+
     def exceeds_limit(self, task: WorknodeId) -> bool:
         """
         Whether earlier claims fill a limited subtree in which *task* is claimed too.

@@ -203,8 +203,8 @@ class Fleet:
         """
         Count the ledger's tasks and their further calls.
 
-        A call is `twice` if an earlier one was under way or had finished, and `again` if all earlier
-        ones had been interrupted.
+        A call is `twice` if an earlier one was under way or had finished, and `again` if all
+        earlier ones had been interrupted.
         """
         by_task = defaultdict(list)
         twice = 0

@@ -35,6 +35,7 @@ from mesh.features.runs.paused_workers import (
 )
 from mesh.features.runs.takers import Takers
 from mesh.features.tasks.batches.mapped_tasks import open_children_note
+from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.claiming.hard_budgets import whole_limits
 from mesh.features.tasks.claiming.precedence import work_ahead
@@ -187,7 +188,7 @@ class Waits:
             over = over_budget(self._context, task)
             spent = self._over_budget(task, over.on[0]) if over else None
             lasting = spent or next(iter(self.workers), None) or self._untaken(task)
-            return lasting or self._paced(task) or self._yielding(task)
+            return lasting or self._held_back(task) or self._paced(task) or self._yielding(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
@@ -241,6 +242,13 @@ class Waits:
         if whole_limits(self._context.node, task):
             return self._own("whole_budget", task, KINDS["whole_budget"][0])
         return self._own("after_reviews", task, KINDS["after_reviews"][0], needs_person=False)
+
+    def _held_back(self, task: WorknodeId) -> Found | None:
+        node = self._context.node
+        hiccup = hiccups.awaited_hiccup(node)
+        if hiccup is None or not hiccups.waits(node, hiccup, task):
+            return None
+        return Found(new_wait(APART, f"it {hiccups.WAITS.why}", "", needs_person=False))
 
     def _paced(self, task: WorknodeId) -> Found | None:
         if self._rates.obstacle(task) is None:

@@ -23,15 +23,16 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
 from mesh.core.sessions import is_detected
-from mesh.core.writes import FinishTask
+from mesh.core.writes import FinishTask, ReleaseTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
-from mesh.features.policy.starts import Starts
 from mesh.features.runs import takers
 from mesh.features.runs.metering import note_worker
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunningTasks
-from mesh.features.tasks.claiming.claims import ClaimOptions, claim_best
+from mesh.features.tasks.claiming import hiccups
+from mesh.features.tasks.claiming.claims import ClaimOptions, claim_best, confirm, is_held_here
 from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.claiming.rates import next_room_s
 from mesh.features.tasks.claiming.ready import count, offered
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off, release_count
 from mesh.features.tasks.steering.trust import LocalTrust
@@ -231,7 +232,9 @@ class _Waiter:
         while True:
             self._selected.clear()
             self._head_start_end_s = math.inf
-            wanted = evolve(task_filter, accept=self._accept(task_filter), remembers=True)
+            accept = self._accept(task_filter)
+            wanted = evolve(task_filter, accept=accept, is_loop=True, remembers=True)
+            hiccups.warn_if_alone(self.context)
             node.services.get(Jobs).note(self.context.session, wanted)
             try:
                 view = await claim_best(
@@ -262,10 +265,38 @@ class _Waiter:
                     return None
                 if await _fail_if_taken_too_often(self.context, view):
                     continue
-                if self.loop is None:
-                    return _claimed(self.context, view)
-                _note_run(self.context, view, is_supervised=False)
-                return {"task": view, "empty": False}
+                may_start = await self._outlasts_hiccup(self._selected[-1])
+                return self._hand_out(view) if may_start else None
+
+    def _hand_out(self, view: WorkView) -> WorkerClaim:
+        if self.loop is None:
+            return _claimed(self.context, view)
+        _note_run(self.context, view, is_supervised=False)
+        return {"task": view, "empty": False}
+
+    async def _outlasts_hiccup(self, task: WorknodeId) -> bool:
+        """
+        Hold a new claim whose confirmation a hiccup has cut short. Return whether it may start.
+
+        If this request ends before the hiccup does, the claim is released.
+        """
+        node = self.context.node
+        while hiccups.holds_back(node, hiccups.awaited_hiccup(node), task):
+            if trio.current_time() >= self.deadline_s:
+                await self.context.submit([ReleaseTask(task)])
+                return False
+            with ExitStack() as stack:
+                if self not in self.queue.waiters:
+                    self.queue.waiters.add(self)
+                    stack.callback(self.queue.waiters.discard, self)
+                self._sleep = stack.enter_context(trio.move_on_at(self.deadline_s))
+                await hiccups.until_over(node)
+                await catch_up(node, _CATCH_UP_S)
+            await confirm(self.context)
+            hiccups.warn_if_alone(self.context)
+            if not is_held_here(self.context, task):
+                return False
+        return True
 
     def _wake_named_agents(self) -> None:
         """
@@ -326,7 +357,7 @@ class _Waiter:
         """
         period_s = _FOLLOWER_POLL_S
         if self._events is not None:
-            period_s = min(_POLL_S, Starts.of(self.context.node).next_room_s())
+            period_s = min(_POLL_S, next_room_s(self.context.node))
         poll_s = min(trio.current_time() + period_s, self._head_start_end_s)
         self._sleep = trio.move_on_at(min(self.deadline_s, poll_s))
         with self._sleep:
@@ -474,7 +505,13 @@ async def claim_several(
     async def claim_another() -> None:
         nonlocal is_dry
         waiter = _Waiter(
-            context, args, queue, 0, may_ask_voters=False, loop=loop, keeps_looking=True
+            context,
+            args,
+            queue,
+            first.deadline_s,
+            may_ask_voters=False,
+            loop=loop,
+            keeps_looking=True,
         )
         # An error can be dropped here, because the caller's next request will meet it again.
         with suppress(MeshError, _NeedsVoters):

@@ -27,7 +27,7 @@ from mesh.consensus.messages import (
     VoterMessage,
 )
 from mesh.core.errors import ProtocolViolation
-from mesh.core.inputs import Wanted
+from mesh.core.inputs import RateCount, Wanted
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS_MAX, BEAT_MS_MIN, PEERS_MAX
 from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_message, is_broadcast
 from mesh.gossip import limits
@@ -35,9 +35,11 @@ from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, RangeRequest
 from mesh.replica.inquiry import Heads, Inquiry
 from mesh.replica.pruning.exchange import GetKept, Kept, Offer
+from mesh.swarm.arbiter_messages import Answer, Askers, Purpose, Question
 from mesh.swarm.confirmations import ForwardedConfirmation, Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.meters import Totals
+from mesh.swarm.permits import Ruling, Verdict
 from mesh.swarm.progress import TASKS_MAX, Report
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
@@ -207,6 +209,12 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "forwarded_written": (ForwardedConfirmation(A, B, Written(300)), [39, A, B, [300]]),
     "forwarded_seen": (ForwardedConfirmation(B, A, Seen(300, 7)), [39, B, A, [300, 7]]),
     "surplus": (m.Surplus(), [40]),
+    "askers": (Askers((A, B)), [41, [A, B]]),
+    "question": (
+        Question(A, (B,), 7, Purpose.CLAIM, LOT, 2, (RateCount(LOT, 5, 3_000, 4),)),
+        [42, A, [B], 7, 0, LOT, 2, [[LOT, 5, 3_000, 4]]],
+    ),
+    "ruling": (Answer((B, A), 7, Ruling(Verdict.FULL, 1, 300)), [43, [B, A], 7, 2, 1, 300]),
     "clock": (m.Clock(300), [18, 300]),
     "beat": (Beat(*BEAT), [19, *BEAT]),
     "relay": (Relay(wanted=True, authors=(A, B)), [22, True, [A, B]]),
@@ -256,7 +264,7 @@ def test_only_routine_gossip_is_recognized_as_broadcast(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 30), *range(32, 41)]
+    assert sorted(TAGS.values()) == [*range(1, 30), *range(32, 44)]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])

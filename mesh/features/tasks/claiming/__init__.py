@@ -12,6 +12,7 @@ From an offer to a claim:
 - `ready` lists and counts the tasks that can start, and explains the others.
 - `refusals` remembers the tasks that a worker cannot take, so that its searches skip them.
 - `claims` selects a task, and writes, confirms, renews and releases its claim.
+- `arbitration` asks the task's arbiter before a claim is written.
 - `progress` records a holder's progress, and lists the agents that are at work.
 
 Particular rules:
@@ -20,6 +21,7 @@ Particular rules:
 - `precedence` lets a costly task wait for cheaper work, and a stopped task for the machine that has
   its conversation.
 - `rates` decides whether a rate has room, and how much of that room one node may take at once.
+- `hiccups` decides which tasks a loop leaves alone while its node's hub is away.
 - `stacking` decides whether a task may start on prerequisites that have not landed.
 - `delegation` lets idle nodes of other regions help a swarm that has opted in, and `regions` counts
   each region's nodes, agents and tasks.

@@ -16,12 +16,12 @@ from typing import Final
 import trio
 from attrs import evolve
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM
 from crdt.classes import frozen
 from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
-from mesh.core.inputs import Confirm
+from mesh.core.inputs import Confirm, SeekWork
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.features.agents.assignment import assignees, ownership_filter
 from mesh.features.agents.authority import has_anywhere, is_person
@@ -49,9 +49,11 @@ from mesh.features.agents.registry import (
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.spending import hard_budgets
 from mesh.features.query.listing import Brief, brief, filter_of
+from mesh.features.tasks.claiming.arbitration import TakenElsewhere, permitted
 from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.claiming.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.claiming.hard_budgets import is_costly
+from mesh.features.tasks.claiming.hiccups import awaited_hiccup, holds_back
 from mesh.features.tasks.claiming.precedence import awaits_its_machine, work_ahead
 from mesh.features.tasks.claiming.rates import ReachedRates, paced
 from mesh.features.tasks.claiming.ready import (
@@ -171,6 +173,8 @@ async def claim_best(
             ),
         )
     warn_if_unable_to_validate(context, task_filter)
+    if not node.arbiters.askers.is_asker:
+        await node.notify(SeekWork())
     head_starts = None if on_head_start is None else node.services.get(HeadStarts)
     choose = partial(_best, context, head_starts, will_retry=will_retry, is_stealing=is_stealing)
     select = partial(_select, context, task_filter, choose, will_retry=will_retry)
@@ -190,14 +194,18 @@ async def claim_best(
         if on_selected is not None:
             on_selected(task)
         with suppress(Conflict, Precondition):  # Another agent claimed it first.
-            if await _claim_selected(context, task, pause, options, task_filter.stack):
+            if await _claim_selected(context, task, pause, options, task_filter):
                 node.waiting.found(session)
                 return work_view(context, task)
     return None
 
 
 async def _claim_selected(
-    context: Context, task: WorknodeId, pause_s: float, options: ClaimOptions, stack: str | None
+    context: Context,
+    task: WorknodeId,
+    pause_s: float,
+    options: ClaimOptions,
+    task_filter: TaskFilter,
 ) -> bool:
     """
     Begin a new attempt at a task and have that confirmed; False if something now prevents it.
@@ -217,16 +225,16 @@ async def _claim_selected(
                 await trio.sleep(pause_s)
                 await node.settled()
             await until_confirmed.enter_async_context(paced(node, task))
-            _reject_manually_started(context, task)
-            if is_catching_up(node) or _is_held_here(context, task):
+            if not _may_begin(context, task, task_filter):
                 return False
-            if _limit_error(context, task) is not None:
-                return False
-            await _claim(context, task, options, stack)
+            async with permitted(context, task) as permit:
+                if permit.was_awaited and not _may_begin(context, task, task_filter):
+                    return False
+                await _claim(context, task, options, task_filter.stack)
         finally:
             promised.discard(task)
         if node.beats.links:
-            await confirm(context)
+            await confirm(context, permit.barred)
             require_claim_not_lost(context, task)
             if node.tasks.exceeds_limit(task):
                 # Another machine has claimed another task for the same slot, a moment earlier.
@@ -235,18 +243,30 @@ async def _claim_selected(
     return True
 
 
-def _is_held_here(context: Context, task: WorknodeId) -> bool:
+def _may_begin(context: Context, task: WorknodeId, task_filter: TaskFilter) -> bool:
+    """Check again what may have changed while the claim on a selected task was waiting."""
+    node = context.node
+    _reject_manually_started(context, task)
+    if is_catching_up(node) or is_held_here(context, task):
+        return False
+    if task_filter.is_loop and holds_back(node, awaited_hiccup(node), task):
+        return False
+    return _limit_error(context, task) is None
+
+
+def is_held_here(context: Context, task: WorknodeId) -> bool:
+    """Whether any session of this node holds *task*."""
     replica = context.node.replica
     holder = replica.store.task_state(task).holder
     return holder is not None and replica.author_of(holder.at) == context.node.node_key
 
 
-async def confirm(context: Context) -> None:
+async def confirm(context: Context, barred: tuple[NodeKey, ...] = ()) -> None:
     """Wait until peers have received our task claim, and their competing claims have arrived."""
     # The claim is already durable, so the caller must learn of it even if the node is too busy to
     # ask its peers for confirmation.
     with suppress(MeshError):
-        await context.node.request(Confirm)
+        await context.node.request(partial(Confirm, barred=barred))
     await context.node.settled()
 
 
@@ -261,9 +281,10 @@ def _select(
     node = context.node
     accept = task_filter.accept or (lambda _: True)
     has_budgets = bool(hard_budgets(node))
+    taken = node.services.get(TakenElsewhere)
 
     def is_due(task: WorknodeId) -> bool:
-        if not accept(task):
+        if task in taken or not accept(task):
             return False
         if not will_retry:
             # A caller that does not retry would conclude that no work is left, so postpone nothing.
@@ -453,7 +474,7 @@ def _limit_error(context: Context, task_id: WorknodeId) -> BackPressure | None:
             f"{describe_obstacle(replica, obstacle)}",
             hint=f"wait, or raise the budget: mesh budget set {short_id(replica, obstacle.on[0])}",
         )
-    if obstacle := ReachedRates(context).obstacle(task_id):
+    if obstacle := ReachedRates(context, heeds_turns=False).obstacle(task_id):
         return BackPressure(
             f"{short_id(replica, task_id)} {describe_obstacle(replica, obstacle)}",
             hint="wait, or raise the rate: mesh budget rate ITEM RATE",

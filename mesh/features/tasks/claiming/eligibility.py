@@ -28,6 +28,7 @@ from mesh.features.policy.spending import Spending, spending_on
 from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.tasks.claiming.delegation import grant_lasts
 from mesh.features.tasks.claiming.hard_budgets import hard_obstacle, is_free
+from mesh.features.tasks.claiming.hiccups import WAITS, awaited_hiccup, holds_back
 from mesh.features.tasks.claiming.rates import ReachedRates, unwritten_claims
 from mesh.features.tasks.claiming.refusals import RefusalIndex, Refusals
 from mesh.features.tasks.goals.breakdown import goal_obstacle
@@ -37,6 +38,7 @@ from mesh.features.tasks.steering.trust import Trust
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.replica.replica import Replica
+from mesh.swarm.hiccups import Hiccup
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.names import ancestors_of
@@ -63,6 +65,7 @@ class TaskFilter:
         stack: A target on whose waiting deliveries the caller may stack a task.
         trust: Whose instructions the caller takes; empty for anyone's.
         accept: A further condition on the task's id.
+        is_loop: Whether the caller is a worker or a Python loop, and so waits during a hiccup.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
         includes_later: Whether to include the tasks that wait for nothing but a rate, or for a
             member that is out of reach.
@@ -78,6 +81,7 @@ class TaskFilter:
     stack: str | None = None
     trust: tuple[str, ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
+    is_loop: bool = False
     remembers: bool = False
     includes_later: bool = False
 
@@ -157,6 +161,7 @@ class Eligibility:
     _trust: Trust | None = field(init=False)
     _rates: ReachedRates | None = field(init=False)
     _absences: Absences | None = field(init=False)
+    _hiccup: Hiccup | None = field(init=False)
     _may_claim: _TaskPredicate = field(init=False)
     _grant_lasts: _TaskPredicate = field(init=False)
     _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
@@ -170,6 +175,7 @@ class Eligibility:
         self._trust = Trust.of(self.context, names) if names else None
         self._rates = None if self.task_filter.includes_later else ReachedRates(self.context)
         self._absences = None if self.task_filter.includes_later else absences(self.context.node)
+        self._hiccup = awaited_hiccup(self.context.node) if self.task_filter.is_loop else None
         token = self.context.token
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
@@ -269,6 +275,7 @@ class Eligibility:
             or (self._trust.obstacle(task_id) if self._trust else None)
             or self._apart(task_id)
             or (self._rates.obstacle(task_id) if self._rates else None)
+            or (WAITS if holds_back(node, self._hiccup, task_id) else None)
         )
 
     def _apart(self, task_id: WorknodeId) -> Obstacle | None:

@@ -2,13 +2,17 @@
 What a rate means for one task: whether it may start, and when its claim may be written.
 
 A rate's *room* is the number of runs that may still start. All nodes see the same room, and each
-could fill it before it hears of the others' claims. So a node limits its unconfirmed claims to the
-room divided by the number of machines. The other nodes' claims arrive with the confirmation, and
-the node then divides the room that is left.
+could fill it before it hears of the others' claims. So they ask one arbiter, which gives them turns
+(`mesh.features.tasks.claiming.arbitration`).
+
+Released nodes do not ask, and the arbiter may not answer. So a node also limits its unconfirmed
+claims to the room divided by the number of machines. The other nodes' claims arrive with the
+confirmation, and the node then divides the room that is left.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -41,10 +45,36 @@ def _room(node: Node, rate: Rate) -> int:
 
 
 @define(eq=False)
+class Turns:
+    """When this node may next ask for a start, for the rates whose arbiter has told it to wait."""
+
+    _at_s: dict[Rate, float] = field(factory=dict)
+
+    def wait(self, rate: Rate, duration_s: float) -> None:
+        self._at_s = {other: at_s for other, at_s in self._at_s.items() if self.awaits(other)}
+        self._at_s[rate] = trio.current_time() + duration_s
+
+    def awaits(self, rate: Rate) -> bool:
+        return rate in self._at_s and trio.current_time() < self._at_s[rate]
+
+    def next_s(self) -> float:
+        """Return the time until the next of these waits ends; infinite if there is none."""
+        now_s = trio.current_time()
+        return min((at_s - now_s for at_s in self._at_s.values() if at_s > now_s), default=math.inf)
+
+
+def next_room_s(node: Node) -> float:
+    """Return the time until a rate that was found reached may have room; infinite if none was."""
+    return min(Starts.of(node).next_room_s(), node.services.get(Turns).next_s())
+
+
+@define(eq=False)
 class ReachedRates:
     """The rates that have no room at this moment. Do not keep it across an await."""
 
     context: Context
+    #: Whether a rate also counts while this node waits for its turn.
+    heeds_turns: bool = True
     _rooms: dict[Rate, int] = field(factory=dict)
     _by_item: dict[WorknodeId, Rate | None] = field(factory=dict)
 
@@ -56,6 +86,8 @@ class ReachedRates:
         return self._by_item[item]
 
     def _is_reached(self, rate: Rate) -> bool:
+        if self.heeds_turns and self.context.node.services.get(Turns).awaits(rate):
+            return True
         if rate not in self._rooms:
             self._rooms[rate] = _room(self.context.node, rate)
         return self._rooms[rate] <= 0

@@ -23,6 +23,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.query.listing import each_view, short_line
+from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
 from mesh.features.tasks.claiming.outside_project import warn_of_outsiders
 from mesh.features.tasks.claiming.rates import ReachedRates
@@ -124,11 +125,16 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
     explained: list[ExplainedTask] = []
     for task_id in [*free, *rest][:limit]:
         obstacle = None if len(explained) < len(free) else eligibility.obstacle(task_id)
+        is_ready = obstacle is None
+        hiccup = hiccups.awaited_hiccup(context.node) if is_ready else None
+        if hiccup is not None and hiccups.waits(context.node, hiccup, task_id):
+            # A command may still claim it.
+            obstacle = hiccups.WAITS
         explained.append(
             {
                 **context.response(task_id),
                 "claim": claim_view(context, task_id, Caller.of(context)),
-                "ready": obstacle is None,
+                "ready": is_ready,
                 "why": None
                 if obstacle is None
                 else describe_obstacle(context.node.replica, obstacle),

@@ -1,0 +1,106 @@
+"""
+What a hiccup (`mesh.swarm.hiccups`) means for one task: whether a loop waits before starting it.
+
+Claims by a command go on, as do takeovers, a lasting member's share under `when_apart=share`, and
+the tasks that no other node can know.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import trio
+
+from capability.ids import CLASS_OWN, WorknodeId
+from crdt.classes import define
+from crdt.hlc import milliseconds
+from mesh.core.effects import Log
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.replica.transient import is_ephemeral
+from mesh.swarm.hiccups import Hiccup
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.obstacles import Obstacle, WaitReason
+
+WAITS: Final = Obstacle(
+    WaitReason.APART,
+    "is held back from this machine's workers while the member that links them to others is away",
+)
+WORKS_ALONE: Final = (
+    "this node has lost the member that linked it to other workers, and now works alone, so tasks "
+    "may run twice; to prevent that, set when_apart=share on the swarm, or add a second hub"
+)
+_POLL_S: Final = 0.1
+#: The rows of a `map` without a key have keys all the same, with a random part.
+_KEYLESS_ROW: Final = re.compile(rb"map:[0-9a-f]{24}:\d+")
+
+
+@define
+class _HeldBack:
+    """Whether a task has been held back since this node last had contact or warned."""
+
+    has_happened: bool = False
+
+
+def awaited_hiccup(node: Node) -> Hiccup | None:
+    """Return the present hiccup, if it has cut this node off from a node that works."""
+    hiccup = node.hiccups.current(node.now())
+    if hiccup is None or hiccup.active or any(map(node.tasks.claims.count, hiccup.beyond)):
+        return hiccup
+    return None
+
+
+def waits(node: Node, hiccup: Hiccup, task: WorknodeId) -> bool:
+    """Whether a loop must not start *task* during *hiccup*."""
+    replica = node.replica
+    store = replica.store
+    holder = store.task_state(task).holder
+    if holder is not None:
+        # This node's claims since the hiccup began have passed this rule.
+        is_own = replica.author_of(holder.at) == node.node_key
+        if not is_own or milliseconds(holder.hlc) > hiccup.began.wall_ms:
+            return False
+    is_shared = node.tasks.shared_since_ms({*ancestors_of(store, task)}) is not None
+    if is_shared and not is_ephemeral(replica, node.node_key):
+        return False
+    return not _is_known_only_here(node, hiccup, task)
+
+
+def holds_back(node: Node, hiccup: Hiccup | None, task: WorknodeId) -> bool:
+    """Like `waits`, for a loop that would start *task* otherwise."""
+    if hiccup is None or not waits(node, hiccup, task):
+        return False
+    node.services.get(_HeldBack).has_happened = True
+    return True
+
+
+def _is_known_only_here(node: Node, hiccup: Hiccup, task: WorknodeId) -> bool:
+    """Whether this node has created *task* during *hiccup*, and no other can create it too."""
+    store = node.replica.store
+    item = task
+    # A key counts only within its parent, so a parent that is known only here suffices.
+    while (creation := store.creation(item)) and (origin := store.origins.get(item)):
+        is_own = node.replica.author_of(creation[0]) == node.node_key
+        if not is_own or milliseconds(creation[1].hlc) < hiccup.began.wall_ms:
+            return False
+        if origin.key_class == CLASS_OWN or _KEYLESS_ROW.fullmatch(origin.key):
+            return True
+        item = origin.parent
+    return False
+
+
+async def until_over(node: Node) -> None:
+    while awaited_hiccup(node) is not None:  # noqa: ASYNC110 - it also ends with time
+        await trio.sleep(_POLL_S)
+
+
+def warn_if_alone(context: Context) -> None:
+    """Warn once if a hiccup has held a task back, and has ended without contact."""
+    node = context.node
+    held_back = node.services.get(_HeldBack)
+    if held_back.has_happened and node.hiccups.current(node.now()) is None:
+        held_back.has_happened = False
+        if not node.hiccups.has_contact:
+            context.warn(WORKS_ALONE)
+            node.log(Log("warning", "worker.alone", (("reason", WORKS_ALONE),)))
