@@ -44,6 +44,7 @@ from mesh.worknode.text import iso
 
 _POLL_S: Final = 0.05
 _GITIGNORE: Final = ".gitignore"
+_BUSY_MEMBER: Final = "a member has answered, but is slow: raise `timeout_s`, and join again"
 _NO_MEMBER: Final = (
     "start a member, name one in `peers`, or raise `timeout_s`; then join again. If no member can "
     "be dialled from here, run `mesh relay` on any server, and invite with its URL"
@@ -377,9 +378,10 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
             # Those on a relay say the most.
             dials = sorted(status["dials"], key=lambda one: not one["address"].startswith(WEB))
             tried = (f"; {one['address']}: {one['last_error']}" for one in dials[:3])
+            has_answer = any(view.last_seen_ms for view in node.known_peers())
             raise Unavailable(
                 f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
-                hint=next(relay_problems(node), _NO_MEMBER),
+                hint=_BUSY_MEMBER if has_answer else next(relay_problems(node), _NO_MEMBER),
             )
         await trio.sleep(_POLL_S)
 

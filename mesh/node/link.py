@@ -44,6 +44,10 @@ STALL_S_MAX: Final = 30.0
 #: resent a lost segment. Behind a second of queue in each direction that can take 4 s, and 8 s more
 #: if the segment is lost again.
 SLOW_SILENCE_S_MAX: Final = 15.0
+#: A peer that has lately been slow to answer a ping is busy, not gone. It may be silent for this
+#: many times that round trip, up to `SLOW_SILENCE_S_MAX`, for `_SLOW_ANSWER_KEPT_S`. Guesses.
+SILENT_ROUND_TRIPS_MAX: Final = 8
+_SLOW_ANSWER_KEPT_S: Final = 30.0
 #: The timeout of a graceful close.
 CLOSE_S_MAX: Final = 2.0
 #: The timeout of telling an unresponsive peer why its link closes. A socket takes that at once.
@@ -121,6 +125,9 @@ class Link:
     _pinged_s: float = 0.0
     _answered_s: float = 0.0
     _reported_s: float = -MEASURE_S
+    #: The slowest recent round trip, and when it was measured.
+    _slowest_rtt_s: float = 0.0
+    _slowest_at_s: float = 0.0
     _waits_for_engine: bool = False
     _closing: str | None = None
     _close_queued: bool = False
@@ -319,7 +326,12 @@ class Link:
         if token not in self._pings:
             return
         sent_s, self._congestion.confirmed = self._pings.pop(token)
-        self.rtt_ms = (trio.current_time() - sent_s) * 1000
+        now_s = trio.current_time()
+        self.rtt_ms = (now_s - sent_s) * 1000
+        is_outdated = now_s >= self._slowest_at_s + _SLOW_ANSWER_KEPT_S
+        if is_outdated or now_s - sent_s > self._slowest_rtt_s:
+            self._slowest_rtt_s = now_s - sent_s
+            self._slowest_at_s = now_s
         if _measurement_round(sent_s) > _measurement_round(self._reported_s):
             self._reported_s = sent_s
             await self._put_waiting(Measured(self.number, self.rtt_ms))
@@ -383,6 +395,19 @@ class Link:
         self._pinged_s = now_s
         self._ping_wanted = True
 
+    def _silence_s_max(self) -> float:
+        if self._congestion.is_inside_slow_message:
+            return SLOW_SILENCE_S_MAX
+        busy_s = SILENT_ROUND_TRIPS_MAX * self._slowest_rtt_s
+        return min(max(_SILENCE_S, busy_s), SLOW_SILENCE_S_MAX)
+
+    def _has_unread_data(self) -> bool:
+        """Whether the peer has sent something that this node has been too busy to read."""
+        stream = self._stream
+        if not isinstance(stream, trio.SocketStream) or stream.socket.fileno() < 0:
+            return False
+        return stream.socket.is_readable()
+
     def check_liveness(self, now_s: float) -> float:
         """
         Ping the peer if that is due, and close the connection if the peer is unresponsive.
@@ -393,11 +418,12 @@ class Link:
         if self._nursery is None:
             # The link is still being announced to the engine.
             return now_s + _HEARTBEAT_S
-        silence_s = SLOW_SILENCE_S_MAX if self._congestion.is_inside_slow_message else _SILENCE_S
-        if self._waits_for_engine:
+        silence_s = self._silence_s_max()
+        is_overdue = now_s >= self.received_s + silence_s
+        if self._waits_for_engine or (is_overdue and self._has_unread_data()):
             self.received_s = now_s
-        elif now_s >= self.received_s + silence_s and self._reason is None:
-            self._last_word = f"no message for {silence_s:g} s"
+        elif is_overdue and self._reason is None:
+            self._last_word = f"no message for {silence_s:.0f} s"
             self.abort(self._last_word)
         speak_s = math.inf if self.has_received_message else self._opened_s + FIRST_MESSAGE_S_MAX
         if now_s >= speak_s:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from mesh.core.inputs import LinkClosed, LinkOpened, Measured, Received
 from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
 from mesh.node.link import MEASURE_S, PING_INTERVAL_S
 from mesh.node.links import Keepalive
-from tests.mesh.node.test_links import wired
+from tests.mesh.node.test_links import throttle, wired
 
 
 async def test_an_idle_link_stays_and_both_sides_measure_it(autojump_clock: object) -> None:
@@ -95,3 +96,18 @@ async def test_an_engine_that_pauses_does_not_close_its_links(autojump_clock: ob
         await trio.sleep(10)
         assert not wire.b.all(LinkClosed)
         assert [i.data for i in wire.b.all(Received)] == [b"hello", b"one"]
+
+
+@pytest.mark.parametrize(("calm_s", "is_kept"), [(0, True), (70, False)])
+async def test_a_peer_that_was_slow_lately_may_be_silent_for_longer(
+    autojump_clock: object, calm_s: float, *, is_kept: bool
+) -> None:
+    async with wired() as wire:
+        wire.greet()
+        line = throttle(wire.far, bytes_per_s=10**9)
+        await trio.sleep(2 * PING_INTERVAL_S - 0.1)
+        line.stalls_until_s = trio.current_time() + 1.6
+        await trio.sleep(2 + calm_s)
+        line.stalls_until_s = trio.current_time() + 8
+        await trio.sleep(10)
+        assert bool(wire.a.all(LinkClosed)) != is_kept
