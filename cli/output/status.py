@@ -30,6 +30,9 @@ _REMEDY_LINES_MAX: Final = 2
 _BLANK_LINES: Final = 2
 #: Lines reserved for the peer table, however many problems there are.
 _PEERS_MIN: Final = 4
+#: A longer table of peers scrolls off a small terminal, with its problems.
+_PEERS_UNSUMMED_MAX: Final = 16
+_ABSENT_NAMED_MAX: Final = 3
 _NAME_CHARACTERS: Final = 24
 #: Addresses shown while they are dialled for the first time.
 _DIALS_MAX: Final = 2
@@ -237,9 +240,8 @@ def _fit(blocks: list[list[str]], room: int) -> list[str]:
 
 def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
     """Render the table of peers in at most *room* lines, those with problems first."""
-    rank = {"connected": 1, "working": 2, "spare": 2}
-    ordered = sorted(found, key=lambda peer: (rank.get(_state(peer), 0), bool(peer["in_sync"])))
-    lines = peers([_short(peer) for peer in ordered]).split("\n")
+    ordered = sorted(found, key=_urgency)
+    lines = _peer_table([_short(peer) for peer in ordered]).split("\n")
     if len(lines) <= room:
         return lines
     kept = max(room - 1, 2)
@@ -256,7 +258,30 @@ def _short(peer: dict[str, Any]) -> dict[str, Any]:
     return peer | {"name": name and name[:_NAME_CHARACTERS], "route": route, "last_error": None}
 
 
+def _urgency(peer: dict[str, Any]) -> tuple[int, bool]:
+    """Order the peers that are out of reach first, then those that are not in sync."""
+    rank = {"connected": 1, "working": 2, "spare": 2}
+    return rank.get(_state(peer), 0), bool(peer["in_sync"])
+
+
 def peers(found: list[dict[str, Any]]) -> str:
+    """Render the table of peers, those with problems first. A long one ends with a summary."""
+    text = _peer_table(sorted(found, key=lambda peer: (*_urgency(peer), peer_name(peer))))
+    if len(found) <= _PEERS_UNSUMMED_MAX or all(peer["state"] == "unknown" for peer in found):
+        return text
+    by_rank: list[list[str]] = [[], [], []]
+    for peer in found:
+        by_rank[_urgency(peer)[0]].append(peer_name(peer))
+    absent, connected, others = by_rank
+    summary = f"{len(found)} peers: {len(connected)} connected, {len(others)} through others"
+    if absent:
+        more = ", …" if len(absent) > _ABSENT_NAMED_MAX else ""
+        names = ", ".join(sorted(absent)[:_ABSENT_NAMED_MAX])
+        summary += f", {len(absent)} out of reach: {names}{more}"
+    return f"{text}\n{summary}"
+
+
+def _peer_table(found: list[dict[str, Any]]) -> str:
     rows = [
         (
             peer_name(peer),

@@ -161,7 +161,7 @@ class Engine:
             case Congested() | OutboxFull() | OutboxDrained():
                 return self._flow(item, now)
             case Found() | Forget():
-                return self.membership.handle(item, now)
+                return self._change_peers(item, now)
             case Tick():
                 return self._tick(now)
             case Submit() | Swapped():
@@ -306,6 +306,11 @@ class Engine:
         peer = self.membership.peer_dialled_at(item.address)
         if item.is_absent and peer is not None:
             self.machines.beats.on_gone(peer)
+        return self.membership.handle(item, now)
+
+    def _change_peers(self, item: Found | Forget, now: Now) -> list[Effect]:
+        if isinstance(item, Forget):
+            self.machines.beats.forget(item.node)
         return self.membership.handle(item, now)
 
     def _flow(self, item: Congested | OutboxFull | OutboxDrained, now: Now) -> list[Effect]:

@@ -83,6 +83,8 @@ class _Liveness:
     is_cut_off: bool = False
     #: Its latest heartbeat when its last link closed.
     parting_beat: Beat | None = None
+    #: Whether this node has been told to forget it since it was last heard.
+    is_forgotten: bool = False
 
 
 @define
@@ -281,6 +283,15 @@ class Beats:
             self.heard[peer].parting_beat = self.heard[peer].beat
         self.relays.closed(link)
 
+    def forget(self, peer: NodeKey) -> None:
+        """Record that nobody expects *peer* back. Its leases run out as before."""
+        if peer in self.heard:
+            self.heard[peer].is_forgotten = True
+
+    def is_expected(self, peer: NodeKey) -> bool:
+        """Whether *peer* has been heard since the start, and not forgotten since."""
+        return peer in self.heard and not self.heard[peer].is_forgotten
+
     def on_gone(self, peer: NodeKey) -> None:
         """Record a definite answer that *peer* is not there. It holds until the peer is heard."""
         if peer in self.gone_ms or len(self.gone_ms) < PEERS_MAX:
@@ -364,6 +375,7 @@ class Beats:
             known = self.heard[author] = _Liveness(alive_ms)
         known.heard_ms = max(known.heard_ms, alive_ms)
         known.is_cut_off = False
+        known.is_forgotten = False
         self.gone_ms.pop(author, None)
         self.heard_this_period.add(author)
         self.isolated_ms = 0

@@ -31,7 +31,7 @@ from mesh.features.cluster.parting import leave_shared_swarms
 from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
-from mesh.features.monitoring.peer_down import resolve_writes
+from mesh.features.monitoring.peer_down import down_peers, resolve_writes
 from mesh.features.pruning.status import PruningStatus, pruning_status
 from mesh.features.tasks.managing.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
@@ -198,8 +198,10 @@ async def peers(context: Context, _: PeersArgs) -> list[PeerStatus]:
 async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
     name = args["peer"]
     known = await peers(context, {})
-    if args["everywhere"]:
-        known += _unlisted(context, {peer["node_id"] for peer in known})
+    unlisted = _unlisted(context, {peer["node_id"] for peer in known})
+    # A member that announces no address is listed only while it is heard.
+    down = {problem.subject for problem in down_peers(context.node)}
+    known += [peer for peer in unlisted if args["everywhere"] or peer["node_id"] in down]
     matches = [peer for peer in known if peer["name"] == name]
     matches = matches or [
         peer for peer in known if searchable(peer["name"] or "") == searchable(name)

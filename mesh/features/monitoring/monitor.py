@@ -26,6 +26,8 @@ from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.notifier import Notifier, has_notices
 from mesh.features.monitoring.peer_down import (
     alert_writes,
+    announce_stop,
+    is_reporter,
     prune_peers,
     resolve_writes,
     stale_alert_writes,
@@ -86,6 +88,8 @@ class Monitor:
     async def _repeat(self, check: Check) -> None:
         async def step() -> None:
             problems = await run_check(self.node, check, self.backup_folder)
+            if check.name == _PEERS:
+                problems = [it for it in problems if not it.subject or is_reporter(self.node, it)]
             for alert in self.alerts.update(check, problems, trio.current_time()):
                 await self._report(alert)
             if check.name == _PEERS and (resolutions := stale_alert_writes(self.node)):
@@ -183,6 +187,7 @@ async def run_monitor(
             await monitor.run()
     finally:
         node.services.remove(Monitor)
+        await announce_stop(node)
 
 
 def notify_people(node: Node, message: str, remedy: str, *, has_notice: bool = False) -> None:

@@ -1,22 +1,29 @@
 """
-Detection of members that are down, so that only one of their peers raises the alert.
+Members that are down: every node finds them, and only one raises the alert.
 
-The reporter is chosen without communication. Live nodes are ranked by their keys and that of the
-unresponsive node. The first reports at once, and each later one after a delay, unless it has seen a
-report by then. In a partition, each side reports once.
+The reporter is chosen without communication. Live nodes are ranked by whether they have an alert
+channel, and then by their keys and that of the unresponsive node. The first reports at once, and
+each later one after a delay, unless it has seen a report by then. In a partition, each side reports
+once.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
+
+import trio
 
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId, digest, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.hlc import milliseconds
+from mesh.core.errors import MeshError
 from mesh.core.status_texts import DOWNLOAD_ENDED, NODE_STOPS
 from mesh.core.writes import Create, SetRegister, Write
+from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.monitoring.alerts import Problem
+from mesh.features.monitoring.senders import has_any_channel
 from mesh.gossip.targets import PeerView
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -34,6 +41,11 @@ RANK_DELAY_S: Final = 15.0
 KIND: Final = "alert"
 #: The goodbye reason of a clean shutdown, which raises no alert.
 _SHUTDOWN_REASON: Final = NODE_STOPS
+#: The field of a node's profile with the wall time of its last announced stop.
+_STOPPED: Final = "_stopped_ms"
+#: How long a stop waits for its announcement, and how long the rest of it may take. Estimates.
+_ANNOUNCE_S_MAX: Final = 2.0
+_STOPPING_MS: Final = 2_000
 _ORDER: Final = b"worknode-mesh alert order"
 #: The interval between passes over the peer list.
 PRUNE_S: Final = 1.0
@@ -41,50 +53,85 @@ PRUNE_S: Final = 1.0
 
 def down_peers(node: Node) -> Iterator[Problem]:
     """
-    Yield a problem for each peer that has stopped responding and that this node must report.
+    Yield a problem for each permanent member that has stopped responding.
 
-    Only peers seen since startup are considered. Live nodes take turns in a fixed order, so that
-    normally only one of them reports each failure.
+    Only members heard since startup, and not forgotten, are considered.
     """
     now = node.now()
     beats = node.beats
-    replica = node.replica
-    # Ephemeral machines neither raise these alerts nor are their subject.
-    members = set(permanent_members(replica.entry_store))
-    if node.node_key not in members:
+    members = set(filter(beats.is_expected, permanent_members(node.replica.entry_store)))
+    silent_s = {key: beats.last_heard_s(key, now) or 0 for key in members}
+    silent = [key for key in sorted(members) if silent_s[key] >= DOWN_S]
+    if not silent:
         return
-    members -= departed(node)
-    unresponsive: dict[NodeKey, float] = {}
+    gone = departed(node)
+    marks = forgotten(node.replica)
     views = node.known_peers()
-    for view in views:
-        silent_s = beats.last_heard_s(view.node, now) if view.node in members else None
-        # It may have come back since, and been heard only through other peers.
-        is_last_word = 1_000 * ((silent_s or 0) + DOWN_S) > now.wall_ms - view.last_seen_ms
-        has_stopped = view.parting.endswith(_SHUTDOWN_REASON) and is_last_word
-        is_unexpected = view.state != "connected" and not has_stopped
-        # A new member sends no heartbeat while it downloads the state, and then starts its node.
-        is_recent = now.wall_ms - view.last_seen_ms < 1_000 * DOWN_S
-        is_starting = view.parting.endswith(DOWNLOAD_ENDED) and is_recent
-        is_unexpected = is_unexpected and not is_starting and not has_new_key(view, views)
-        if silent_s is not None and silent_s >= DOWN_S and is_unexpected:
-            unresponsive[view.node] = silent_s
-    if not unresponsive:
-        return
-    heard = {key: beats.last_heard_s(key, now) for key in members}
-    live = [key for key, ago_s in heard.items() if ago_s is not None and ago_s < DOWN_S]
+    view_of = {view.node: view for view in views}
     names = node.peer_names()
-    for key, silent_s in sorted(unresponsive.items()):
-        rank = sorted(live, key=lambda member: digest(_ORDER, key + member)).index(node.node_key)
-        reporter = reporter_of(node.replica, key, now.wall_ms - round(1000 * silent_s))
-        if reporter == node.node_key or (
-            reporter is None and silent_s >= DOWN_S + rank * RANK_DELAY_S
-        ):
-            yield _silence_of(node, key, names.get(key, ""))
+    for key in silent:
+        heard_ms = now.wall_ms - round(1_000 * silent_s[key])
+        if key in gone or marks.get(key, -1) > heard_ms or _has_announced_stop(node, key):
+            continue
+        view = view_of.get(key)
+        if view is not None and _is_expected(view, views, heard_ms, now.wall_ms):
+            continue
+        # While a hub is away, the silence of the members behind it says nothing about them.
+        if beats.heard[key].is_cut_off or beats.is_lease_expired(key, lease_ms=1):
+            yield _silence_of(node, key, node.replica.label(key) or names.get(key, ""))
+
+
+def _is_expected(view: PeerView, views: Sequence[PeerView], heard_ms: int, now_ms: int) -> bool:
+    """Whether this node's own links explain a peer's silence since the wall time *heard_ms*."""
+    # It may have come back since, and been heard only through other peers.
+    is_last_word = view.last_seen_ms > heard_ms - 1_000 * DOWN_S
+    has_stopped = view.parting.endswith(_SHUTDOWN_REASON) and is_last_word
+    # A new member sends no heartbeat while it downloads the state, and then starts its node.
+    is_recent = now_ms - view.last_seen_ms < 1_000 * DOWN_S
+    is_starting = view.parting.endswith(DOWNLOAD_ENDED) and is_recent
+    return view.state == "connected" or has_stopped or is_starting or has_new_key(view, views)
+
+
+def _has_announced_stop(node: Node, member: NodeKey) -> bool:
+    stopped_ms = profile_field(node.replica, member, _STOPPED)
+    # A node may send another heartbeat while it stops.
+    last_ms = node.beats.last_beat_ms(member) - _STOPPING_MS
+    return isinstance(stopped_ms, int) and stopped_ms >= last_ms
+
+
+async def announce_stop(node: Node) -> None:
+    """Tell the members without a link that this node stops in good order. Its peers see that."""
+    now = node.now()
+    if not node.beats.links or is_ephemeral(node.replica, node.node_key):
+        return
+    if node.beats.heard_only_through_others(now):
+        with trio.move_on_after(_ANNOUNCE_S_MAX, shield=True), suppress(MeshError):
+            await node.settled()
+            await node.submit(
+                profile_writes(node.replica, _STOPPED, now.wall_ms, node_name=node.name)
+            )
+
+
+def is_reporter(node: Node, problem: Problem) -> bool:
+    """Whether this node is the one to raise the alert for a *problem* of `down_peers`."""
+    replica = node.replica
+    now = node.now()
+    members = permanent_members(replica.entry_store)
+    if node.node_key not in members:
+        return False
+    about = NodeKey(bytes.fromhex(problem.subject))
+    silent_s = node.beats.last_heard_s(about, now) or 0
+    if reporter := reporter_of(replica, about, now.wall_ms - round(1_000 * silent_s)):
+        return reporter == node.node_key
+    heard = {key: node.beats.last_heard_s(key, now) for key in members}
+    live = [key for key, ago_s in heard.items() if ago_s is not None and ago_s < DOWN_S]
+    live.sort(key=lambda key: (not has_any_channel(node, key), digest(_ORDER, about + key)))
+    return silent_s >= DOWN_S + live.index(node.node_key) * RANK_DELAY_S
 
 
 def _silence_of(node: Node, member: NodeKey, name: str) -> Problem:
     short = member.hex()[:8]
-    label = f"{name} ({short})".strip()
+    label = f"{name} ({short})" if name else short
     if broken := route_problems(node):
         found = f"the node {label} is out of reach, and may be working: {broken[0].cause}"
         return Problem(member.hex(), found, broken[0].remedy)
@@ -141,12 +188,14 @@ def stale_alert_writes(node: Node) -> list[Write]:
     Return writes that resolve this node's peer-down alerts for peers now back or removed.
 
     This catches alerts raised before a restart, which the in-memory alert state has forgotten.
+    Any alert about this node itself is resolved too, since its reporter may be gone.
     """
     replica = node.replica
     now = node.now()
     views = node.known_peers()
     permanent = permanent_members(replica.entry_store)
     gone = set(permanent).difference(view.node for view in views)
+    gone -= set(filter(node.beats.is_expected, gone))
     gone |= {view.node for view in views if has_new_key(view, views)}
     # Alerts can have other subjects, such as plans.
     members = {key.hex(): key for key in permanent}
@@ -156,7 +205,8 @@ def stale_alert_writes(node: Node) -> list[Write]:
         reader = read_fields(replica, alert)
         is_own = origin is not None and origin.key[:32] == node.node_key
         about = reader.register(NS_SELF, "about")
-        member = members.get(about) if is_own and isinstance(about, str) else None
+        is_concerned = is_own or about == node.node_key.hex()
+        member = members.get(about) if is_concerned and isinstance(about, str) else None
         if member is not None and reader.register(NS_WORK, "status") != "over":
             silent_s = node.beats.last_heard_s(member, now)
             if member in gone or (silent_s is not None and silent_s < DOWN_S):

@@ -17,6 +17,8 @@ from mesh.features.monitoring.channels import is_remote
 from mesh.node.node import Node
 
 _FIELD: Final = "_alert_channels"
+#: Stands for the channels of a node that has only local ones. It equals no digest.
+_LOCAL: Final = "local"
 _DOMAIN: Final = b"worknode-mesh alert channel"
 
 
@@ -28,10 +30,18 @@ def channel_digest(node: Node, channel: str, topic: str = "") -> str:
 async def publish_channels(node: Node, channels: Iterable[str], topics: Iterable[str] = ()) -> None:
     """List this node's webhooks and mailboxes in its profile, if they have changed."""
     await node.settled()
+    channels = list(channels)
     remote = list(filter(is_remote, channels))
     names = sorted({channel_digest(node, one, topic) for topic in ("", *topics) for one in remote})
+    if channels and not remote:
+        names = [_LOCAL]
     if names != (profile_field(node.replica, node.node_key, _FIELD) or []):
         await node.submit(profile_writes(node.replica, _FIELD, names or None, node_name=node.name))
+
+
+def has_any_channel(node: Node, member: NodeKey) -> bool:
+    """Whether *member* has listed any alert channel in its profile."""
+    return bool(profile_field(node.replica, member, _FIELD))
 
 
 def sender_rank(node: Node, channel: str, topic: str = "") -> int:

@@ -7,7 +7,7 @@ import { h } from './dom.js';
 import { ago, compact, costOf, duration, money, time } from './format.js';
 import { panel, segments, taskLink, viewHeading } from './parts.js';
 import { background } from './router.js';
-import { linkState, machineName, otherMachines, topology } from './topology.js';
+import { fleetSummary, linkState, machineName, otherMachines, topology } from './topology.js';
 
 const PERIODS = { '1h': '1 hour', '1d': '24 hours', '7d': '7 days', '30d': '30 days' };
 const STEPS = { '1h': 30, '1d': 24, '7d': 28, '30d': 30 };
@@ -26,6 +26,7 @@ export async function mesh(address) {
     viewHeading('Mesh', null, segments('since', PERIODS, since)),
     alertLine(),
     h('div.page', { 'data-key': 'mesh' },
+      fleetSummary(status),
       topology(status, regions, agents),
       summary ? charts(summary) : h('p.none', {}, 'Loading the charts…'),
       budgets.length > 0 && panel('Budgets', budgets.length, h('ul.rows.budgets', {}, budgets.map(budget))),

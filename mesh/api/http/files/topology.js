@@ -10,8 +10,9 @@ const ROW = SIZE.height + PADDING;
 const REGION_GAP = 28;
 const PEERS_X = 440;
 const HELP_WIDTH = 220;
-/** Further machines appear only in the table. Unreachable ones are drawn first. */
+/** Further machines appear only in the table. */
 const PEERS_MAX = 16;
+const TONES = ['bad', 'warn', 'good', 'muted'];
 
 export const machineName = ({ name, node_id: id }) => name || id.slice(0, 8);
 
@@ -22,21 +23,21 @@ export function linkState({ state, in_sync: isInSync, rtt_ms: rtt, behind, alive
   return isInSync === false ? ['warn', `${behind > 0 ? `${behind.toLocaleString()} behind` : 'Catching up'}${delay}`] : ['good', `${isInSync ? 'In sync' : 'Connected'}${delay}`];
 }
 
-/** The direct peers, and the members that are known only from their heartbeats. */
+/** The direct peers, and the members that are known only from their heartbeats. Those in trouble come first. */
 export function otherMachines(peers, heartbeats) {
   const machines = new Map(heartbeats.map((beat) => [beat.node_id, beat]));
   for (const peer of peers) {
     const measured = Object.entries(peer).filter(([, value]) => value != null);
     machines.set(peer.node_id, { ...machines.get(peer.node_id), ...Object.fromEntries(measured) });
   }
-  return [...machines.values()];
+  const urgency = (machine) => TONES.indexOf(linkState(machine)[0]);
+  return [...machines.values()].sort((a, b) => urgency(a) - urgency(b) || machineName(a).localeCompare(machineName(b), undefined, { numeric: true }));
 }
 
 /** This machine is on the left. The others are in a column on the right, grouped by region, starting with its own. */
 export function topology(status, regions, agents) {
   const isReachable = (peer) => linkState(peer)[0] !== 'bad';
-  const peers = status.peers.toSorted((a, b) => isReachable(a) - isReachable(b)).slice(0, PEERS_MAX)
-    .sort((a, b) => machineName(a).localeCompare(machineName(b)));
+  const peers = status.peers.slice(0, PEERS_MAX);
   const regionOf = (machine) => machine.region ?? '';
   const peersX = peers.length ? PEERS_X : 2 * PADDING;
   const right = peersX + SIZE.width + PADDING;
@@ -49,7 +50,9 @@ export function topology(status, regions, agents) {
     boxes.set(name, { x, y, width: right - x, height: bottom - y, members });
   }
   const middle = ({ y, height }) => y + height / 2;
-  const ownY = middle(boxes.get(regionOf(status)));
+  // In a long column, this machine stays in view beside the first rows.
+  const ownBox = boxes.get(regionOf(status));
+  const ownY = Math.min(middle(ownBox), ownBox.y + 3 * ROW);
   const rows = [...boxes.values()].flatMap(({ y, members }) => members.map((peer, index) => [peer, y + PADDING + index * ROW + SIZE.height / 2]));
   const help = regions.flatMap(({ region, helped }) => Object.entries(helped).map(([other, tasks]) => [other, region, tasks]))
     .filter(([from, to]) => from !== to && boxes.has(from) && boxes.has(to));
@@ -73,6 +76,16 @@ export function topology(status, regions, agents) {
     rows.map(([peer, y]) => machineBox(peer, peersX, y, linkState(peer)[0],
       isReachable(peer) ? `${running(peer, agents)} running`
         : peer.last_heard_s == null ? 'No heartbeat seen' : `Last heard ${ago(peer.last_heard_s)}`))));
+}
+
+/** The numbers of machines by state, if the picture cannot show them all. */
+export function fleetSummary({ peers }) {
+  if (peers.length <= PEERS_MAX) return null;
+  const labels = { bad: 'unreachable', warn: 'catching up', good: 'connected', muted: 'through other machines' };
+  const counts = TONES.map((tone) => [tone, peers.filter((peer) => linkState(peer)[0] === tone).length]).filter(([, count]) => count);
+  return h('p', { 'data-key': 'fleet' }, `${peers.length} other machines: `,
+    counts.map(([tone, count], index) => [index > 0 && ', ', h('span', { class: tone }, `${count} ${labels[tone]}`)]),
+    `. The picture shows ${PEERS_MAX}, those in trouble first; the table of machines has all.`);
 }
 
 const running = (machine, agents) => plural(agents.filter(({ node }) => node === machineName(machine)).length, 'task');

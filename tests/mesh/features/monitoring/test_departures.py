@@ -67,7 +67,9 @@ async def test_an_ephemeral_machine_vanishes_quietly_and_may_return(tmp_path: Pa
         await until(lambda: key in anna.node.hellos())
         assert await names(anna) == {"bert", "runner"}
         await kill(mesh, bert, anna, runner)
-        assert (down(anna), down(runner)) == ({bert.node.node_key.hex()}, set())
+        assert down(anna) == down(runner) == {bert.node.node_key.hex()}
+        (problem,) = peer_down.down_peers(runner.node)
+        assert not peer_down.is_reporter(runner.node, problem)
 
 
 async def test_an_administrator_makes_all_nodes_forget_a_member(tmp_path: Path) -> None:
