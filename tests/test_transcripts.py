@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
         "look-after-a-node",
         "resume-and-approve",
         "run-a-batch",
+        "run-a-fleet",
         "steal-work",
         "work-offline",
     ],
