@@ -195,7 +195,7 @@ def stale_alert_writes(node: Node) -> list[Write]:
     views = node.known_peers()
     permanent = permanent_members(replica.entry_store)
     gone = set(permanent).difference(view.node for view in views)
-    gone -= set(filter(node.beats.is_expected, gone))
+    gone = {key for key in gone if not node.beats.is_expected(key)}
     gone |= {view.node for view in views if has_new_key(view, views)}
     # Alerts can have other subjects, such as plans.
     members = {key.hex(): key for key in permanent}

@@ -15,7 +15,6 @@ import trio
 from capability.ids import CLASS_OWN, WorknodeId
 from crdt.classes import define
 from crdt.hlc import milliseconds
-from mesh.core.effects import Log
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import is_ephemeral
@@ -103,4 +102,3 @@ def warn_if_alone(context: Context) -> None:
         held_back.has_happened = False
         if not node.hiccups.has_contact:
             context.warn(WORKS_ALONE)
-            node.log(Log("warning", "worker.alone", (("reason", WORKS_ALONE),)))
