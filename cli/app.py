@@ -17,13 +17,12 @@ from typing import Any, Final, TextIO
 
 from cli import interrupts
 from mesh.core.errors import LocalError, MeshError
+from mesh.core.visible_text import printable
 from mesh.operations.version import SCHEMA_VERSION
 from mesh.storage.home import Home, default_home
 
 #: Work that takes longer than this shows its progress, if standard error is a terminal.
 PROGRESS_AFTER_S: Final = 1.0
-#: Maps C0 and C1 controls and DEL, except tab and newline, to the replacement character.
-_CONTROLS: Final = dict.fromkeys({*range(32), *range(127, 160)} - {*map(ord, "\t\n")}, "\ufffd")
 
 
 class OutputClosed(Exception):
@@ -97,13 +96,13 @@ class App:
         if text not in self.warned:
             self.warned.add(text)
             self.clear_progress()
-            _print_stderr(text)
+            _print_stderr(printable(text))
 
     def warning(self, text: str) -> None:
         """Print an operation's warning to standard error, and add it to the --json output."""
         if text not in self._warnings:
             self._warnings.append(text)
-            self.note(printable(f"mesh: warning: {text}"))
+            self.note(f"mesh: warning: {text}")
 
     def warn(self, error: MeshError) -> None:
         """Print *error* to standard error without ending the command, as for one of many items."""
@@ -158,11 +157,6 @@ class App:
         return dispatch.call(
             self, name, args, is_write=is_write, timeout_s=timeout_s, on_item=on_item
         )
-
-
-def printable(text: str) -> str:
-    """Return *text* without terminal control characters, which any title or name may contain."""
-    return text.translate(_CONTROLS)
 
 
 def _print_json(document: object) -> None:

@@ -9,8 +9,9 @@ from collections.abc import Callable
 from typing import Any
 
 from cli import interrupts
-from cli.app import App, printable
+from cli.app import App
 from mesh.core.errors import MeshError, Unavailable, Unknown
+from mesh.core.visible_text import printable
 
 #: The shortest interval. Each refresh costs the node about a millisecond.
 INTERVAL_S_MIN = 0.1

@@ -6,9 +6,10 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from cli.app import App, printable
+from cli.app import App
 from cli.output.query import sql as render
 from cli.parsing.from_spec import handwritten
+from mesh.core.visible_text import printable
 from mesh.operations.spec import Operation
 
 #: Exporting 100,000 items takes about a minute.

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from cli.app import App, printable
+from cli.app import App
 from cli.client.session import find_session
 from cli.commands.backup import BACKUP_S_MAX
 from cli.commands.clone_setup.questions import confirm
@@ -54,7 +54,7 @@ def prune(app: App, operation: Operation, args: dict[str, Any]) -> int:
 
 def _ask(app: App, data: dict[str, Any], *, is_daily: bool) -> None:
     if sys.stdin.isatty() or not app.is_json:
-        app.note(printable(pruning.preview(data)))
+        app.note(pruning.preview(data))
     if not sys.stdin.isatty():
         raise UsageError(
             "nothing was pruned: there is no terminal to ask for confirmation", hint="pass --yes"

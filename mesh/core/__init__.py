@@ -36,6 +36,7 @@ Texts that several layers print or recognize:
 - `report_texts`: the phrases that `mesh report` shares with notices.
 - `status_texts` and `tunnel_problems`: the problems of a node, and of its relays and SSH hosts.
 - `durations`: spans of time.
+- `visible_text`: users' text without the controls that steer a terminal or reorder a line.
 
 `progress` reports how far a long pass over the log is, and `timing` counts calls and their
 durations. `bounded` keeps a dictionary within a size by dropping its oldest keys.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from cli.app import printable
+from mesh.core.visible_text import printable
 
 
 def answer(question: str) -> str | None:

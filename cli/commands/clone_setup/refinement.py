@@ -12,7 +12,7 @@ from typing import Final
 import tomlkit
 from attrs import define
 
-from cli.app import App, printable
+from cli.app import App
 from cli.commands.clone_setup.plan import Plan, commands_of
 from cli.commands.clone_setup.questions import confirm
 from cli.commands.clone_setup.trial import Trial, ask_agent, run_trial
@@ -86,7 +86,7 @@ class Refinement:
         return self.is_confirmed or (sys.stdin.isatty() and confirm(question, default=default))
 
     def _say(self, text: str) -> None:
-        self.app.note(printable(text))
+        self.app.note(text)
 
     def _may_retry(self, addition: Addition) -> bool:
         commands = " && ".join((*addition.commands.setup, *addition.commands.check))

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from cli import interrupts
-from cli.app import App, printable
+from cli.app import App
 from cli.commands.clone_setup import unattended
 from cli.commands.clone_setup.plan import Plan, make_plan
 from cli.commands.clone_setup.project import link_project
@@ -22,6 +22,7 @@ from cli.commands.init import host_name
 from cli.commands.up_down import start_node
 from cli.output import diagnostics
 from mesh.core.errors import Denied, LocalError, MeshError, UsageError
+from mesh.core.visible_text import printable
 from mesh.worker import outside
 from mesh.worker.git.clones.repository import WORKTREES, Repository
 from mesh.worker.project import acceptance
@@ -110,7 +111,7 @@ def list_omissions(app: App) -> int:
 
 
 def _say(app: App, text: str) -> None:
-    app.note(printable(text))
+    app.note(text)
 
 
 def _without_private_grants(app: App, plan: Plan) -> Values:

@@ -15,7 +15,7 @@ from typing import Final
 import click
 from attrs import define, evolve, field
 
-from cli.app import App, printable
+from cli.app import App
 from cli.client.repository import linked_project
 from cli.coding_agents.mesh_command import mesh_command
 from cli.commands.clone_setup.checking import check_worktree, confined, git_settings
@@ -23,6 +23,7 @@ from cli.commands.work import connect, stop_signals
 from cli.output.diagnostics import Finding
 from mesh.core.errors import LocalError, MeshError
 from mesh.core.excerpts import last_lines
+from mesh.core.visible_text import printable
 from mesh.observe.masking import MaskedStream, Masker
 from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
@@ -285,7 +286,7 @@ class _Run:
             return []
         place = f"{target.branch} ({target.tip[:8]})"
         began_s = self.connection.clock.now()
-        self.app.note(printable(f"running the set-up command and the check on {place}…"))
+        self.app.note(f"running the set-up command and the check on {place}…")
         files = Files.of(self.repository.git, target.tip)
         idle = diagnosis.idle_patterns(self.settings.entries("tests"), files)
         for warning in (*copies.warnings(self.repository), *idle):
@@ -340,7 +341,7 @@ class _Run:
             self.app.warning(doubt)
 
     def _say(self, text: str) -> None:
-        self.app.note(printable(text))
+        self.app.note(text)
 
     def _failed(self, name: str, run: ShellResult, place: str, causes: list[str]) -> None:
         lines = click.unstyle(run.output).strip().splitlines()
@@ -426,10 +427,10 @@ class _Run:
             )
             self.add(Finding("agent", True, "; ".join(filter(None, (found, payer)))))
             for line in filter(None, (*advice, lack)):
-                self.app.note(printable(line))
+                self.app.note(line)
             return
         if payer:
-            self.app.note(printable(payer))
+            self.app.note(payer)
         remedies = {
             Fault.LOGIN: lack or f"log in: {_LOGINS.get(name)}",
             Fault.QUOTA: "its login works; wait for its quota, or use another account",

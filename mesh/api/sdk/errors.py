@@ -20,6 +20,7 @@ from mesh.core.errors import (
     Unknown,
     UsageError,
 )
+from mesh.core.visible_text import printable
 
 _BY_CODE: Final = {
     error_class.code: error_class
@@ -161,7 +162,7 @@ def session_closed() -> Unavailable:
 
 def log_warning(text: str) -> None:
     """Log a warning from an API response; by default, it goes to standard error."""
-    logging.getLogger("mesh").warning("%s", text)
+    logging.getLogger("mesh").warning("%s", printable(text))
 
 
 def error_of(response: Mapping[str, Any]) -> MeshError:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlsplit
 
 from mesh.core.effects import Log
+from mesh.core.visible_text import with_visible_direction
 from mesh.operations.version import VERSION
 from mesh.storage import setup_notices
 from mesh.storage.setup_notices import CHANNELS, Notice
@@ -123,7 +124,9 @@ def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
     Raises:
         OSError: The receiver did not accept the alert.
     """
-    alert = {key: _UNPRINTABLE.sub(" ", text) for key, text in alert.items()}
+    alert = {
+        key: with_visible_direction(_UNPRINTABLE.sub(" ", text)) for key, text in alert.items()
+    }
     if channel == CONSOLE:
         print(_summary(alert), file=sys.stderr, flush=True)  # noqa: T201 - the console channel
     elif channel.startswith(FILE):

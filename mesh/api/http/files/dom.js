@@ -1,5 +1,7 @@
 // Building and updating elements. Data only ever becomes text nodes and attribute values, never markup.
 
+import { visible } from './visible.js';
+
 const SVG = 'http://www.w3.org/2000/svg';
 /** If more cards than this appear at once, none is highlighted. */
 const HIGHLIGHTED_MAX = 12;
@@ -20,7 +22,9 @@ function fill(create, name, attributes, children) {
     if (value !== false && value != null) element.setAttribute(key, value === true ? '' : value);
   }
   for (const child of children.flat(Infinity)) {
-    if (child != null && child !== false && child !== '') element.append(child);
+    if (child == null || child === false || child === '') continue;
+    // What is being edited must be saved as it is.
+    element.append(typeof child === 'string' && tag !== 'textarea' ? visible(child) : child);
   }
   return element;
 }

@@ -3,6 +3,7 @@
 import { h, island } from './dom.js';
 import { highlighter } from './highlight.js';
 import MarkdownIt from './vendor/markdown-it.js';
+import { visible } from './visible.js';
 
 const parser = new MarkdownIt({ html: false, linkify: true, breaks: true });
 // File names such as setup.py look like domains.
@@ -33,7 +34,7 @@ function append(root, tokens) {
     if (token.nesting > 0) stack.push(stack.at(-1).appendChild(container(token)));
     else if (token.nesting < 0) stack.pop();
     else if (token.type === 'inline') append(stack.at(-1), token.children);
-    else stack.at(-1).append(leaf(token, stack.at(-1)));
+    else stack.at(-1).append(shown(leaf(token, stack.at(-1))));
   }
 }
 
@@ -46,6 +47,8 @@ function container(token) {
 
 const link = (href, ...text) => (SAFE_LINK.test(href)
   ? h('a', { href, target: '_blank', rel: 'noopener noreferrer' }, text) : h('span', {}, text));
+
+const shown = (content) => (typeof content === 'string' ? visible(content) : content);
 
 function leaf(token, parent) {
   switch (token.type) {
@@ -65,6 +68,6 @@ function leaf(token, parent) {
 function codeBlock({ content, info }) {
   const code = h('code', {}, content);
   const [language] = info.trim().toLowerCase().split(/\s/);
-  if (language) highlighter(language).then((highlight) => code.replaceChildren(...highlight(content)), () => {});
+  if (language) highlighter(language).then((highlight) => code.replaceChildren(...highlight(visible(content))), () => {});
   return h('pre', { tabindex: '0' }, code);
 }
