@@ -48,6 +48,7 @@ from capability.limits import (
 from crdt.classes import frozen
 
 __all__ = [
+    "REASON_ONE_ITEM",
     "Adopt",
     "Adoption",
     "Checkpoint",
@@ -64,6 +65,11 @@ __all__ = [
     "decode_rotate",
     "decode_rules",
 ]
+
+
+#: The `reason` of a cut that ends a grant for one item, and is not meant to remove a member. It
+#: changes no verdict. Other cuts have 0.
+REASON_ONE_ITEM: Final = 1
 
 
 @frozen

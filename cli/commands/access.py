@@ -25,6 +25,9 @@ _AUDIT_S_MAX: Final = 600.0
 
 @handwritten("revoke")
 def revoke(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    if args.get("recovery_code") == "-":
+        args["recovery_code"] = _read_code()
+
     def offer_pause(preview: dict[str, Any]) -> None:
         if preview.get("tasks") and not args.get("pause"):
             args["pause"] = _confirm("pause these open tasks too?")
@@ -37,11 +40,15 @@ def revoke(app: App, operation: Operation, args: dict[str, Any]) -> int:
 @handwritten("recover")
 def recover(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if not args.get("code"):
-        # Prompt on standard error, so that standard output remains a single document.
-        if sys.stdin.isatty():
-            print("recovery code: ", end="", file=sys.stderr, flush=True)
-        args["code"] = sys.stdin.readline().strip()
+        args["code"] = _read_code()
     return run_confirmed(app, operation, args, preview=access.recover_preview, done=access.recover)
+
+
+def _read_code() -> str:
+    # Prompt on standard error, so that standard output remains a single document.
+    if sys.stdin.isatty():
+        print("recovery code: ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip()
 
 
 @handwritten("adopt")

@@ -170,6 +170,7 @@ def _rekey(app: App, home: Home, ticket: str, *, accept_absent: bool) -> None:
         done = rekey_home(home, ticket, wall_ms(), accept_absent=accept_absent)
     data = {
         "node_id": done.node_key.hex(),
+        "old_node_id": done.former_key.hex(),
         "aside": str(done.aside),
         "old_key": str(done.old_key),
         "entries": done.entries,
@@ -182,6 +183,8 @@ def _rekey(app: App, home: Home, ticket: str, *, accept_absent: bool) -> None:
         f"readable   {done.entries} entries; {done.unreadable} unreadable parts",
         f"set aside  {done.stranded} entries of the old key; invalid ones are rewritten",
         "next       stop every other copy of this home, then `mesh up`",
+        "then       the old key stays a member until it is revoked, with the members it invited;",
+        f"           on its inviter or the founder, run: mesh revoke {done.former_key.hex()[:8]}",
     ]
     app.done(data, "\n".join(lines))
 

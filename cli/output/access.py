@@ -58,9 +58,24 @@ def _revoke_heading(data: dict[str, Any]) -> str:
         return heading
     if data.get("on"):
         return f"{name} loses only its grant for {one_line(data['on']['title'])}"
+    if _stays(data):
+        return f"{name} loses only the grants that this node may revoke"
     if data["since"]:
         return f"{name}: its writes since {data['since']} and its future writes will be rejected"
     return f"{name}: its future writes will be rejected"
+
+
+def _stays(data: dict[str, Any]) -> bool:
+    """Whether the member that `mesh revoke` was given keeps its access."""
+    return any(member["node_id"] == data["node_id"] for member in data.get("staying", ()))
+
+
+def _staying_lines(data: dict[str, Any]) -> list[str]:
+    """Name the members that keep their access, each with the next step. Older nodes name none."""
+    lines = []
+    for member in data.get("staying", ()):
+        lines += [f"  still a member: {member_names([member])}", f"    {one_line(member['hint'])}"]
+    return lines
 
 
 def revoke_preview(data: dict[str, Any]) -> str:
@@ -68,8 +83,9 @@ def revoke_preview(data: dict[str, Any]) -> str:
     lines = [_revoke_heading(data)]
     if others := [member for member in data["out"] if member["node_id"] != data["node_id"]]:
         lines.append(f"  also revoked, because it admitted them: {member_names(others)}")
-    if staying := data.get("staying"):
-        lines.append(f"  admitted with it, and not revoked: {member_names(staying)}")
+    if staying := [it for it in data.get("staying", ()) if it["node_id"] != data["node_id"]]:
+        how = "with" if data["what"] == "ticket" else "through"
+        lines.append(f"  admitted {how} it, and not revoked: {member_names(staying)}")
     if data["entries"]:
         authors = member_names(data["authors"])
         entries = count(data["entries"], "entry", "entries")
@@ -116,11 +132,14 @@ def adopt(data: dict[str, Any]) -> str:
 
 def recover_preview(data: dict[str, Any]) -> str:
     """Render the preview of `mesh recover`, which gives a node control of the whole mesh."""
-    names = member_names(data["out"])
+    staying = {member["node_id"] for member in data.get("staying", ())}
+    names = member_names([member for member in data["out"] if member["node_id"] not in staying])
     lines = [
         f"{one_line(data['name'])} takes over {one_line(data['mesh'])} with every permission",
         f"  revoked, with all future writes: {names or 'nobody'}",
     ]
+    if staying:
+        lines.append(f"  lose some grants, but stay: {member_names(data['staying'])}")
     if data["entries"]:
         entries = count(data["entries"], "entry", "entries")
         lines += [f"  will become invalid: {entries}, on", *_worknodes(data)]
@@ -128,10 +147,22 @@ def recover_preview(data: dict[str, Any]) -> str:
 
 
 def recover(data: dict[str, Any]) -> str:
-    return (
-        f"✓ {one_line(data['name'])} now controls {one_line(data['mesh'])}\n  next: `mesh peers` "
-        "lists the members, `mesh revoke NODE` removes one"
-    )
+    lines = [f"✓ {one_line(data['name'])} now controls {one_line(data['mesh'])}"]
+    lines += _staying_lines(data)
+    given = [
+        f"    {member_names([grant])} may {', '.join(grant['allows'])}"
+        for grant in data.get("founder_grants", ())
+    ]
+    for ticket in data.get("founder_tickets", ()):
+        until = f"until {ticket['expires_at']}" if ticket["expires_at"] else "with no expiry"
+        given.append(f"    the unused ticket {ticket['id'][:8]} admits a machine {until}")
+    if given:
+        lines += ["  the founder's added grants and unused tickets stay valid:", *given]
+        lines.append(
+            "  to revoke a ticket, or remove such a member: mesh revoke ID --recovery-code -"
+        )
+    lines.append("  next: `mesh peers` lists the members, `mesh revoke NODE` removes one")
+    return "\n".join(lines)
 
 
 def revoke(data: dict[str, Any]) -> str:
@@ -139,7 +170,8 @@ def revoke(data: dict[str, Any]) -> str:
         return (
             f"✓ revoked the grant of {one_line(data['name'])} for {one_line(data['on']['title'])}"
         )
-    text = f"✓ revoked {one_line(data['name'])}"
+    name = one_line(data["name"])
+    text = f"revoked only some grants of {name}" if _stays(data) else f"✓ revoked {name}"
     if tasks := data.get("tasks"):
         listed = count(len(tasks), "open task", "open tasks")
         text += (
@@ -148,6 +180,8 @@ def revoke(data: dict[str, Any]) -> str:
         text += "" if data["paused"] else " until you run `mesh pause TASK`"
     if data.get("ticket_id"):
         text += _ticket_machines(data)
+    else:
+        text = "\n".join([text, *_staying_lines(data)])
     if unreached := data.get("unreached"):
         text += (
             f"\n  not reached: {member_names(unreached)}\n  until they learn of this, they can "

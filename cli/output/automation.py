@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Any
 
 from cli.output.render import done, elapsed, one_line, or_dash, seconds_since, short, table
-from cli.output.steps import answer_command
+from cli.output.steps import answer_command, who_may_confirm
 from mesh.core.durations import span
 from mesh.core.report_texts import by_machine
 
@@ -115,6 +115,8 @@ def questions(data: list[dict[str, Any]]) -> str:
         lines += [f"    {line}" for line in question["text"].splitlines()]
         if counts[task["id"]] > 1 or question.get("confirmation") or question.get("deadline"):
             lines.append(f"    → {answer_command(task, question)}")
+        if question.get("confirmation"):
+            lines.append(f"      {who_may_confirm(question)}")
     is_general = not all(question.get("confirmation") for question in data)
     lines += ["answer with: mesh answer TASK TEXT"] * is_general
     return "\n".join(lines) if data else "no questions"

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cli.output.render import one_line, short
+from cli.output.render import one_line, short, truncate
 
+_ANSWERS_MAX: Final = 10
 _NAME_COLUMNS_MAX: Final = 40
 _RESULT_CHARACTERS_MAX: Final = 50
 
@@ -19,7 +20,36 @@ def answer_command(task: dict[str, Any], question: Mapping[str, Any]) -> str:
     return f"mesh answer {short(task)}{choice} {words}{deadline}"
 
 
+def who_may_confirm(question: Mapping[str, Any]) -> str:
+    if not question.get("approver"):
+        return "a person on any member with the permission WRITE or APPROVE may say yes"
+    names = one_line(", ".join(question["approvers"])) or "no member has it here"
+    return f"only a person on a member with the permission APPROVE may say yes: {names}"
+
+
 def question_lines(task: Mapping[str, Any]) -> list[str]:
+    return [*_answered_lines(task), *_open_lines(task)]
+
+
+def _answered_lines(task: Mapping[str, Any]) -> list[str]:
+    """Name the member that has signed each of the last answers. Older nodes do not say."""
+    lines = []
+    for question in task.get("questions", ())[-_ANSWERS_MAX:]:
+        answer = question["answer"] or {}
+        if "signed_by" not in answer or answer.get("timed_out") or answer.get("withdrawn"):
+            continue
+        asked = truncate(one_line(question["text"]))
+        signature = f"signed by {one_line(answer['signed_by'])}"
+        if answer.get("counts") is False:
+            signature += ", which does not count: it is no approver's"
+        lines += [
+            f"  answered  {asked}",
+            f"            {truncate(one_line(answer['text']))}; {signature}",
+        ]
+    return lines
+
+
+def _open_lines(task: Mapping[str, Any]) -> list[str]:
     unanswered = [question for question in task.get("questions", ()) if not question["answer"]]
     needs_each = any(it.get("confirmation") or it.get("deadline") for it in unanswered)
     lines = []
@@ -28,6 +58,8 @@ def question_lines(task: Mapping[str, Any]) -> list[str]:
         lines += [f"  question  {first}", *(f"            {line}" for line in rest)]
         if needs_each:
             lines.append(f"            answer with: {answer_command(dict(task), question)}")
+        if question.get("confirmation"):
+            lines.append(f"            {who_may_confirm(question)}")
     if unanswered and not needs_each:
         lines.append(f"            answer with: mesh answer {short(dict(task))} TEXT")
     return lines

@@ -169,6 +169,8 @@ class Revoke:
     grants: tuple[bytes, ...]
     since_ms: int | None = None
     reason: str = ""
+    #: Whether the grants are those for one item, and their holders are meant to stay.
+    is_for_one_item: bool = False
 
 
 @frozen

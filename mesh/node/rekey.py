@@ -56,6 +56,8 @@ class RekeyResult:
     old_key: Path
     #: The new identity.
     node_key: NodeKey
+    #: The old identity, which stays a member until it is revoked.
+    former_key: NodeKey
     #: Entries in the new log, and entries of the old key whose validity is not yet known.
     entries: int
     stranded: int
@@ -129,6 +131,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
         aside,
         old_key=old_key,
         node_key=signer.public,
+        former_key=old.public,
         entries=len(retired.placed),
         stranded=len(retired.stranded),
         unreadable=retired.unreadable,

@@ -1215,6 +1215,7 @@ class RevokeArgs(TypedDict):
     since: str | None
     on: str | None
     reason: str | None
+    recovery_code: str | None
     machines: bool
     pause: bool
     dry_run: bool
@@ -1319,6 +1320,8 @@ class StepsQuestionArgs(TypedDict):
     era: str
     text: str | None
     confirmation: bool
+    approver: bool
+    dry_run: bool
     seconds: float | None
     own_questions: tuple[str, ...] | None
 

@@ -25,6 +25,7 @@ WARNINGS_MAX: Final = 20
 _GUARDS: Final[tuple[str, ...]] = (
     "mesh.operations.token_scope:check",
     "mesh.features.automation.ownership:check",
+    "mesh.features.policy.protected_effects:check",
     "mesh.features.policy.transitions:check",
     "mesh.features.policy.authorship:check",
     "mesh.features.policy.edits:check",
@@ -67,6 +68,7 @@ class Context:
         session: The calling agent's session; empty for the node's default session.
         process: The process whose exit ends the session; empty if there is none.
         is_person: Whether the caller is a person at a terminal.
+        is_from_run: Whether the caller has said that it is a task's handler.
         operation: The name of the operation; empty for the node's own background work.
         outer_operation: The operation that called this one, such as `mcp`; usually empty.
         token: The caller's HTTP token; None for the machine's owner, who uses the socket.
@@ -83,6 +85,7 @@ class Context:
     session: str = ""
     process: str = ""
     is_person: bool = False
+    is_from_run: bool = False
     operation: str = ""
     outer_operation: str = ""
     token: Token | None = None

@@ -63,6 +63,7 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
         session=arguments.pop("session") or "",
         process=arguments.pop("process", None) or "",
         is_person=arguments.pop("person", False),
+        is_from_run=arguments.get("from_run", False),
     )
     log_access(context, operation.name, arguments)
     several = next((argument.name for argument in operation.arguments if argument.is_multiple), "")

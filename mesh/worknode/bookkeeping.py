@@ -18,7 +18,12 @@ RESPONSES: Final = "_responses"
 #: Of `mesh.worknode.withdrawals`.
 ARCHIVED_UNFINISHED: Final = "_archived_unfinished"
 CANCELLED_UNFINISHED: Final = "_cancelled_unfinished"
+#: Of `mesh.features.agents.questions`.
+APPROVALS: Final = "_confirmed"
 
 BOOKKEEPING: Final = frozenset(
-    {STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES, ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED}
+    {
+        *(STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES),
+        *(ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED, APPROVALS),
+    }
 )

@@ -6,6 +6,7 @@ It is written once, with the task, and leaves memory with it. Released nodes sto
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -16,6 +17,7 @@ from mesh.worknode.reading import Readable, register
 from mesh.worknode.text import instant_value
 
 INPUT: Final = "_input"
+_PART: Final = re.compile(rf"{INPUT}(_\d+)?")
 #: Characters per field, so that four bytes each stay below a field's limit.
 _PART_CHARACTERS: Final = 15_000
 #: About a screen of text. It is below `_PART_CHARACTERS`, so that the first part is enough.
@@ -43,6 +45,18 @@ def joined_text(replica: Readable, item: WorknodeId, name: str) -> str:
 
 def _part_name(name: str, number: int) -> str:
     return name if number == 1 else f"{name}_{number}"
+
+
+def changes_input(replica: Readable, write: SetRegister) -> bool:
+    """Return whether *write* changes the input of an item that is already complete."""
+    if not write.name.startswith(INPUT) or not _PART.fullmatch(write.name):
+        return False
+    stored = register(replica, write.node, write.ns, write.name)
+    if not replica.store.exists(write.node) or stored == write.value:
+        return False
+    # `with_input` adds the further parts of a long input while the task is deferred.
+    is_deferred = register(replica, write.node, NS_PLAIN, _NOT_BEFORE) == instant_value(_NEVER_MS)
+    return stored is not None or not is_deferred
 
 
 def has_input(replica: Readable, task: WorknodeId) -> bool:

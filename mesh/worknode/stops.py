@@ -210,6 +210,27 @@ def barrier(
     return None
 
 
+def is_braked(store: Store, item: WorknodeId) -> bool:
+    """Return whether an item has the brake itself. This is cheap if it was never paused."""
+    return _PAUSE in _record(store, item).cells and Braked() in standing(store, item)
+
+
+def lifts_brake(store: Store, item: WorknodeId, batch: Collection[Write]) -> bool:
+    """Return whether the writes to an item lift its brake, by the set or by the registers."""
+    if not is_braked(store, item):
+        return False
+    if RemoveFromSet(item, *_STOPS[:2], _encoded(Braked())) in batch:
+        return True
+    written = {(it.ns, it.name): to_json(it.value) for it in batch if isinstance(it, SetRegister)}
+    status = _status(store, item)
+    if STATUS in written and _pauses_by_status(store, item, status):
+        status = str(written[STATUS])
+    elif _PAUSE[:2] not in written:
+        return False
+    pause = written.get(_PAUSE[:2], _value(_record(store, item), _PAUSE))
+    return Braked() not in _shown_pauses(pause, status)
+
+
 def last_question(stops: Iterable[Stop]) -> str | None:
     texts = [stop.text for stop in stops if isinstance(stop, Asked)]
     return texts[-1] if texts else None

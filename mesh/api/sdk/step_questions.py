@@ -14,7 +14,7 @@ import os
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from mesh.api.sdk.errors import Stopped, Unsupported, log_warning
 from mesh.api.sdk.helpers import masked
@@ -24,7 +24,7 @@ from mesh.api.sdk.step_line import Record
 from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.steps import Steps
 from mesh.core import step_keys
-from mesh.core.errors import Conflict
+from mesh.core.errors import Conflict, UsageError
 from mesh.core.workers import ClaimState
 from mesh.operations.arguments import ITEMS_MAX
 
@@ -32,6 +32,13 @@ from mesh.operations.arguments import ITEMS_MAX
 #: belongs to an executor. A running step may itself be waiting for that thread, so an unlimited
 #: wait could deadlock. A guess.
 UNKNOWN_THREAD_WAIT_S: Final = 30.0
+
+
+class Terms(NamedTuple):
+    """When a question is closed unanswered, and whether its yes needs the permission APPROVE."""
+
+    timeout_s: float | None
+    approver: bool = False
 
 
 class Questions:
@@ -45,43 +52,70 @@ class Questions:
 
     # -- questions that are steps ---------------------------------------------------------------
 
-    async def answer(self, scope: Scope, timeout_s: float | None) -> str | None:
+    async def answer(self, scope: Scope, terms: Terms) -> str | None:
         """Return this call's answer, or None after its timeout. Otherwise ask, and end the run."""
         steps = self._steps
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
-                given = await self._outcome(scope, timeout_s)
+                given = await self._outcome(scope, terms)
                 steps.checks.check_replay(scope, "", was_doubtful=False)
                 text = steps.storable_text(scope, given)
                 await steps.store(scope, text)
+            elif await self._lacks_approval(scope, terms, text):
+                return await self._outcome(scope, terms)
         answer: str | None = json.loads(text)
         return answer
 
-    async def _outcome(self, scope: Scope, timeout_s: float | None) -> object:
-        line = self._steps.line
-        request = partial(
-            self._run.link.repeated,
+    async def _lacks_approval(self, scope: Scope, terms: Terms, stored: str) -> bool:
+        """A stored yes proves nothing, since any member with WRITE can have stored it."""
+        if not terms.approver or json.loads(stored) != "yes":
+            return False
+        return not (await self._look_up(scope, terms))["is_approved"]
+
+    def _key(self, scope: Scope) -> str:
+        ticket = self._steps.line.tickets.get(scope.key)
+        # Without a ticket, this finds a question that a worker of 0.7.0 has asked.
+        return scope.key if ticket is None else step_keys.question_key(scope.key, ticket)
+
+    async def _request(self, scope: Scope, terms: Terms, **arguments: Any) -> Any:
+        return await self._run.link.repeated(
             "steps_question",
             node=self._run.id,
-            era=line.era,
+            era=self._steps.line.era,
+            key=self._key(scope),
             confirmation=scope.kind == "confirm",
-            seconds=timeout_s,
+            seconds=terms.timeout_s,
+            # An older node refuses this argument, so it is sent only if it is true.
+            approver=terms.approver or None,
+            **arguments,
         )
-        ticket = line.tickets.get(scope.key)
-        # Without a ticket, this finds a question that a worker of 0.7.0 has asked.
-        key = scope.key if ticket is None else step_keys.question_key(scope.key, ticket)
-        outcome = await request(key=key)
-        if outcome["is_closed"]:
-            return outcome["answer"]
-        if ticket is None and not outcome.get("is_open"):
-            key = step_keys.question_key(scope.key, await self._draw_ticket(scope))
-        async with self._steps.traffic.turn_of_question(scope, _wait_s_max(scope)):
-            own = self._own_questions(key)
-            send = partial(request, key=key, text=scope.given_name, own_questions=own)
-            outcome = await self._send(send)
-        if outcome["is_closed"]:
-            return outcome["answer"]
-        raise await self._stop()
+
+    async def _look_up(self, scope: Scope, terms: Terms) -> Any:
+        """Return the state of this call's question, without asking it."""
+        if not terms.approver:
+            return await self._request(scope, terms)
+        try:
+            # Only an older node refuses this plain request, since it knows no `dry_run`.
+            await self._request(scope, Terms(None), dry_run=True)
+        except UsageError:
+            raise Unsupported.of("task.confirm with `approver`", "0.9.0") from None
+        return await self._request(scope, terms, text=scope.given_name, dry_run=True)
+
+    async def _outcome(self, scope: Scope, terms: Terms) -> str | None:
+        outcome = await self._look_up(scope, terms)
+        if not outcome["is_closed"]:
+            if scope.key not in self._steps.line.tickets and not outcome.get("is_open"):
+                await self._draw_ticket(scope)
+            async with self._steps.traffic.turn_of_question(scope, _wait_s_max(scope)):
+                own = self._own_questions(self._key(scope))
+                send = partial(
+                    self._request, scope, terms, text=scope.given_name, own_questions=own
+                )
+                outcome = await self._send(send)
+        if not outcome["is_closed"]:
+            raise await self._stop()
+        answer: str | None = outcome["answer"]
+        return answer
 
     def _own_questions(self, key: str) -> list[str] | None:
         """Return the questions that the node must leave open; None if it is to close none."""
@@ -89,12 +123,11 @@ class Questions:
         own = sorted({key, *line.open_questions()})
         return None if line.is_from_older_node or len(own) > ITEMS_MAX else own
 
-    async def _draw_ticket(self, scope: Scope) -> str:
+    async def _draw_ticket(self, scope: Scope) -> None:
         ticket = os.urandom(6).hex()
         self._steps.line.tickets[scope.key] = ticket
         key = step_keys.ticket_key(scope.key)
         await self._steps.store_notes(scope, Record(key=key, name=scope.name, text=f'"{ticket}"'))
-        return ticket
 
     async def _send(self, send: Callable[[], Awaitable[Any]]) -> Any:
         run = self._run

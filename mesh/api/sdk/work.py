@@ -35,7 +35,7 @@ from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.step_branches import enter_handler
 from mesh.api.sdk.step_checks import StepPolicy
 from mesh.api.sdk.step_maps import Maps
-from mesh.api.sdk.step_questions import PendingConfirmation, Questions
+from mesh.api.sdk.step_questions import PendingConfirmation, Questions, Terms
 from mesh.api.sdk.step_returns import NOT_COMPUTED, JsonValue
 from mesh.api.sdk.step_scopes import SCOPE, Scope
 from mesh.api.sdk.steps import Steps, check_name
@@ -207,8 +207,15 @@ class ClaimedTask(Worknode):
 
         return answer
 
-    def _confirmation(self, text: str, timeout: Duration | None) -> Callable[[], Awaitable[bool]]:
-        ask = self._step_question("confirm", text, timeout)
+    def _confirmation(
+        self, text: str, timeout: Duration | None, *, approver: bool
+    ) -> Callable[[], Awaitable[bool]]:
+        if not isinstance(approver, bool):
+            raise UsageError(
+                f"invalid approver: {approver!r:.40}",
+                hint="pass True or False; who may approve follows from the members' roles",
+            )
+        ask = self._step_question("confirm", text, timeout, approver=approver)
 
         async def is_confirmed() -> bool:
             return await ask() == "yes"
@@ -216,10 +223,12 @@ class ClaimedTask(Worknode):
         return is_confirmed
 
     def _step_question(
-        self, kind: str, text: str, timeout: Duration | None
+        self, kind: str, text: str, timeout: Duration | None, *, approver: bool = False
     ) -> Callable[[], Awaitable[str | None]]:
         timeout_s = None if timeout is None else seconds_of(timeout, "timeout")
-        return partial(self._questions.answer, self._steps.call(kind, text), timeout_s)
+        return partial(
+            self._questions.answer, self._steps.call(kind, text), Terms(timeout_s, approver)
+        )
 
     def _mapping(
         self, name: str, inputs: Iterable[Any], under: Named, options: Mapping[str, Any]
@@ -381,15 +390,19 @@ class Task(ClaimedTask):
         question = self._question(text, again=again, timeout=timeout, default=default)
         return await self._halting(question)
 
-    def confirm(self, text: str, timeout: Duration | None = None) -> Coroutine[Any, Any, bool]:
+    def confirm(
+        self, text: str, timeout: Duration | None = None, *, approver: bool = False
+    ) -> Coroutine[Any, Any, bool]:
         """
         Return whether a person has said yes to *text*; False after *timeout*.
 
         Each call is a question of its own. Until it is answered, this ends the run, by an exception
         that `except Exception` does not catch. The task then runs again from its start, so put the
         action, and whatever the text is made from, into steps.
+
+        With *approver*, only a yes that a member with the permission APPROVE has signed counts.
         """
-        asking = self._halting(self._confirmation(text, timeout), at_once=True)
+        asking = self._halting(self._confirmation(text, timeout, approver=approver), at_once=True)
         return PendingConfirmation(asking, self._steps.checks)
 
     @overload
@@ -593,9 +606,13 @@ class BlockingTask(ClaimedTask):
         """Return a person's answer to the question *text*; see `Task.ask`."""
         return self._call(self._question(text, again=again, timeout=timeout, default=default))
 
-    def confirm(self, text: str, timeout: Duration | None = None) -> bool:
+    def confirm(
+        self, text: str, timeout: Duration | None = None, *, approver: bool = False
+    ) -> bool:
         """Return whether a person has said yes to *text*; see `Task.confirm`."""
-        answer: Any = self._perform(self._confirmation(text, timeout), at_once=True)
+        answer: Any = self._perform(
+            self._confirmation(text, timeout, approver=approver), at_once=True
+        )
         if inspect.iscoroutine(answer):
             return PendingConfirmation(answer, self._steps.checks)  # type: ignore[return-value]
         return bool(answer)

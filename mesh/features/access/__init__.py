@@ -10,6 +10,8 @@ Permissions:
 
 - `roles` defines roles, grants them to members, and restricts an agent to one.
 - `revocation` has `mesh revoke` and `mesh adopt`, and reports which entries each affects.
+- `removal` finds everyone who has joined through a member, and who stays after a revocation.
+- `recovery_code` revokes what a replaced founder has given.
 - `rights` tells whether an author has since lost its permission, and which grants expire soon.
 - `reusable_tickets` lists those tickets, and revokes the machines that a revoked inviter let in.
 - `ticket_machines` finds the machines that a reusable ticket has admitted, and their grants.

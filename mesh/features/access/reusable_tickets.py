@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from functools import partial
 from itertools import count
 from typing import Final, TypedDict
 
 import trio
+from attrs import evolve
 
 from capability.ids import NodeKey
 from mesh.core.inputs import Revoke
+from mesh.features.access.removal import worth_revoking
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
@@ -20,7 +22,6 @@ from mesh.replica.authority.reusable import (
     possible_admitters,
     reusable_tickets,
 )
-from mesh.replica.authority.revoke import may_revoke
 from mesh.replica.transient import current_members
 from mesh.worknode.names import path_of
 from mesh.worknode.text import iso
@@ -64,15 +65,12 @@ def ticket_views(context: Context) -> list[TicketView]:
     ]
 
 
-def revocable_uses(node: Node, tickets: Collection[Reusable], after_ms: int) -> list[bytes]:
+def revocable_uses(
+    node: Node, tickets: Collection[Reusable], after_ms: int, *, as_root: bool = False
+) -> list[bytes]:
     """Return the grants given for *tickets* that outlast *after_ms* and that *node* may revoke."""
-    replica = node.replica
-    now = node.now()
-    return [
-        act.id
-        for act in exchanged_for(replica.entry_store.ledger, tickets)
-        if act.grant and act.grant.exp_ms > after_ms and may_revoke(replica.writer, act.id, now)
-    ]
+    uses = exchanged_for(node.replica.entry_store.ledger, tickets)
+    return worth_revoking(node, uses, after_ms, as_root=as_root)
 
 
 def other_admitters(node: Node, tickets: Collection[Reusable]) -> set[NodeKey]:
@@ -102,20 +100,22 @@ async def revoke_orphans(node: Node) -> None:
     lost = [ticket for ticket in reusable_tickets(ledger) if ticket.has_lost_inviter(ledger)]
     uses = revocable_uses(node, lost, node.now().wall_ms)
     own = tuple(use for use in uses if ledger.links.acts[use].header.author == node.node_key)
-    await revoke_in_batches(node, own, None, "its inviter was revoked")
+    await revoke_in_batches(node, Revoke(0, own, None, "its inviter was revoked"))
 
 
-async def revoke_in_batches(
-    node: Node, grants: Sequence[bytes], since_ms: int | None, reason: str
-) -> list[bytes]:
-    """Revoke any number of *grants* in their order, and return the revocations' ids."""
+async def revoke_in_batches(node: Node, request: Revoke) -> list[bytes]:
+    """Revoke any number of grants in their order, and return the revocations' ids."""
     revocations: list[bytes] = []
-    for at in range(0, len(grants), _REVOKED_AT_ONCE):
-        batch = tuple(grants[at : at + _REVOKED_AT_ONCE])
-        ids = await node.request(partial(Revoke, grants=batch, since_ms=since_ms, reason=reason))
+    for at in range(0, len(request.grants), _REVOKED_AT_ONCE):
+        batch = evolve(request, grants=request.grants[at : at + _REVOKED_AT_ONCE])
+        ids = await node.request(partial(_numbered, batch))
         assert isinstance(ids, tuple)
         revocations += ids
     return revocations
+
+
+def _numbered(request: Revoke, number: int) -> Revoke:
+    return evolve(request, request=number)
 
 
 async def watch_inviters(node: Node) -> None:

@@ -3,26 +3,36 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, TypedDict
 
 import trio
 from attrs import evolve
 
-from capability.bodies import MEMBER
 from capability.ids import NodeKey, WorknodeId
+from capability.keys import SeedSigner
 from capability.verifier import data_of
 from crdt.classes import frozen
 from mesh.core.errors import Denied, Precondition, UsageError
-from mesh.core.inputs import Adopt
+from mesh.core.inputs import Adopt, Revoke
+from mesh.features.access.recovery_code import recovery_signer, require_leader, revoke_with_code
+from mesh.features.access.removal import (
+    StayingMember,
+    is_in_force,
+    memberships,
+    reach_of,
+    staying_members,
+    worth_revoking,
+)
 from mesh.features.access.reusable_tickets import (
     other_admitters,
     revocable_uses,
     revoke_in_batches,
     unreached,
 )
-from mesh.features.access.ticket_machines import machine_grants, members_from
+from mesh.features.access.ticket_machines import machine_grants
 from mesh.features.agents.principals import Target, issuer_names, member_refs, node_of, target_of
+from mesh.node.node import Node
 from mesh.operations.args import AdoptArgs, RevokeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -91,8 +101,8 @@ class RevokeResult(Impact):
     on: Scope | None
     since: str | None
     out: list[MemberRef]
-    #: The machines that the reusable ticket has admitted, and that keep their access.
-    staying: list[MemberRef]
+    #: The target and those that have joined through it, as far as they keep their access.
+    staying: list[StayingMember]
     remains: str | None
     outdated: list[MemberRef]
     #: The members that may admit with an affected reusable ticket, and have not confirmed this.
@@ -122,12 +132,40 @@ class _Selection:
         unrevocable: The target's grants that this node may not revoke.
         ticket: The target, if it is a reusable ticket.
         ended_tickets: The reusable tickets that admit no machine afterwards.
+        members: The target, if it is a member, and those that have joined through it.
     """
 
     grants: list[bytes]
     unrevocable: list[bytes]
     ticket: Reusable | None
     ended_tickets: list[Reusable]
+    members: set[NodeKey]
+
+
+@frozen(kw_only=True)
+class _Order:
+    """How one `mesh revoke` revokes: by this node's key, or by the recovery key *signer*."""
+
+    since_ms: int | None
+    reason: str
+    is_for_one_item: bool
+    with_machines: bool
+    signer: SeedSigner | None
+
+    @property
+    def is_by_code(self) -> bool:
+        return self.signer is not None
+
+    def plans(self, node: Node, grants: Sequence[bytes]) -> list[RevocationPlan]:
+        return [plan_revocation(node.replica.entry_store, it, self.since_ms) for it in grants]
+
+    async def carry_out(
+        self, context: Context, grants: Sequence[bytes], leaving: Collection[NodeKey]
+    ) -> list[bytes]:
+        request = Revoke(0, tuple(grants), self.since_ms, self.reason, self.is_for_one_item)
+        if self.signer is not None and grants:
+            return await revoke_with_code(context, self.signer, request, leaving)
+        return await revoke_in_batches(context.node, request)
 
 
 async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
@@ -138,9 +176,15 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     scope = resolve(replica, args["on"]) if args["on"] else None
     if scope is not None:
         target = _scoped_to(replica, target, scope)
-    since_ms = parse_since(args["since"], node.now().wall_ms)
-    selection = _select(context, target, since_ms, with_machines=args["machines"])
-    plans = [plan_revocation(replica.entry_store, grant, since_ms) for grant in selection.grants]
+    order = _Order(
+        since_ms=parse_since(args["since"], node.now().wall_ms),
+        reason=args["reason"] or "",
+        is_for_one_item=scope is not None,
+        with_machines=args["machines"],
+        signer=_signer(context, target, args["recovery_code"]),
+    )
+    selection = _select(context, target, order)
+    plans = order.plans(node, selection.grants)
     unrevocable = selection.unrevocable if scope is None else []
     result: RevokeResult = {
         "what": target.what,
@@ -149,7 +193,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         "ticket_id": selection.ticket.act.id.hex() if selection.ticket else None,
         "machines": args["machines"],
         "on": None if scope is None else {"id": id_text(scope), "title": title_of(replica, scope)},
-        "since": None if since_ms is None else iso(since_ms),
+        "since": None if order.since_ms is None else iso(order.since_ms),
         "out": _removed_members(context, plans),
         "staying": [],
         "remains": issuer_names(context, unrevocable) if unrevocable else None,
@@ -160,60 +204,108 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         "revocations": [],
     }
     if args["yes"] and not args["dry_run"]:
-        reason = args["reason"] or ""
-        entry_ids = await revoke_in_batches(node, selection.grants, since_ms, reason)
+        entry_ids = await order.carry_out(context, selection.grants, selection.members)
         admitters = other_admitters(node, selection.ended_tickets)
         result["unreached"] = member_refs(context, await unreached(node, admitters))
         if selection.ticket and args["machines"]:
             # The admitters kept admitting until the revocation reached them.
-            late = machine_grants(node, selection.ticket, None)
-            plans += [plan_revocation(node.replica.entry_store, it, since_ms) for it in late]
-            entry_ids += await revoke_in_batches(node, late, since_ms, reason)
+            late = machine_grants(node, selection.ticket, None, as_root=order.is_by_code)
+            plans += order.plans(node, late)
+            entry_ids += await order.carry_out(context, late, selection.members)
             result["out"] = _removed_members(context, plans)
         result |= {"done": True, "revocations": [entry_id.hex() for entry_id in entry_ids]}
-    if selection.ticket:
-        removed = {bytes.fromhex(member["node_id"]) for member in result["out"]}
-        machines = members_from(node, selection.ticket)
-        result["staying"] = member_refs(context, machines.difference(removed))
+    if scope is None:
+        revoked = {grant for plan in plans for grant in plan.grants}
+        # Further machines may have joined while this waited for the admitters.
+        members = selection.members | _members_behind(node, target)
+        result["staying"] = staying_members(context, members, revoked)
     return result
 
 
-def _select(
-    context: Context, target: Target, since_ms: int | None, *, with_machines: bool
-) -> _Selection:
+def _signer(context: Context, target: Target, code: str | None) -> SeedSigner | None:
+    if code is None:
+        return None
+    replica = context.node.replica
+    signer = recovery_signer(replica, code)
+    require_leader(replica, signer)
+    if target.what == "node" and target.node == replica.author:
+        raise Precondition(
+            "this node leads the mesh, and cannot revoke itself",
+            hint="run `mesh recover` on another member, and revoke this node there",
+        )
+    return signer
+
+
+def _origins(node: Node, target: Target) -> list[bytes]:
+    """Return the grants through which *target* may have let others in, also revoked ones."""
+    if target.what != "node" or target.node is None:
+        return list(target.grants)
+    held = memberships(node.replica.entry_store.ledger, target.node)
+    return [*target.grants, *(act.id for act in held)]
+
+
+def _members_behind(node: Node, target: Target) -> set[NodeKey]:
+    """Return the members that revoking *target* is meant to remove."""
+    members = reach_of(node, _origins(node, target)).invitees
+    if target.what == "node" and target.node is not None:
+        members.add(target.node)
+    return members
+
+
+def _select(context: Context, target: Target, order: _Order) -> _Selection:
     node = context.node
     replica = context.node.replica
     now = context.node.now()
     ledger = replica.entry_store.ledger
+    as_root = order.is_by_code
     ticket = None
     if target.what == "ticket":
         ticket = Reusable.of(ledger.links.acts[target.grants[0]])
-    elif with_machines:
+    elif order.with_machines:
         raise UsageError(
             f"--machines needs a ticket, but got the {target.what} {target.name}",
             hint="omit --machines, or use a ticket's id from `mesh status`",
         )
+    members = _members_behind(node, target)
     machines = []
-    if ticket and with_machines:
-        machines = machine_grants(node, ticket, since_ms)
+    if ticket and order.with_machines:
+        machines = machine_grants(node, ticket, order.since_ms, as_root=as_root)
         if ledger.cuts_of(ticket.act.id):
             # An admitter may revoke its machines, even if it may not revoke the ticket.
-            return _Selection(machines, [], ticket, [ticket])
-    by_leaf = {leaf: revocable(replica.writer, leaf, target.node, now) for leaf in target.grants}
+            return _Selection(machines, [], ticket, [ticket], members)
+    by_leaf = {
+        leaf: [leaf] if as_root else revocable(replica.writer, leaf, target.node, now)
+        for leaf in target.grants
+    }
     grants = [grant for leaves in by_leaf.values() for grant in leaves]
     if not grants:
-        raise Denied(
-            f"this node may not revoke the permissions of {target.name}: it did not grant them, "
-            "directly or through nodes that it invited",
-            hint=f"ask {issuer_names(context, target.grants)} to revoke it",
-        )
+        raise _refusal(context, target)
+    if ticket is None and not order.is_for_one_item:
+        added = reach_of(node, _origins(node, target)).added
+        grants += worth_revoking(node, added, order.since_ms, as_root=as_root)
     revoked = {act.id for grant in grants for act in delegated_grants(replica.entry_store, grant)}
     ended = [one for one in reusable_tickets(ledger) if one.act.id in revoked]
     orphaned = [one for one in ended if one.act.id not in grants]
-    machines += revocable_uses(node, orphaned, since_ms or now.wall_ms)
+    machines += revocable_uses(node, orphaned, order.since_ms or now.wall_ms, as_root=as_root)
     grants += [grant for grant in machines if grant not in revoked]
     unrevocable = [leaf for leaf, leaves in by_leaf.items() if not leaves]
-    return _Selection(grants, unrevocable, ticket, ended)
+    return _Selection(grants, unrevocable, ticket, ended, members)
+
+
+def _refusal(context: Context, target: Target) -> Denied:
+    ledger = context.node.replica.entry_store.ledger
+    hint = f"ask {issuer_names(context, target.grants)} to revoke it"
+    issuers = (ledger.links.acts[grant].header.author for grant in target.grants)
+    if any(map(ledger.is_retired_root, issuers)):
+        hint = (
+            "the replaced founder has granted them; on the node that has run `mesh recover`, "
+            "add --recovery-code -"
+        )
+    return Denied(
+        f"this node may not revoke the permissions of {target.name}: it did not grant them, "
+        "directly or through nodes that it invited",
+        hint=hint,
+    )
 
 
 async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
@@ -307,15 +399,12 @@ def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[Memb
     ledger = context.node.replica.entry_store.ledger
     label = context.labels()
     revoked = {grant for plan in plans for grant in plan.grants}
+    now_ms = context.node.now().wall_ms
     removed: list[MemberRef] = []
     for author in dict.fromkeys(author for plan in plans for author in plan.authors):
-        memberships = [
-            act
-            for act in ledger.grants_held(author)
-            if act.counts and act.grant and act.grant.akind == MEMBER
-        ]
-        is_removed = memberships and all(
-            act.id in revoked or ledger.cuts_of(act.id) for act in memberships
+        held = memberships(ledger, author)
+        is_removed = held and all(
+            act.id in revoked or not is_in_force(ledger, act, now_ms) for act in held
         )
         if is_removed and author not in ledger.links.roots:
             removed.append({"node_id": author.hex(), "name": label(author)})

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from capability.bodies import JOIN, MEMBER
+from capability.bodies import MEMBER
 from capability.ids import NodeKey
 from capability.ledger import Ledger
 from capability.links import AuthorityEntry
-from mesh.engine.hello import is_member
+from mesh.features.access.removal import reach_of, worth_revoking
 from mesh.node.node import Node
 from mesh.replica.authority.reusable import Reusable, exchanged_for
-from mesh.replica.authority.revoke import may_revoke
 
 
 class Admission(NamedTuple):
@@ -35,53 +34,20 @@ def _admitted_with(ledger: Ledger, use: AuthorityEntry) -> Iterator[Admission]:
             yield Admission(act.grant.audience, hlc)
 
 
-def members_from(node: Node, ticket: Reusable) -> set[NodeKey]:
-    """Return the machines of *ticket* that still have access, including those that have left."""
-    replica = node.replica
-    now = node.now()
-    machines = {it.machine for it in admissions(replica.entry_store.ledger, ticket)}
-    return {machine for machine in machines if is_member(replica, machine, now)}
-
-
-def machine_grants(node: Node, ticket: Reusable, since_ms: int | None) -> list[bytes]:
+def machine_grants(
+    node: Node, ticket: Reusable, since_ms: int | None, *, as_root: bool = False
+) -> list[bytes]:
     """
     Return the grants that *node* may revoke to remove the machines of *ticket*, except itself.
 
-    These include the ordinary tickets that were issued for it and are still unused. With
-    *since_ms*, they include revoked grants, whose cutoff then moves back.
+    These include the ordinary tickets that were issued for it and are still unused. For
+    *since_ms* and *as_root*, see `worth_revoking`.
     """
     ledger = node.replica.entry_store.ledger
-    now = node.now()
-    uses = {use.id: use for use in exchanged_for(ledger, [ticket], with_revoked=True)}
-    use_ids = set(uses)
-    found = dict[bytes, AuthorityEntry]()
-    for use in uses.values():
-        machines = [it.machine for it in _admitted_with(ledger, use)]
-        if node.node_key in machines:
-            continue
-        found[use.id] = use
-        for machine in machines:
-            found.update({act.id: act for act in _added_grants(ledger, machine, use_ids)})
-
-    def is_in_force(act: AuthorityEntry) -> bool:
-        assert act.grant is not None
-        if since_ms is not None:
-            return act.grant.exp_ms > since_ms
-        return act.grant.exp_ms > now.wall_ms and not ledger.cuts_of(act.id)
-
-    in_force = filter(is_in_force, found.values())
-    return [act.id for act in in_force if may_revoke(node.replica.writer, act.id, now)]
-
-
-def _added_grants(ledger: Ledger, machine: NodeKey, uses: set[bytes]) -> list[AuthorityEntry]:
-    """Return what *machine* was granted besides its ticket, unless it has joined another way."""
-    added = [
-        act
-        for act in ledger.grants_held(machine)
-        if act.counts and act.grant and act.grant.akind == MEMBER and act.header.leaf not in uses
+    uses = [
+        use
+        for use in exchanged_for(ledger, [ticket], with_revoked=True)
+        if all(it.machine != node.node_key for it in _admitted_with(ledger, use))
     ]
-    # A bearer chooses the key that it admits, and could name that of an established member.
-    has_other_ticket = any(act.under is not None and act.under.akind == JOIN for act in added)
-    if has_other_ticket or machine in ledger.links.roots:
-        return []
-    return added
+    added = reach_of(node, [use.id for use in uses]).added
+    return worth_revoking(node, [*uses, *added], since_ms, as_root=as_root)

@@ -12,6 +12,7 @@ Identity:
 - `publishers` finds the members that have set a field of their profile.
 - `principals` resolves a name to a node, an agent or a ticket.
 - `authority` tells what the caller's grants allow, and whether the caller is a person.
+- `approvers` names the members whose yes counts where a confirmation needs an approver.
 - `assignment` decides under which names a task counts as the caller's.
 
 What agents have done on a task:

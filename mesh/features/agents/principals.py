@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from capability.bodies import MEMBER
+from capability.bodies import JOIN, MEMBER
 from capability.ids import NodeKey
 from capability.ticket import TICKET_PREFIX, decode_ticket
 from crdt.classes import frozen
@@ -14,7 +14,6 @@ from mesh.core import sessions
 from mesh.core.errors import Conflict, NotFound, Precondition
 from mesh.features.agents.registry import agent_name, folder, session_name
 from mesh.operations.context import Context
-from mesh.replica.authority.reusable import reusable_tickets
 from mesh.replica.authority.revoke import membership_of, session_grants_of
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import revoked_by
@@ -48,7 +47,7 @@ def target_of(context: Context, reference: str) -> Target:
     if reference.strip().lower().startswith(TICKET_PREFIX):
         return _ticket(context.node.replica, reference)
     matches = nodes_of(context, reference) or agents_of(context, reference)
-    matches = matches or _reusable_tickets(context.node.replica, reference)
+    matches = matches or _tickets_by_id(context.node.replica, reference)
     if not matches:
         raise NotFound(
             f"no member or agent is named {reference!r:.80}",
@@ -105,8 +104,9 @@ def _ticket(replica: Replica, reference: str) -> Target:
     return Target("ticket", f"the ticket of {iso(milliseconds(act.header.hlc))}", (ticket.grant,))
 
 
-def _reusable_tickets(replica: Replica, reference: str) -> list[Target]:
-    ids = (ticket.act.id for ticket in reusable_tickets(replica.entry_store.ledger))
+def _tickets_by_id(replica: Replica, reference: str) -> list[Target]:
+    acts = replica.entry_store.ledger.links.acts.values()
+    ids = (act.id for act in acts if act.grant is not None and act.grant.akind == JOIN)
     return [
         Target("ticket", f"the ticket {grant.hex()[:8]}", (grant,))
         for grant in ids

@@ -9,6 +9,12 @@ A *step question* belongs to one call of `task.confirm`, or of `task.ask` with `
 It records that call's key and its line's ticket, so no other call can use its answer. If its line
 is given up, it is *withdrawn* by a comment that older nodes take for an answer to several questions
 at once. For a step question, that counts as none.
+
+A yes from a member with APPROVE comes with an *approval*: a record that names the question and its
+text, in a namespace that replicas of every release guard with that permission. A comment needs only
+COMMENT, and its author chooses the name in it.
+
+An imported question or answer has its time in the comment. It is history, and reaches no run.
 """
 
 from __future__ import annotations
@@ -18,12 +24,15 @@ from base64 import b32encode
 from typing import Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_COMMENT, NS_PLAIN
+from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append, SetRegister
+from mesh.features.agents.approvers import approver_names
+from mesh.features.agents.principals import display_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.bookkeeping import APPROVALS
 from mesh.worknode.delivery import QUESTION
 from mesh.worknode.lifecycle.facts import PREFIX_BYTES
 from mesh.worknode.reading import log, register
@@ -32,6 +41,14 @@ from mesh.worknode.text import Json, from_json, iso, to_json
 COMMENTS: Final = "comments"
 _PREFIXES: Final = {"question": "Question: ", "answer": "Answer: "}
 _ID_CHARACTERS: Final = 6
+YES: Final = "yes"
+NO: Final = "no"
+_WORDS: Final = {YES: YES, "y": YES, NO: NO, "n": NO}
+#: Follows the text of a repeated question. It is part of the text, so that older nodes show it.
+ASKED_AGAIN: Final = (
+    "\n\nAsked again: a yes counts only from a member with the permission APPROVE, "
+    "on version 0.9.0 or later."
+)
 TIMED_OUT: Final = "Nobody answered in time."
 _WITHDRAWN: Final = "Withdrawn, since the task has gone on without this question."
 #: The start of the year 3000.
@@ -47,16 +64,29 @@ class Said(TypedDict):
 
 
 class Answer(Said):
-    """An answer to a question on a task, or the note of a node that has closed it."""
+    """
+    An answer to a question on a task, or the note of a node that has closed it.
 
+    `by` is the name that its author has given, and `signed_by` the member whose key has signed it.
+    """
+
+    signed_by: NotRequired[str]
+    #: Only on a yes that needs an approver: whether it is an approver's.
+    counts: NotRequired[bool]
     timed_out: NotRequired[bool]
     withdrawn: NotRequired[bool]
 
 
 class Terms(TypedDict, total=False):
-    """What only a step question has: that it takes just yes or no, and when it is closed."""
+    """
+    What only a step question has: that it takes just yes or no, and when it is closed.
+
+    With `approver`, a yes needs APPROVE. While it is open, `approvers` names members that have it.
+    """
 
     confirmation: bool
+    approver: bool
+    approvers: list[str]
     deadline: str
 
 
@@ -78,6 +108,8 @@ class Reply(NamedTuple):
     answer: Answer
     is_alone: bool
     at_ms: int
+    signer: NodeKey
+    has_approval: bool
 
 
 @define
@@ -95,11 +127,27 @@ class Thread:
     question: Question
     step: str | None = None
     deadline_ms: int | None = None
+    is_imported: bool = False
     replies: list[Reply] = field(factory=list)
 
     @property
     def is_confirmation(self) -> bool:
         return self.question.get("confirmation", False)
+
+    @property
+    def needs_approver(self) -> bool:
+        return self.question.get("approver", False)
+
+    @property
+    def action(self) -> str:
+        """The text that the call has passed."""
+        return self.question["text"].removesuffix(ASKED_AGAIN)
+
+    @property
+    def approval(self) -> str:
+        """The record by which an approver says yes to this question."""
+        text = self.question["text"].encode(errors="replace")
+        return f"{self.key} {hashlib.blake2b(text, digest_size=16).hexdigest()}"
 
     @property
     def era(self) -> str:
@@ -117,7 +165,7 @@ class Thread:
 def question_write(
     task_id: WorknodeId, text: str, *, author: str, attempt: int | None, **terms: Json
 ) -> Append:
-    """*terms* are those of a step question: `step`, `confirmation` and `deadline_ms`."""
+    """*terms* are those of a step question: `step`, `confirmation`, `approver`, `deadline_ms`."""
     more = {name: it for name, it in {"attempt": attempt, **terms}.items() if it is not None}
     return _comment(task_id, "question", text, author=author, **more)
 
@@ -127,6 +175,10 @@ def answer_write(task_id: WorknodeId, keys: list[str], text: str | None, *, auth
     if text is None:
         return _comment(task_id, "answer", TIMED_OUT, author=author, answers=keys, timed_out=True)
     return _comment(task_id, "answer", text, author=author, answers=keys)
+
+
+def approval_write(task_id: WorknodeId, thread: Thread) -> Append:
+    return Append(task_id, NS_APPROVAL, APPROVALS, thread.approval)
 
 
 def withdrawal_write(task_id: WorknodeId, keys: list[str], *, author: str) -> Append:
@@ -153,9 +205,36 @@ def answered_keys(answer: Json) -> list[Json] | None:
     return keys if isinstance(keys, list) else None
 
 
+def yes_or_no(text: str) -> str | None:
+    return _WORDS.get(text.strip().rstrip(".!").casefold())
+
+
+def says_yes(answer: Json) -> bool:
+    """Return whether a stored answer's text is a yes."""
+    return yes_or_no(str(answer.get("text")).removeprefix(_PREFIXES["answer"])) == YES
+
+
+def is_imported(comment: Json) -> bool:
+    return "at" in comment
+
+
 def questions_of(context: Context, task_id: WorknodeId) -> list[Question]:
     """Return the questions that were asked on a task, with their first answers, oldest first."""
-    return [thread.question for thread in threads_of(context.node.replica, task_id)]
+    threads = threads_of(context.node.replica, task_id)
+    return [question_view(context, task_id, thread) for thread in threads]
+
+
+def question_view(context: Context, task_id: WorknodeId, thread: Thread) -> Question:
+    """Return a thread's question, with the member that has answered it, or those that may."""
+    question = thread.question
+    if thread.replies:
+        first = thread.replies[0]
+        first.answer["signed_by"] = display_name(context, first.signer)
+        if thread.needs_approver and says_yes(first.answer):
+            first.answer["counts"] = any(reply.has_approval for reply in thread.replies)
+    elif thread.needs_approver:
+        question["approvers"] = approver_names(context, task_id)
+    return question
 
 
 def open_threads(replica: Replica, task_id: WorknodeId) -> list[Thread]:
@@ -164,6 +243,7 @@ def open_threads(replica: Replica, task_id: WorknodeId) -> list[Thread]:
 
 def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
     threads: list[Thread] = []
+    approvals = [(signer, it) for _, signer, it in log(replica, task_id, NS_APPROVAL, APPROVALS)]
     for hlc, signer, value in log(replica, task_id, NS_COMMENT, COMMENTS):
         match comment := to_json(value):
             case {"type": "question" | "answer" as kind, "text": str(text), "author": str(by)}:
@@ -181,8 +261,13 @@ def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
             answer["withdrawn"] = True
         named = answered_keys(comment)
         for thread in threads:
+            if is_imported(comment) and thread.step is not None and not thread.is_imported:
+                continue
             if thread.key in (named or ()) or (named is None and not thread.replies):
-                thread.replies.append(Reply(answer, named == [thread.key], milliseconds(hlc)))
+                has_approval = thread.is_confirmation and (signer, thread.approval) in approvals
+                is_alone = named == [thread.key]
+                reply = Reply(answer.copy(), is_alone, milliseconds(hlc), signer, has_approval)
+                thread.replies.append(reply)
                 thread.question["answer"] = thread.replies[0].answer
     return threads
 
@@ -199,8 +284,11 @@ def _thread(key: str, signer: NodeKey, said: Said, comment: Json) -> Thread:
         "answer": None,
     }
     thread = Thread(key, signer, question, step if isinstance(step, str) else None)
+    thread.is_imported = is_imported(comment)
     if thread.step and comment.get("confirmation") is True:
         question["confirmation"] = True
+        if comment.get("approver") is True:
+            question["approver"] = True
     if thread.step and type(deadline_ms) is int and 0 < deadline_ms < _DEADLINE_MS_MAX:
         thread.deadline_ms, question["deadline"] = deadline_ms, iso(deadline_ms)
     return thread

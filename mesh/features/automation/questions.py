@@ -10,26 +10,36 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 import trio
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN
+from capability.permissions import APPROVE, COMMENT, WRITE
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
-from mesh.features.agents.authority import is_person
+from mesh.features.agents.approvers import may_approve
+from mesh.features.agents.authority import is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
 from mesh.features.agents.questions import (
+    ASKED_AGAIN,
+    YES,
     Question,
     Terms,
     Thread,
+    answer_write,
+    approval_write,
     open_threads,
     question_alert_write,
+    question_view,
     question_write,
     questions_of,
+    says_yes,
+    threads_of,
+    yes_or_no,
 )
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
@@ -37,7 +47,7 @@ from mesh.features.monitoring.monitor import notify_people
 from mesh.features.tasks.goals import file_requests
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.features.tasks.steering import step_questions
-from mesh.features.tasks.steering.answers import is_waiting, record_answer
+from mesh.features.tasks.steering.answers import is_waiting, record_answer, resume
 from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs, StepsQuestionArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
@@ -73,6 +83,8 @@ class StepQuestion(TypedDict):
     is_open: bool
     is_closed: bool
     answer: str | None
+    #: Only for a call that needs an approver: whether an approver has said yes.
+    is_approved: NotRequired[bool]
 
 
 class OpenQuestion(Terms):
@@ -115,11 +127,14 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
     node = context.node
     task_id = _task(context, args["node"])
     replica = node.replica
-    step = f"{args['era']} {args['key']}"
-    if (outcome := step_questions.outcome_of(replica, task_id, step)) is not None:
-        return {"is_open": False, "is_closed": True, "answer": outcome.answer}
-    if args["text"] is None:
-        return {"is_open": _is_open(context, task_id, step), "is_closed": False, "answer": None}
+    call = _call_of(args)
+    result: StepQuestion = {"is_open": False, "is_closed": False, "answer": None}
+    if args["approver"]:
+        result["is_approved"] = step_questions.is_approved(replica, task_id, call)
+    if (outcome := step_questions.outcome_of(replica, task_id, call)) is not None:
+        return {**result, "is_closed": True, "answer": outcome.answer}
+    if args["text"] is None or args["dry_run"]:
+        return {**result, "is_open": any(map(call.has_asked, open_threads(replica, task_id)))}
     text = _require_text(args["text"], "question")
     # Several questions of one run arrive together, and the first releases the claim.
     async with context.services.get(_Asking).lock:
@@ -130,26 +145,34 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
                 f"your claim on task {short_id(replica, task_id)} has ended",
                 hint="stop working on it",
             )
-        if _is_open(context, task_id, step):
-            await _wait_again(context, task_id, text)
+        earlier = list(filter(call.has_asked, threads_of(replica, task_id)))
+        if waiting := [thread for thread in earlier if not thread.replies]:
+            await _wait_again(context, task_id, waiting[-1].question["text"])
         else:
             seconds = args["seconds"]
             now_ms = node.now().wall_ms
             terms = {
-                "step": step,
-                "confirmation": args["confirmation"] or None,
+                "step": call.step,
+                "confirmation": call.is_confirmation or None,
+                "approver": args["approver"] or None,
                 "deadline_ms": None if seconds is None else now_ms + round(1_000 * seconds),
             }
+            if args["approver"] and any(says_yes(it.replies[0].answer) for it in earlier):
+                text += ASKED_AGAIN
             await _ask(context, task_id, text, own.attempt, terms)
         await node.settled()
         # A worker of 0.7.0 does not say which questions are its line's.
         own_questions = {f"{args['era']} {key}" for key in args["own_questions"] or ()}
         await step_questions.withdraw_other_lines(context, task_id, own_questions or None)
-    return {"is_open": True, "is_closed": False, "answer": None}
+    return {**result, "is_open": True}
 
 
-def _is_open(context: Context, task_id: WorknodeId, step: str) -> bool:
-    return any(thread.step == step for thread in open_threads(context.node.replica, task_id))
+def _call_of(args: StepsQuestionArgs) -> step_questions.Call:
+    step = f"{args['era']} {args['key']}"
+    if not args["approver"]:
+        return step_questions.Call(step, args["confirmation"])
+    text = _require_text(args["text"] or "", "question").removesuffix(ASKED_AGAIN)
+    return step_questions.Call(step, is_confirmation=True, approved_text=text)
 
 
 async def _wait_again(context: Context, task_id: WorknodeId, text: str) -> None:
@@ -281,17 +304,19 @@ async def answer(context: Context, args: AnswerArgs) -> Answered:
         context.warn("an answer grants no files; `mesh review TASK --approve` does")
     only = _chosen(context, task_id, args["question"])
     if only is not None and only.is_overdue(context.node.now().wall_ms):
-        # No node has been running to close it.
-        await record_answer(context, task_id, None, only=only)
+        # No node has been running to close it. An approver without WRITE leaves that to others.
+        with suppress(Denied):
+            await record_answer(context, task_id, None, only=only)
         raise Precondition(
             f"the time for this question was up at {only.question['deadline']}, so it counts as "
             f"unanswered: {only.question['text']:.200}",
             hint=f"the task goes on without an answer; see: mesh show {short_id(replica, task_id)}",
         )
-    if only is not None and only.is_confirmation:
-        text = _confirmation(context, text, is_from_run=args["from_run"])
     answered = open_threads(replica, task_id) if only is None else [only]
-    await record_answer(context, task_id, text, only=only)
+    if only is not None and only.is_confirmation:
+        await _answer_confirmation(context, task_id, only, text)
+    else:
+        await record_answer(context, task_id, text, only=only)
     return {**_view(context, task_id), "answered": [it.question["id"] for it in answered]}
 
 
@@ -315,18 +340,28 @@ def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread |
     return threads[0]
 
 
-def _confirmation(context: Context, text: str, *, is_from_run: bool) -> str:
-    if (word := step_questions.yes_or_no(text)) is None:
+async def _answer_confirmation(
+    context: Context, task_id: WorknodeId, thread: Thread, text: str
+) -> None:
+    """The guard on protected effects decides who may say yes."""
+    if (word := yes_or_no(text)) is None:
         raise UsageError(
             f"{text!r:.60} does not answer a confirmation",
             hint="answer yes or no; to say more, use `mesh comment`",
         )
-    if word == step_questions.YES and (is_from_run or not is_person(context)):
-        raise Denied(
-            "only a person can confirm this, not a handler, a worker's command or a coding agent",
-            hint="answer in a terminal of your own, or in the web UI",
-        )
-    return word
+    if not may_approve(context, task_id) or is_restricted_to_fields(context):
+        await record_answer(context, task_id, word, only=thread)
+        return
+    approval = [approval_write(task_id, thread)] if word == YES else []
+    if permission_filter(context, APPROVE | COMMENT | WRITE)(task_id):
+        await record_answer(context, task_id, word, *approval, only=thread)
+        return
+    # One grant must cover a whole entry, and the caller has WRITE from another grant, if at all.
+    comment = answer_write(task_id, [thread.key], word, author=caller_name(context))
+    await context.submit([comment, *approval])
+    if step_questions.is_answered(context.node, task_id):
+        with suppress(Denied):  # A node with WRITE then resumes the task.
+            await resume(context, task_id)
 
 
 async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
@@ -341,7 +376,7 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
         if root in (task_id, *ancestors_of(replica.store, task_id))
     )
     unanswered: list[OpenQuestion] = [
-        _open_question(reference(replica, task_id), thread.question)
+        _open_question(reference(replica, task_id), question_view(context, task_id, thread))
         for task_id in parked
         for thread in open_threads(replica, task_id)
         if not thread.is_overdue(context.node.now().wall_ms)
@@ -355,6 +390,9 @@ def _open_question(task: WorknodeRef, question: Question) -> OpenQuestion:
     )
     if "confirmation" in question:
         found["confirmation"] = question["confirmation"]
+    if "approver" in question:
+        found["approver"] = question["approver"]
+        found["approvers"] = question["approvers"]
     if "deadline" in question:
         found["deadline"] = question["deadline"]
     return found

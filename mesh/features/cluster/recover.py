@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from capability.entry import LANE_AUTHORITY
-from capability.errors import TicketError
 from capability.ids import NodeKey
-from capability.keys import SeedSigner
-from capability.recovery import recovery_key
-from mesh.core.errors import Denied, MeshError, Precondition, Unavailable, UsageError
+from mesh.core.errors import MeshError, Precondition, Unavailable
 from mesh.core.inputs import TakeIn
+from mesh.features.access.recovery_code import (
+    FounderLegacy,
+    Signing,
+    founder_legacy,
+    recovery_signer,
+    require_unforked,
+)
+from mesh.features.access.removal import StayingMember, reach_of, staying_members
 from mesh.features.access.revocation import Impact, impact_of, parse_since
 from mesh.features.cluster.handlers import status_of
 from mesh.features.pruning.keeper import renew_order
@@ -21,30 +23,32 @@ from mesh.replica.replica import Replica
 from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.text import iso
 
-_STEWARD_HINT: Final = (
-    "a member with the role `steward` can still invite and revoke members; see `mesh roles`"
-)
 
-
-class RecoverResult(Impact):
+class RecoverResult(Impact, FounderLegacy):
     """
     The result of taking control of a mesh after its creator's key was lost or stolen.
 
     This uses a secret recovery code. It is only a preview if `done` is false. `out` lists the nodes
-    that lose their membership.
+    that lose grants, and `staying` those of them, or of their invitees, that keep other grants.
     """
 
     name: str
     mesh: str
     since: str | None
     out: list[MemberRef]
+    staying: list[StayingMember]
     done: bool
 
 
 async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
+    async with context.services.get(Signing).lock:
+        return await _recover(context, args)
+
+
+async def _recover(context: Context, args: RecoverArgs) -> RecoverResult:
     node = context.node
     await node.settled()
-    signer = _recovery_signer(node.replica, args["code"] or "")
+    signer = recovery_signer(node.replica, args["code"] or "")
     replica = node.replica
     now = node.now()
     if replica.writer.blocked:
@@ -57,12 +61,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
             "this node's key was revoked by an earlier `mesh recover`",
             hint="run `mesh recover` on another member",
         )
-    if (signer.public, LANE_AUTHORITY) in replica.forked():
-        raise Precondition(
-            "the recovery code is no longer valid: two machines used it concurrently to take "
-            "control of the mesh from its creator",
-            hint=_STEWARD_HINT,
-        )
+    require_unforked(replica, signer)
     if not args["alone"] and not _is_connected_to_others(context):
         raise Precondition(
             "no other member is connected, so another member may already have used the recovery "
@@ -84,9 +83,12 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         "mesh": replica.name,
         "since": None if since_ms is None else iso(since_ms),
         "out": [{"node_id": key.hex(), "name": label(key)} for key in plan.out],
+        "staying": [],
+        **founder_legacy(context, plan.grants),
         **await impact_of(context, plan.lost),
         "done": False,
     }
+    affected = {*plan.out, *reach_of(node, plan.grants).invitees} - {node.node_key}
     if args["yes"] and not args["dry_run"]:
         entries = sign_takeover(
             replica, signer, plan, since_ms=since_ms, reason=args["reason"], now=now
@@ -94,6 +96,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         await node.request(lambda number: TakeIn(number, entries))
         result["done"] = True
         await _renew_pruning(context)
+    result["staying"] = staying_members(context, affected, plan.grants)
     return result
 
 
@@ -115,30 +118,6 @@ async def _renew_pruning(context: Context) -> None:
             "new members cannot join until this node has signed the last pruning again, which it "
             f"retries while it runs: {error.message}"
         )
-
-
-def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
-    """Derive a signing key from *code*, and check that it may replace the founder's key."""
-    genesis = replica.entry_store.ledger.genesis
-    assert genesis is not None, "a running node has the genesis entry"
-    if not any(genesis.recovery):
-        raise Precondition(
-            "this mesh was founded without a recovery code, the secret needed to replace its "
-            "creator's key",
-            hint=_STEWARD_HINT,
-        )
-    try:
-        signer = recovery_key(code)
-    except TicketError as error:
-        raise UsageError(
-            str(error), hint="the recovery code was shown once, by `mesh init`"
-        ) from None
-    if signer.public in genesis.roots or not genesis.is_root(signer.public):
-        raise Denied(
-            "this is the recovery code of another mesh",
-            hint="`mesh status` shows which mesh this is",
-        )
-    return signer
 
 
 def _is_connected_to_others(context: Context) -> bool:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import base64
 import binascii
-from typing import Final
+from typing import Final, cast
 
 import trio
 from attrs import evolve
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.values import TAG_PAIRS, Value
 from mesh.core.errors import Conflict, Precondition, Unavailable, UsageError
-from mesh.core.writes import Create, Write
+from mesh.core.writes import Append, Create, Write
 from mesh.features.imports.batches import Batch
 from mesh.features.imports.identity import (
     is_keyed_by_title,
@@ -30,7 +31,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.compose import shared_key
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import title_of
-from mesh.worknode.text import id_text
+from mesh.worknode.text import id_text, instant_value, to_json
 
 _FOLDER_SUFFIX: Final = " import"
 
@@ -185,8 +186,11 @@ async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
     A task's rules, such as a required approval, may reject an update. That item is left unchanged
     and reported, and the next import tries it again.
     """
+    now_ms = context.node.now().wall_ms
     writes = [
-        write for write in batch if isinstance(write, Create) or write.node not in plan.refused
+        _dated(write, now_ms)
+        for write in batch
+        if isinstance(write, Create) or write.node not in plan.refused
     ]
     try:
         if writes:
@@ -207,6 +211,17 @@ async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
                 await context.submit(update)
             except (Conflict, Precondition) as error:
                 plan.refused[item_id] = "; ".join(filter(None, (error.message, error.hint)))
+
+
+def _dated(write: Write, now_ms: int) -> Write:
+    """Give a question or an answer a time, which marks it as imported: it then reaches no run."""
+    if not isinstance(write, Append) or not isinstance(write.value, tuple):
+        return write
+    comment = to_json(write.value)
+    if "at" in comment or comment.get("type") not in ("question", "answer"):
+        return write
+    pairs = cast("list[tuple[str, Value]]", [*write.value[1:], ("at", instant_value(now_ms))])
+    return evolve(write, value=(TAG_PAIRS, *sorted(pairs)))
 
 
 def _decode(content: str) -> bytes:

@@ -19,6 +19,7 @@ from mesh.features.policy.spending import all_spending
 from mesh.features.processes.service import supervisor_of
 from mesh.features.pruning import status as pruning
 from mesh.features.reporting.causes import SEPARATE, causes, headline
+from mesh.features.reporting.revoked_members import STILL_MEMBER, still_members
 from mesh.features.reporting.setup_needed import SERVICE_FAILING, WARNINGS, setup_needed
 from mesh.features.reporting.waits import Found, Waits
 from mesh.node.node import Node
@@ -36,6 +37,8 @@ _MEMORY_PER_ENTRY: Final = 512
 SPACE_BYTES_MIN: Final = 64 * 1024 * 1024
 #: A restored home waits for its peers before writing; report it if that takes longer than this.
 BLOCKED_S: Final = 600.0
+#: The causes that have a check of their own, or only cause a warning.
+_CHECKED_ELSEWHERE: Final = frozenset({"budget", "worker_paused", STILL_MEMBER, *WARNINGS})
 
 Probe = Callable[[Node, str], Awaitable[list[Problem]]]
 
@@ -170,6 +173,10 @@ async def _services(node: Node, _: str) -> list[Problem]:
     return [*map(_problem, setup_needed(Context(node, is_running=True), SERVICE_FAILING))]
 
 
+async def _members(node: Node, _: str) -> list[Problem]:
+    return [*map(_problem, still_members(Context(node, is_running=True)))]
+
+
 def _problem(found: Found) -> Problem:
     return Problem(found.subject, found.wait["message"], found.wait["hint"])
 
@@ -185,7 +192,7 @@ async def _landing(node: Node, _: str) -> list[Problem]:
             cause["code"] in SEPARATE,
         )
         for cause in await causes(context, node.replica.store.root, for_alerts=True)
-        if cause["is_alert"] and cause["code"] not in {"budget", "worker_paused", *WARNINGS}
+        if cause["is_alert"] and cause["code"] not in _CHECKED_ELSEWHERE
     ]
 
 
@@ -214,6 +221,7 @@ CHECKS: Final = (
     Check("workers", _workers, 5, 1, False, "high", is_shared=True),
     Check("landing", _landing, 10, 10, False, "high", cool_down_s=600, is_shared=True),
     Check("services", _services, 30, 5, False, "high", after_s=30, is_shared=True, is_warning=True),
+    Check("members", _members, 10, 5, False, "high", is_shared=True, is_warning=True),
     Check("pruning", _pruning, 10, 5, False, "high", is_warning=True),
     Check("network", _network, 5, 1, False, "high", after_s=30, cool_down_s=600),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),

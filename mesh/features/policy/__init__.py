@@ -8,6 +8,7 @@ are stored in the tree and apply to everything below the item that has them.
 
 The guards, which see a write whichever operation makes it:
 
+- `protected_effects` decides who may say yes, lift the brake, or change a hard budget or a rate.
 - `transitions` keeps a change of a task's state from bypassing gates, plans or landing. It also
   decides who may move tasks out of a budget.
 - `authorship` records where a task's text came from, and tells who wrote it.

@@ -8,9 +8,7 @@ from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from capability.permissions import WRITE
-from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
-from mesh.core.workers import is_job_session
-from mesh.core.writes import SetRegister, Write
+from mesh.core.errors import Precondition, Unavailable, UsageError
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.prices import estimate_micros
@@ -66,7 +64,6 @@ from mesh.worknode.names import (
 )
 from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import HARD_BUDGET
 from mesh.worknode.text import iso, parse_duration
 
 _PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}
@@ -141,21 +138,12 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
         writes += budget_registers.per_task_writes(store, subtree, _micros(args["per_task"]))
     else:
         writes = budget_registers.soft_writes(store, subtree, {**kept, **named})
-    await _store(context, writes)
+    await context.submit(writes)
     # The budget is set, so a long wait for its spending must not fail the call.
     with suppress(Unavailable):
         await provisional.exactly(context, lambda: spending_on(context.node, subtree))
     _warn_of_unknown_cost(context, subtree)
     return budgets_on(context, subtree)[0]
-
-
-async def _store(context: Context, writes: list[Write]) -> None:
-    registers = {(it.ns, it.name) for it in writes if isinstance(it, SetRegister)}
-    if HARD_BUDGET in registers and is_job_session(context.session):
-        raise Denied(
-            "a worker's command cannot change a hard budget", hint="ask a person: mesh ask"
-        )
-    await context.submit(writes)
 
 
 def _period_s(text: str) -> int | None:
@@ -183,7 +171,7 @@ async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
         raise Precondition(
             f"{short_id(replica, subtree)} has no budget", hint="list the budgets: mesh budget show"
         )
-    await _store(context, budget_registers.removal_writes(replica.store, subtree))
+    await context.submit(budget_registers.removal_writes(replica.store, subtree))
     return reference(replica, subtree)
 
 

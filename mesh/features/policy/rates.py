@@ -7,8 +7,7 @@ from contextlib import suppress
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from mesh.core.errors import Denied, Unavailable, UsageError
-from mesh.core.workers import is_job_session
+from mesh.core.errors import Unavailable, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.policy.starts import RATE, Rate, Starts, rate_of, rates_on
 from mesh.operations import provisional
@@ -72,8 +71,6 @@ async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
     parsed = parse_rate(args["rate"])
     warn_if_meant_as_months(context, args["rate"])
     wanted = None if parsed is None else Rate(subtree, *parsed)
-    if is_job_session(context.session):
-        raise Denied("a worker's command cannot change a rate", hint="ask a person: mesh ask")
     # A program sets its rate at each start.
     if wanted != rate_of(context.node.replica.store, subtree):
         stored = wanted and {"starts": wanted.starts, "period_s": wanted.period_s}

@@ -40,6 +40,8 @@ Problems of machines and of the mesh:
 - `suspended_triggers` says why a trigger has stopped firing.
 - `reused_tickets` finds the ordinary tickets with which two machines have joined.
 - `late_machines` finds the machines that have joined with a reusable ticket after its revocation.
+- `revoked_members` finds the revoked members that still have access, or still count as voters.
+- `foreign_links` names the author of a `blocks` link who may not write what it blocks.
 
 A report also says what it may lack: other machines' latest writes (`staleness`), and work that has
 been pruned (`pruned_work`).

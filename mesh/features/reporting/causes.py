@@ -22,6 +22,7 @@ from mesh.features.reporting.incidents import incidents
 from mesh.features.reporting.late_machines import late_machines
 from mesh.features.reporting.late_writes import unreviewed_stubs
 from mesh.features.reporting.reused_tickets import reused_tickets
+from mesh.features.reporting.revoked_members import still_members
 from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.slowed_workers import slowed_workers
 from mesh.features.reporting.survey import Survey
@@ -135,6 +136,7 @@ async def causes(
     groups.add_all(setup_needed(context))
     groups.add_all(reused_tickets(context))
     groups.add_all(late_machines(context))
+    groups.add_all(still_members(context))
     if survey:
         groups.add_all(await open_alerts(context, root))
     groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))

@@ -26,6 +26,7 @@ from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
 from mesh.features.policy.when_apart import absences, apart_obstacle, remedy
+from mesh.features.reporting.foreign_links import with_foreign_link
 from mesh.features.reporting.late_writes import LATE, stub_wait
 from mesh.features.reporting.untaken import UNTAKEN, file_away, untaken
 from mesh.features.runs.paused_workers import (
@@ -380,7 +381,8 @@ class Waits:
             return self._own("cycle", task, why)
         if obstacle.reason is WaitReason.STATUS:
             return self._own("blocked", task, why)
-        return Found(new_wait(obstacle.reason.name.lower(), why, "", needs_person=False))
+        wait = new_wait(obstacle.reason.name.lower(), why, "", needs_person=False)
+        return Found(with_foreign_link(self._context, task, obstacle.on, wait))
 
     def _stopped(self, code: str, stop: stops.Barrier, obstacle: Obstacle) -> Found:
         """Name the paused or cancelled item in the next step, which a list of tasks cannot."""

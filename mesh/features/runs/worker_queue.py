@@ -35,6 +35,7 @@ from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.claiming.rates import next_room_s
 from mesh.features.tasks.claiming.ready import count, offered
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off, release_count
+from mesh.features.tasks.steering.step_questions import about_to_resume
 from mesh.features.tasks.steering.trust import LocalTrust
 from mesh.node.first_sync import CatchingUp, catch_up, is_catching_up, why_claims_wait
 from mesh.node.node import Node
@@ -419,6 +420,8 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
         if row and row.is_task and row.is_open and not is_lease_expired(context, task):
             return False
     if any(offered(context, evolve(task_filter, includes_later=True))):
+        return False
+    if any(map(selects, about_to_resume(context.node))):
         return False
     counts = count(context, task_filter)
     return not (counts["ready"] or counts["claimed"] or counts["later"])

@@ -26,7 +26,7 @@ _REVOKE: Final = Operation(
             place="AGENT|NODE|TICKET",
             bytes_max=32 * 1024,
             help="What to revoke: a node's name or id prefix, an agent's name, a ticket, or "
-            "a reusable ticket's id.",
+            "a ticket's id.",
         ),
         Argument(
             "since",
@@ -41,6 +41,13 @@ _REVOKE: Final = Operation(
         ),
         Argument(
             "reason", bytes_max=_REASON_BYTES_MAX, help="The reason, visible to every member."
+        ),
+        Argument(
+            "recovery_code",
+            bytes_max=256,
+            value="CODE",
+            help="After `mesh recover`, also revoke what the replaced founder has granted; "
+            "- prompts for the code, or reads standard input.",
         ),
         Argument(
             "machines",
@@ -61,7 +68,8 @@ _REVOKE: Final = Operation(
     help="Revoke the permissions of a node, an agent or a ticket.",
     text="First shows which writes will become invalid, by author and item. Writes that this node "
     "has already received remain valid unless you use --since; any others are rejected by every "
-    "node, whatever their timestamps. Members that a revoked node admitted are revoked too.",
+    "node, whatever their timestamps. Members that a revoked node admitted are revoked too, with "
+    "what they were granted later. The command names those that stay, and how to remove them.",
     answer="`what, name, node_id, on, since, out, entries, authors, worknodes, named, remains, "
     "outdated, unreached, ticket_id, machines, staying, done, revocations`",
     needs="REVOKE, or having issued the grant, directly or through other members",
@@ -69,7 +77,7 @@ _REVOKE: Final = Operation(
         (2, "there is no terminal and --yes is missing"),
         (3, "no such member, agent or ticket"),
         (4, "the name is ambiguous"),
-        (5, "there is nothing to revoke"),
+        (5, "there is nothing to revoke, or --recovery-code finds no other member connected"),
         (6, "this node may not revoke it"),
     ),
 )
@@ -125,9 +133,11 @@ _RECOVER: Final = Operation(
     help="Regain control of the mesh after its root key is lost or stolen.",
     text="Uses the recovery code to give this node every permission and to revoke the founder's "
     "key. Members that the founder admitted remain, and its writes that this node has received "
-    "stay valid. A node that took over earlier is revoked, along with the members it admitted. "
-    "Run this on one machine only.",
-    answer="`name, mesh, since, out, entries, authors, worknodes, named, done`",
+    "stay valid. A node that took over earlier loses that grant, and the members that it admitted "
+    "with it are revoked. Lists the founder's added grants and unused tickets, which `mesh revoke "
+    "--recovery-code` ends. Run this on one machine only.",
+    answer="`name, mesh, since, out, staying, founder_grants, founder_tickets, entries, authors, "
+    "worknodes, named, done`",
     needs="the recovery code",
     errors=(
         (2, "the code is mistyped, or there is no terminal and --yes is missing"),

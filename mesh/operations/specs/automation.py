@@ -362,7 +362,8 @@ QUESTIONS: Final = Family(
             help="Answer a task's question and make the task ready.",
             text="The next attempt receives the question and the answer.",
             answer=f"{_RESULT}; `answered` has the ids of those that it was for",
-            needs="WRITE and COMMENT",
+            needs="COMMENT, and WRITE or, for a confirmation, APPROVE. A yes to a confirmation "
+            "with `approver=True` needs APPROVE",
             errors=(MISSING, (5, "it has no open question, or its time is up"), DENIED),
             may="work",
             subtree=("node",),
@@ -377,7 +378,8 @@ QUESTIONS: Final = Family(
             ),
             effect="read",
             help="List the questions that wait for an answer.",
-            answer="a list of `id, task, text, by, at`, with any `confirmation` or `deadline`",
+            answer="a list of `id, task, text, by, at`, with any `confirmation`, `approver`, "
+            "`approvers` or `deadline`",
             errors=(MISSING,),
             may="read",
             subtree=("under",),

@@ -90,7 +90,8 @@ _INVITE: Final = Operation(
             "flag",
             default=False,
             help=(
-                "Invite short-lived machines: their absence raises no alert, and peers forget them."
+                "Invite temporary machines: their absence raises no alert, and peers forget "
+                "them. Only the members of a reusable ticket expire; others stay until revoked."
             ),
         ),
         Argument(

@@ -72,6 +72,8 @@ FAMILY: Final = Family(
                 _ERA,
                 Argument("text", help="The question. Without it, nothing is asked."),
                 Argument("confirmation", "flag", default=False, help="It takes only yes or no."),
+                Argument("approver", "flag", default=False, help="A yes to `text` needs APPROVE."),
+                Argument("dry_run", "flag", default=False, help="Ask nothing, even with `text`."),
                 Argument(
                     "seconds",
                     "number",
@@ -89,7 +91,8 @@ FAMILY: Final = Family(
             acts=True,
             is_command=False,
             help="Return the outcome of one call's question, or else ask it as `ask` does.",
-            answer="`is_open`, `is_closed`, and the `answer`, which is null after a timeout",
+            answer="`is_open`, `is_closed`, and the `answer`, which is null after a timeout; "
+            "with `approver`, also `is_approved`",
             needs="WRITE and COMMENT",
             errors=(MISSING,),
         ),

@@ -24,7 +24,7 @@ from capability.entry import KIND_ADOPT, KIND_GRANT, KIND_REVOKE, LANE_DATA
 from capability.ids import NodeKey, WorknodeId
 from capability.limits import ADOPTS_MAX, PIN_ROWS_MAX
 from capability.permissions import DELEGATE, EXECUTE, REVOKE
-from capability.reserved import Adopt, Adoption, Cut
+from capability.reserved import REASON_ONE_ITEM, Adopt, Adoption, Cut
 from capability.verdict import Verdict
 from crdt.classes import frozen
 from mesh.core.errors import Denied
@@ -79,7 +79,13 @@ class PreparedCut:
 
 
 def prepare_cut(
-    entry_store: EntryStore, plan: RevocationPlan, revoker: NodeKey, by: Authority, reason: str
+    entry_store: EntryStore,
+    plan: RevocationPlan,
+    revoker: NodeKey,
+    by: Authority,
+    reason: str,
+    *,
+    is_for_one_item: bool = False,
 ) -> PreparedCut:
     """
     Prepare the revocation *plan* under the grant *by*.
@@ -106,7 +112,8 @@ def prepare_cut(
             ranges = ranges_of(entry_store, entries)
             names = {row.author: label_of(ledger, row.author) for row in ranges}
             rescues.append(_Rescue(evolve(grant, label=label_of(ledger, revoker)), names, ranges))
-    return PreparedCut(Cut(plan.grant, (), rows, 0, reason).encode(), by.leaf, reason, rescues)
+    code = REASON_ONE_ITEM if is_for_one_item else 0
+    return PreparedCut(Cut(plan.grant, (), rows, code, reason).encode(), by.leaf, reason, rescues)
 
 
 def _conferred(entry_store: EntryStore, plan: RevocationPlan) -> list[Authority]:

@@ -23,7 +23,7 @@ from crdt.hlc import pack
 from mesh.core.effects import Effect
 from mesh.core.errors import Denied, UsageError
 from mesh.core.inputs import Now, Revoke
-from mesh.replica.authority.cutting import prepare_cut
+from mesh.replica.authority.cutting import PreparedCut, prepare_cut
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.grants import session_of
 from mesh.replica.write.writer import Writer
@@ -182,6 +182,19 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
     return [grant_id for grant_id in member_grants if may_revoke(writer, grant_id, now)]
 
 
+def requested_cut(
+    entry_store: EntryStore, request: Revoke, grant: bytes, revoker: NodeKey, by: Authority
+) -> PreparedCut:
+    """Prepare the revocation of one of the request's grants."""
+    plan = plan_revocation(entry_store, grant, request.since_ms)
+    try:
+        return prepare_cut(
+            entry_store, plan, revoker, by, request.reason, is_for_one_item=request.is_for_one_item
+        )
+    except CapabilityError as error:
+        raise UsageError(str(error)) from error
+
+
 def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tuple[bytes, ...]]:
     """
     Sign a revocation for each requested grant. Return the effects and the revocations' ids.
@@ -200,11 +213,7 @@ def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tup
                 "members",
                 hint="ask the node that invited that member, or the founder of the mesh",
             )
-        plan = plan_revocation(writer.entry_store, grant, request.since_ms)
-        try:
-            cuts.append(prepare_cut(writer.entry_store, plan, writer.author, by, request.reason))
-        except CapabilityError as error:
-            raise UsageError(str(error)) from error
+        cuts.append(requested_cut(writer.entry_store, request, grant, writer.author, by))
 
     def sign(kind: int, body: bytes, leaf: bytes) -> Tip:
         effects.extend(writer.issue(kind, body, leaf, now)[0])

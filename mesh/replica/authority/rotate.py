@@ -26,9 +26,8 @@ from capability.permissions import ALL
 from capability.reserved import Rotate
 from crdt.classes import frozen
 from crdt.hlc import pack
-from mesh.core.inputs import Now
-from mesh.replica.authority.cutting import prepare_cut
-from mesh.replica.authority.revoke import delegated_grants, plan_revocation, tip_of
+from mesh.core.inputs import Now, Revoke
+from mesh.replica.authority.revoke import delegated_grants, plan_revocation, requested_cut, tip_of
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
 
@@ -43,12 +42,14 @@ class Takeover:
         leaders: The grants of nodes that took over the mesh earlier, which will be revoked.
         out: Keys that lose all permissions.
         lost: Numbers of the stored entries that will become invalid.
+        grants: The grants that end.
     """
 
     rows: tuple[PinRow, ...]
     leaders: tuple[bytes, ...]
     out: tuple[NodeKey, ...]
     lost: tuple[int, ...]
+    grants: frozenset[bytes]
 
 
 def plan_takeover(
@@ -67,7 +68,8 @@ def plan_takeover(
         plans = [plan_revocation(entry_store, grant, since_ms) for grant in others]
         excluded = dict.fromkeys(author for plan in plans for author in plan.authors)
         lost = {n for plan in plans for n in plan.lost}
-        return Takeover((), others, tuple(excluded), tuple(sorted(lost)))
+        ended = frozenset(grant for plan in plans for grant in plan.grants)
+        return Takeover((), others, tuple(excluded), tuple(sorted(lost)), ended)
     before = None if since_ms is None else pack(since_ms, 0)
     founders = sorted(ledger.links.roots)
     rows = []
@@ -85,9 +87,9 @@ def plan_takeover(
             )
             lost.update(n for n in numbers if table.should_apply(n))
     admitted = (issued.grant.audience for issued in late_grants if issued.grant is not None)
-    return Takeover(
-        tuple(rows), (), tuple(dict.fromkeys([*founders, *admitted])), tuple(sorted(lost))
-    )
+    out = tuple(dict.fromkeys([*founders, *admitted]))
+    ended = frozenset(issued.id for issued in late_grants)
+    return Takeover(tuple(rows), (), out, tuple(sorted(lost)), ended)
 
 
 def _grants_after(entry_store: EntryStore, rows: Iterable[PinRow]) -> Iterable[AuthorityEntry]:
@@ -114,8 +116,6 @@ def sign_takeover(
     The first takeover of a mesh retires its founder's key. A later one instead revokes the nodes
     that took over before. Both then grant this node all permissions.
     """
-    entry_store = replica.entry_store
-    author = signer.public
     grant = Grant(
         audience=replica.author,
         akind=MEMBER,
@@ -127,31 +127,60 @@ def sign_takeover(
         caveats=(),
         label=replica.label(replica.author),
     )
-    log = entry_store.ledger.lane(author, LANE_AUTHORITY)
-    seq, prev = log.tip if log is not None else (0, replica.mesh_id)
-    hlc = max(pack(now.wall_ms, 0), entry_store.clock.last)
-    entries: list[Entry] = []
+    log = _RecoveryLog(replica, signer, now)
+    if plan.rows:
+        log.sign(KIND_ROTATE, Rotate((signer.public,), 1, ZERO_ID, plan.rows).encode(), b"")
+    log.revoke(Revoke(0, plan.leaders, since_ms, reason))
+    log.sign(KIND_GRANT, grant.encode(), b"")
+    return log.encoded()
 
-    def sign(kind: int, body: bytes, leaf: bytes) -> Tip:
-        at = len(entries) + 1
+
+def sign_revocations(
+    replica: Replica, signer: Signer, request: Revoke, now: Now
+) -> tuple[tuple[bytes, ...], list[bytes]]:
+    """Return the entries by which the recovery key revokes grants, and the revocations' ids."""
+    log = _RecoveryLog(replica, signer, now)
+    revocations = log.revoke(request)
+    return log.encoded(), revocations
+
+
+class _RecoveryLog:
+    """New entries of the recovery key, which follow those that this node has."""
+
+    def __init__(self, replica: Replica, signer: Signer, now: Now) -> None:
+        self._replica = replica
+        self._signer = signer
+        entry_store = replica.entry_store
+        log = entry_store.ledger.lane(signer.public, LANE_AUTHORITY)
+        self._tip: Tip = log.tip if log is not None else (0, replica.mesh_id)
+        self._hlc = max(pack(now.wall_ms, 0), entry_store.clock.last)
+        self._entries: list[Entry] = []
+
+    def sign(self, kind: int, body: bytes, leaf: bytes) -> Tip:
+        seq, prev = self._tip
+        self._hlc += 1
         entry = make_entry(
-            signer,
-            mesh_id=replica.mesh_id,
+            self._signer,
+            mesh_id=self._replica.mesh_id,
             lane=LANE_AUTHORITY,
-            seq=seq + at,
-            prev=entries[-1].id if entries else prev,
-            hlc=hlc + at,
+            seq=seq + 1,
+            prev=prev,
+            hlc=self._hlc,
             kind=kind,
             leaf=leaf,
             body=body,
         )
-        entries.append(entry)
-        return seq + at, entry.id
+        self._entries.append(entry)
+        self._tip = (seq + 1, entry.id)
+        return self._tip
 
-    if plan.rows:
-        sign(KIND_ROTATE, Rotate((author,), 1, ZERO_ID, plan.rows).encode(), b"")
-    for leader in plan.leaders:
-        cut = plan_revocation(entry_store, leader, since_ms)
-        prepare_cut(entry_store, cut, author, entry_store.ledger.links.root, reason).sign(sign)
-    sign(KIND_GRANT, grant.encode(), b"")
-    return tuple(entry.encode() for entry in entries)
+    def revoke(self, request: Revoke) -> list[bytes]:
+        entry_store = self._replica.entry_store
+        root = entry_store.ledger.links.root
+        return [
+            requested_cut(entry_store, request, grant, self._signer.public, root).sign(self.sign)
+            for grant in request.grants
+        ]
+
+    def encoded(self) -> tuple[bytes, ...]:
+        return tuple(entry.encode() for entry in self._entries)

@@ -10,14 +10,20 @@ import { perform } from './router.js';
 const WORK_AHEAD = new Set(['breakdown', 'follow_up', 'files']);
 
 /** A question is shown as it was written. Markdown would turn `2*15*10` into 21510. */
-export const questionText = (text) => h('p.text', {}, text);
+export const questionText = (text) => h('p.text.question', {}, text);
 
 /** A form that answers one `question` of a task, or without one all that are open. */
-export function answerForm(node, { id: question, confirmation, deadline } = {}) {
+export function answerForm(node, { id: question, confirmation, deadline, approvers } = {}) {
   const due = deadline && h('span.meta.due', {}, `Open until ${new Date(deadline).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`);
   if (!confirmation) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', {}, 'Answer')], { node, ...(question && { question }) });
   return h('div.actions', { 'data-key': `confirm ${question}` },
-    button('.primary', 'confirm', 'Yes', { node, question, word: 'yes' }), button('', 'confirm', 'No', { node, question, word: 'no' }), due);
+    button('.primary', 'confirm', 'Yes', { node, question, word: 'yes' }), button('', 'confirm', 'No', { node, question, word: 'no' }), due,
+    h('span.meta.due', {}, whoMayConfirm(approvers)));
+}
+
+function whoMayConfirm(approvers) {
+  if (!approvers) return 'Any member with the permission WRITE or APPROVE may say yes';
+  return `Only a member with the permission APPROVE may say yes: ${approvers.join(', ') || 'none has it here'}`;
 }
 
 export const actions = {

@@ -7,6 +7,7 @@ from mesh.core.errors import Denied, Precondition
 from mesh.core.writes import SetRegister
 from mesh.features.agents.claim_views import writer_for
 from mesh.features.policy.edits import speaks_for_person
+from mesh.features.policy.protected_effects import require_may_lift_brake
 from mesh.features.tasks.claiming.hard_budgets import ALLOWED, whole_limits
 from mesh.features.tasks.goals.breakdown import require_approved
 from mesh.features.tasks.managing.brake import Braking, braking
@@ -63,11 +64,9 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
         # `mesh review` cannot lift the stop of a proposal that no longer awaits a decision, so
         # `mesh resume` lifts it.
         lifted = [stops.Proposed, stops.FollowUp]
-    if backlog.barrier(target, stops.RUN, stops.Braked) and not is_person:
-        raise Denied(
-            "an agent that works on a task cannot resume what a person has stopped with --now",
-            hint="ask a person: mesh ask",
-        )
+    if backlog.barrier(target, stops.RUN, stops.Braked):
+        # The brake may be an ancestor's, which the guard would find no write to.
+        require_may_lift_brake(context, target)
     writes = stops.lift(writer_for(context, target), *lifted)
     if is_person and not writes and whole_limits(context.node, target):
         writes.append(SetRegister(target, *ALLOWED, context.node.now().wall_ms))

@@ -4,6 +4,9 @@ The outcome and the deadline of a step question: one from `task.ask` or `task.co
 A yes lets a program act, so a doubtful answer never counts as yes. A yes counts only if a person
 has given it to that question alone, before its deadline. If people on different machines have said
 yes and no, the answer is no.
+
+A call that wants an approver counts a yes only with its approval, and only for the call's own text.
+The call decides that, and not the stored question, which any member with COMMENT can write.
 """
 
 from __future__ import annotations
@@ -11,17 +14,27 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT
+from capability.permissions import WRITE
 from crdt.cells import LOG, DotCell
 from crdt.classes import define, field
 from mesh.core import step_keys
 from mesh.core.errors import Conflict, Denied, Precondition
-from mesh.features.agents.questions import COMMENTS, Thread, open_threads, threads_of
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.questions import (
+    COMMENTS,
+    NO,
+    YES,
+    Thread,
+    open_threads,
+    threads_of,
+    yes_or_no,
+)
 from mesh.features.policy.edits import is_persons_name
 from mesh.features.tasks.steering.answers import record_answer, record_withdrawal, resume
 from mesh.node.node import Node
@@ -38,9 +51,6 @@ from mesh.worknode.steps import (
     is_yes,
 )
 
-YES: Final = "yes"
-NO: Final = "no"
-_WORDS: Final = {YES: YES, "y": YES, NO: NO, "n": NO}
 #: The node that asked a question closes it at its deadline. Each other node waits a further
 #: `_OTHERS_AFTER_MS` plus its own fraction of `_OTHERS_WITHIN_MS`, so that one node's write usually
 #: arrives before the next node writes. Guesses.
@@ -54,24 +64,50 @@ class Outcome(NamedTuple):
     answer: str | None
 
 
-def yes_or_no(text: str) -> str | None:
-    return _WORDS.get(text.strip().rstrip(".!").casefold())
+class Call(NamedTuple):
+    """
+    One call of `task.ask` or `task.confirm`.
+
+    Attributes:
+        step: The era, the call's key and any ticket, joined by spaces.
+        approved_text: The text of a confirmation that needs an approver; otherwise None.
+    """
+
+    step: str
+    is_confirmation: bool
+    approved_text: str | None = None
+
+    def has_asked(self, thread: Thread) -> bool:
+        """Whether *thread* is a question of this call."""
+        if thread.is_imported or thread.is_confirmation != self.is_confirmation:
+            return False
+        return thread.step == self.step and self.approved_text in (None, thread.action)
+
+    def answers_in(self, threads: Iterable[Thread]) -> list[str]:
+        """Return the answers that count for this call."""
+        needs_approval = self.approved_text is not None
+        return [it for one in threads for it in _timely_answers(one, needs_approval=needs_approval)]
 
 
-def outcome_of(replica: Replica, task: WorknodeId, step: str) -> Outcome | None:
-    """Return the outcome of the question *step*; None without a valid answer or a timeout."""
+def outcome_of(replica: Replica, task: WorknodeId, call: Call) -> Outcome | None:
+    """Return the outcome of a call's question; None without a valid answer or a timeout."""
     all_threads = threads_of(replica, task)
-    threads = [thread for thread in all_threads if thread.step == step]
-    answers = [answer for thread in threads for answer in _timely_answers(thread)]
+    threads = list(filter(call.has_asked, all_threads))
+    answers = call.answers_in(threads)
     if not answers:
         return Outcome(None) if any(map(_has_timed_out, threads)) else None
-    if not threads[0].is_confirmation:
+    if not call.is_confirmation:
         return Outcome(answers[0])
     # A question's key ends with a ticket that ties it to one line. If a worker of 0.7.0 has
     # continued the line, it has asked again without the ticket. Those answers count too.
-    repeated = [thread for thread in all_threads if thread.step == threads[0].call]
-    answers += [answer for thread in repeated for answer in _timely_answers(thread)]
+    repeated = filter(call._replace(step=threads[0].call).has_asked, all_threads)
+    answers += call.answers_in(repeated)
     return Outcome(NO if NO in answers else YES)
+
+
+def is_approved(replica: Replica, task: WorknodeId, call: Call) -> bool:
+    """Return whether a call has a yes that counts, even if somebody else has said no."""
+    return YES in call.answers_in(filter(call.has_asked, threads_of(replica, task)))
 
 
 def _has_timed_out(thread: Thread) -> bool:
@@ -79,23 +115,24 @@ def _has_timed_out(thread: Thread) -> bool:
     return any(it.answer.get("timed_out") or thread.is_overdue(it.at_ms) for it in replies)
 
 
-def _timely_answers(thread: Thread) -> Iterator[str]:
+def _timely_answers(thread: Thread, *, needs_approval: bool) -> Iterator[str]:
     """Yield the answers that count. A no counts at any time, until a run has read the outcome."""
-    for answer, at_ms in _answers(thread):
+    for answer, at_ms in _answers(thread, needs_approval=needs_approval):
         if not thread.is_overdue(at_ms) or (thread.is_confirmation and answer == NO):
             yield answer
 
 
-def _answers(thread: Thread) -> Iterator[tuple[str, int]]:
+def _answers(thread: Thread, *, needs_approval: bool) -> Iterator[tuple[str, int]]:
     """Yield the well-formed answers with their times. An older node accepts any answer."""
-    for answer, is_alone, at_ms in thread.replies:
+    for answer, is_alone, at_ms, _, has_approval in thread.replies:
         if answer.get("timed_out") or answer.get("withdrawn"):
             continue
         word = yes_or_no(answer["text"])
+        is_authorized = is_persons_name(answer["by"]) and (has_approval or not needs_approval)
         if not thread.is_confirmation:
             if is_alone:
                 yield answer["text"], at_ms
-        elif word == NO or (word == YES and is_alone and is_persons_name(answer["by"])):
+        elif word == NO or (word == YES and is_alone and is_authorized):
             yield word, at_ms
 
 
@@ -119,7 +156,8 @@ def late_answers(replica: Replica, task: WorknodeId) -> list[str]:
 
 
 def _differs(thread: Thread, read: Step) -> bool:
-    return any(json.dumps(it, ensure_ascii=False) != read.text for it, _ in _answers(thread))
+    answers = _answers(thread, needs_approval=thread.needs_approver)
+    return any(json.dumps(it, ensure_ascii=False) != read.text for it, _ in answers)
 
 
 def discarded_yeses(replica: Replica, task: WorknodeId, *, is_over: bool) -> list[str]:
@@ -175,8 +213,7 @@ async def close_overdue(node: Node) -> float:
     deadlines = node.services.get(_Deadlines)
     known = {}
     for task in node.tasks.parked(Stage.NEEDS_ANSWER):
-        cell = node.replica.store.cell(task, (NS_COMMENT, COMMENTS, LOG))
-        comments = len(cell.dots) if isinstance(cell, DotCell) else 0
+        comments = _comment_count(node, task)
         seen, due_ms = deadlines.by_task.get(task, (-1, 0))
         if seen != comments or due_ms <= node.now().wall_ms:
             next_ms = await _close_overdue_of(node, task)
@@ -185,6 +222,21 @@ async def close_overdue(node: Node) -> float:
     deadlines.by_task = known
     next_ms = min((due_ms for _, due_ms in known.values()), default=math.inf)
     return (next_ms - node.now().wall_ms) / 1_000
+
+
+def _comment_count(node: Node, task: WorknodeId) -> int:
+    cell = node.replica.store.cell(task, (NS_COMMENT, COMMENTS, LOG))
+    return len(cell.dots) if isinstance(cell, DotCell) else 0
+
+
+def about_to_resume(node: Node) -> Iterator[WorknodeId]:
+    """Yield the answered tasks that `close_overdue` is going to resume on this node."""
+    known = node.services.get(_Deadlines).by_task
+    may_write = permission_filter(Context(node, is_running=True), WRITE)
+    for task in node.tasks.parked(Stage.NEEDS_ANSWER):
+        is_settled = known.get(task) == (_comment_count(node, task), math.inf)
+        if not is_settled and may_write(task) and is_answered(node, task):
+            yield task
 
 
 async def _close_overdue_of(node: Node, task: WorknodeId) -> float:
@@ -199,19 +251,25 @@ async def _close_overdue_of(node: Node, task: WorknodeId) -> float:
     return next_ms
 
 
-async def _resume_if_answered(node: Node, task: WorknodeId, *, is_due: bool) -> float:
+def is_answered(node: Node, task: WorknodeId) -> bool:
     """
-    Resume a task whose last questions were closed concurrently on two machines.
+    Return whether a task is still stopped for step questions that have all been closed.
 
-    Each machine saw the other's question still open, so neither has resumed the task. Returns the
-    wall time at which to call again with *is_due*, or infinity if nothing is left to do.
+    An approver without WRITE cannot resume the task. And if two machines each close one question,
+    each sees the other's still open.
     """
+    asked = {stop.text for stop in node.tasks.stops(task) if isinstance(stop, stops.Asked)}
     threads = threads_of(node.replica, task)
     texts = {thread.question["text"] for thread in threads if thread.step is not None}
-    asked = {stop.text for stop in node.tasks.stops(task) if isinstance(stop, stops.Asked)}
-    if not asked or not asked <= texts or not all(thread.replies for thread in threads):
+    open_texts = {thread.question["text"] for thread in threads if not thread.replies}
+    return bool(asked) and asked <= texts - open_texts
+
+
+async def _resume_if_answered(node: Node, task: WorknodeId, *, is_due: bool) -> float:
+    """Return the wall time at which to call again with *is_due*; infinity if nothing is left."""
+    if not is_answered(node, task):
         return math.inf
-    if not is_due and (delay_ms := _delay_ms(node.node_key, threads[-1])):
+    if not is_due and (delay_ms := _delay_ms(node.node_key, threads_of(node.replica, task)[-1])):
         return node.now().wall_ms + delay_ms
     with suppress(Denied, Conflict, Precondition):
         await resume(Context(node, is_running=True), task)

@@ -5,7 +5,7 @@ import pytest
 from cli.output import access
 from mesh.core.errors import Denied, UsageError
 from mesh.core.inputs import USER
-from mesh.features.access import revocation, ticket_machines
+from mesh.features.access import removal, revocation, ticket_machines
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.observe.masking import HIDDEN
@@ -66,7 +66,7 @@ async def test_unused_tickets_and_machines_that_join_meanwhile_are_revoked(tmp_p
 async def test_a_machine_spares_itself_whatever_its_rights(tmp_path, monkeypatch):
     async with mesh_of(tmp_path) as mesh:
         runner = await admit(mesh, await reusable(mesh.anna), mesh.anna)
-        monkeypatch.setattr(ticket_machines, "may_revoke", lambda *_: True)
+        monkeypatch.setattr(removal, "may_revoke", lambda *_: True)
         (ticket,) = reusable_tickets(runner.node.replica.entry_store.ledger)
         assert len(ticket_machines.machine_grants(mesh.anna.node, ticket, None)) == 1
         assert ticket_machines.machine_grants(runner.node, ticket, None) == []
