@@ -12,7 +12,7 @@ from attrs import evolve
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.values import TAG_PAIRS, Value
 from mesh.core.errors import Conflict, Precondition, Unavailable, UsageError
-from mesh.core.writes import Append, Create, Write
+from mesh.core.writes import Append, Create, SetRegister, Write
 from mesh.features.imports.batches import Batch
 from mesh.features.imports.identity import (
     is_keyed_by_title,
@@ -29,6 +29,7 @@ from mesh.operations.context import Context
 from mesh.operations.specs.imports import CLAUDE_FLOW
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import shared_key
+from mesh.worknode.inputs import changes_input
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import title_of
 from mesh.worknode.text import id_text, instant_value, to_json
@@ -192,6 +193,12 @@ async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
         for write in batch
         if isinstance(write, Create) or write.node not in plan.refused
     ]
+    # The guard would refuse the rest of such a task's changes too.
+    replica = context.node.replica
+    kept = [it for it in writes if not (isinstance(it, SetRegister) and changes_input(replica, it))]
+    if len(kept) < len(writes):
+        context.warn("tasks that were imported before keep their inputs, which cannot be changed")
+        writes = kept
     try:
         if writes:
             await context.submit(writes)

@@ -127,3 +127,15 @@ async def test_imported_questions_and_answers_are_history(tmp_path):
         await import_comment(type="answer", text="yes")
         assert len(await anna.do("questions")) == 1
         assert len((await anna.do("show", node=scene.task))["fields"]["comments"]) == 4
+
+
+async def test_a_second_import_changes_a_task_but_not_its_input(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        scene = await new_scene(anna, "/", input="30")
+        item = Item("task", "Renamed", fields={"_input": "3000"})
+        content = base64.b64encode(pack([item])).decode()
+        await anna.do("import_items", content=content, name=LIST, under=scene.home)
+        shown = await anna.do("show", node=scene.task)
+        assert (shown["title"], shown["input_preview"]) == ("Renamed", "30")
+        assert "keep their inputs" in anna.context.warnings[-1]
