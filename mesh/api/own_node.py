@@ -43,6 +43,7 @@ from mesh.transport.routes import Routes
 from mesh.worknode.text import iso
 
 _POLL_S: Final = 0.05
+_SLOW_POLL_S: Final = 1.0
 _GITIGNORE: Final = ".gitignore"
 _BUSY_MEMBER: Final = "a member has answered, but is slow: raise `timeout_s`, and join again"
 _NO_MEMBER: Final = (
@@ -383,7 +384,8 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
                 f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
                 hint=_BUSY_MEMBER if has_answer else next(relay_problems(node), _NO_MEMBER),
             )
-        await trio.sleep(_POLL_S)
+        # The status is costly, and many nodes that join at once may share the member's machine.
+        await trio.sleep(min(max(_POLL_S, waited_s / 5), _SLOW_POLL_S))
 
 
 async def _hand_over(node: Node, timeout_s: float) -> None:

@@ -12,7 +12,9 @@ peers can read, and fall ever further out of step with them. A peer that is cut 
 within seconds, which ends the wait.
 
 Confirmation is still advisory. After a timeout the work starts anyway, and the peer is not awaited
-again until it has answered.
+again until it has answered. The exception is a busy hub: if all peers are late, but still send
+heartbeats, and other nodes lie beyond them, each claim waits anew. Workers that went on at full
+speed would keep such a hub from ever catching up.
 
 In a mesh that is small enough to link every pair, a node without a link is asked through the peer
 that delivers its heartbeats. That peer forwards each message. Such a node never counts as a rival,
@@ -134,6 +136,8 @@ class _Exchange:
     is_rival: bool = False
     #: The timeout that has passed since its last answer; 0 if none has.
     missed_ms: int = 0
+    #: Whether it is awaited even so, as a busy hub.
+    is_busy_hub: bool = False
 
     @property
     def timeout_ms(self) -> int:
@@ -141,7 +145,7 @@ class _Exchange:
 
     def holds_up(self, request: _Request) -> bool:
         is_unanswered = self.confirmed < request.seq <= self.requested
-        return is_unanswered and self.missed_ms < self.timeout_ms
+        return is_unanswered and (self.is_busy_hub or self.missed_ms < self.timeout_ms)
 
     def receive(self, message: Written | Seen) -> None:
         if isinstance(message, Written):
@@ -209,6 +213,7 @@ class Confirmations:
         self._requested_ms = now.mono_ms
         earliest_ms = self._arrival_ms(unasked.difference(item.barred), now)
         self._mark_rivals(has_unasked=bool(unasked))
+        self._mark_busy_hubs(now)
         asked = list(self._links.values())
         if unasked and len(others) < ALL_PAIRS_MAX:
             asked += [
@@ -231,6 +236,13 @@ class Confirmations:
             relays_claims = has_unasked and state.stored > 0
             if relays_claims or (beat is not None and beat.idle):
                 state.is_rival = True
+
+    def _mark_busy_hubs(self, now: Now) -> None:
+        is_behind_hubs = self.is_stalled() and bool(self.beats.heard_only_through_others(now))
+        for state in self._links.values():
+            is_candidate = is_behind_hubs or (state.is_busy_hub and state.missed_ms > 0)
+            state.is_busy_hub = is_candidate and not self.beats.is_silent(state.peer, now)
+            state.is_rival |= state.is_busy_hub
 
     def _arrival_ms(self, unasked: Collection[NodeKey], now: Now) -> int:
         """Return by when the competing claims of the *unasked* nodes should have arrived."""

@@ -38,14 +38,15 @@ async def run_batch(m, swarm):
 
 async def main():
     name = PLAN["name"]
-    options = {"home": FOLDER / name, "name": name, "mdns": False}
+    options = {"home": FOLDER / name, "name": name, "mdns": False, "timeout_s": 120}
     options["listen"] = [tuple(address) for address in PLAN["listen"]]
     ticket = os.environ.get("MESH_TICKET")
+    began_s = time.monotonic()
     async with mesh.join(ticket, **options) if ticket else mesh.init(**options) as m:
         swarm = await m.create("Rows", kind="swarm", key="rows")
         if not ticket:
             note("ticket", await m.invite(reusable=True, ephemeral=True, role="worker"))
-        note("joined", name)
+        note("joined", time.monotonic() - began_s)
         async with asyncio.TaskGroup() as group:
             if PLAN["serves"]:
                 group.create_task(m.serve(call, under=swarm, jobs=4))

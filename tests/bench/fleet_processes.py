@@ -99,7 +99,8 @@ def _measure(processes: Processes) -> None:
     for number in range(1, arguments.nodes):
         processes.start(number)
     processes.wait_for("joined", arguments.nodes)
-    print(f"{arguments.nodes} nodes joined in {time.monotonic() - began_s:.0f} s", flush=True)
+    print(f"{arguments.nodes} nodes joined in {time.monotonic() - began_s:.0f} s")
+    print(f"the slowest `join` took {max(map(float, processes.lines('joined'))):.0f} s", flush=True)
     time.sleep(arguments.idle / 2)
     before_s = processes.cpu_s()
     time.sleep(arguments.idle / 2)

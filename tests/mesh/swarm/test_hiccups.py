@@ -95,3 +95,17 @@ def test_a_hub_that_keeps_its_link_but_does_not_answer_is_a_hiccup():
     assert has_hiccup(scene)
     scene.run(5 + RETURN_MS_MAX / 1000)
     assert not has_hiccup(scene)
+
+
+@pytest.mark.parametrize("is_heard", [True, False])
+def test_each_claim_waits_for_a_late_hub_while_that_is_heard(is_heard):
+    scene = Scene.of(3, latency_ms=20, tasks=3, edges=[(0, 1), (0, 2)])
+    worker = scene.world.hosts[1]
+    scene.world.network.conditions.slow_down([(1, 0)] if is_heard else [(1, 0), (0, 1)], 10**9)
+    scene.confirmation_s(worker, scene.tasks[0])
+    for task in scene.tasks[1:]:
+        scene.run(2 * BEAT_S)
+        began_s, request = scene.world.now_s, scene.claim(worker, task)
+        scene.run(RIVAL_MS_MAX / 1000 + 0.1)
+        waited_s = scene.replies[request] - began_s
+        assert waited_s >= RIVAL_MS_MAX / 1000 - 0.01 if is_heard else waited_s <= 2.1
