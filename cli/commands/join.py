@@ -312,23 +312,25 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
         Unavailable: The copy did not finish in time; the node keeps trying.
     """
     began_s = time.monotonic() if began_s is None else began_s
+    has_answer = False
     while True:
         status = app.call("status")
+        has_answer |= any(peer["state"] == "connected" for peer in status["peers"])
         if status["member"] and any(peer["in_sync"] for peer in status["peers"]):
             keys = ("mesh_id", "node_id", "entries", "worknodes", "state_hash")
             return {key: status[key] for key in keys}
         waited_s = time.monotonic() - began_s
         raise_refusal(status, waited_s)
         if waited_s >= timeout_s:
-            raise _timeout_error(status, timeout_s)
+            raise _timeout_error(status, timeout_s, has_answer=has_answer)
         app.progress(join_progress(status, waited_s))
         # Poll quickly at first: usually only one message is outstanding.
         time.sleep(min(_POLL_S, waited_s / 10))
 
 
-def _timeout_error(status: dict[str, Any], timeout_s: float) -> MeshError:
+def _timeout_error(status: dict[str, Any], timeout_s: float, *, has_answer: bool) -> MeshError:
     hint = "the node keeps trying in the background: see `mesh status`"
-    if any(peer["state"] == "connected" for peer in status["peers"]):
+    if has_answer:
         return Unavailable(f"the first copy is not complete after {timeout_s:g} s", hint=hint)
     why = next(reach.tunnel_problems(status), None) or reach.why_unreachable(status)
     # A relay's failures are the same for every address on it.
