@@ -154,7 +154,8 @@ def test_a_reviewer_is_shown_the_failure_and_cannot_excuse_it(shop, nodes):
 
 def test_only_a_skip_that_follows_a_failed_check_is_flagged(worker):
     member = worker(branch="main", check=f"{sys.executable} -B -m unittest")
-    test = r"printf 'from unittest import *\n%s\nclass T(TestCase):\n def test(s): s.fail()\n'"
+    imports = "from unittest import TestCase, skip"
+    test = rf"printf '{imports}\n%s\nclass T(TestCase):\n def test(s): s.fail()\n'"
     task = member.client.new("Task")
     for script in (f"{test} @skip > test_a.py; {test} > test_b.py", f"{test} @skip > test_b.py"):
         member.do(task, script.replace("@skip", """'@skip("later")'"""))
