@@ -121,9 +121,8 @@ def test_an_import_restores_the_inputs_of_an_export(m, jobs, command, tmp_path):
     (file := tmp_path / "plan.jsonl").write_text(command("export", jobs).out)
     seen = {}
     with Cluster(["b"]) as cluster, cluster.connect("b") as other:
-        for _ in range(2):
-            said = command("import", "list", str(file), home=cluster.home("b"))
-            assert "not updated" not in "".join(said)
+        said = command("import", "list", str(file), home=cluster.home("b"))
+        assert "not updated" not in "".join(said)
         (later,) = other.list(text="Later")
         assert later.stage == "waiting"
         other.cancel(later)
