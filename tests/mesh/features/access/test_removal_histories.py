@@ -42,7 +42,7 @@ class History:
     away: set[str] = field(factory=set)
     keys: dict[str, bytes] = field(factory=dict)
     inviters: dict[str, str] = field(factory=dict)
-    revoked: set[str] = field(factory=set)
+    removed: set[str] = field(factory=set)
     named: set[str] = field(factory=set)
     leader: str = "anna"
 
@@ -50,9 +50,11 @@ class History:
     def hub(self) -> Member:
         return self.online[self.leader]
 
-    def is_removed(self, name: str) -> bool:
-        inviter = self.inviters.get(name)
-        return name in self.revoked or (inviter is not None and self.is_removed(inviter))
+    def remove(self, name: str) -> None:
+        self.removed.add(name)
+        for invitee, inviter in self.inviters.items():
+            if inviter == name:
+                self.remove(invitee)
 
     def members(self) -> list[str]:
         return [name for name, key in self.keys.items() if has_access(key, at=self.hub)]
@@ -74,6 +76,9 @@ class History:
             self.online[name] = await self.mesh.join(name, self.online[inviter])
             self.keys[name] = self.online[name].node.node_key
             self.inviters[name] = inviter
+            # A person who has been told that a member stays knows that it can go on inviting.
+            if inviter in self.removed - self.named:
+                self.remove(name)
             await self.mesh.agree(self.online[name], self.hub)
 
     async def grant_or_revoke(self, actor: str, member: Member) -> None:
@@ -89,7 +94,7 @@ class History:
             has_code = actor == self.leader != "anna" and self.random.random() < 0.5
             code = self.code if has_code else None
             result = await member.do("revoke", who=who, recovery_code=code, yes=True)
-            self.revoked.add(who)
+            self.remove(who)
             self.named.update(names(result["staying"]))
             assert not any(has_access(self.keys[it], at=member) for it in names(result["out"]))
             assert (who in names(result["staying"])) == has_access(self.keys[who], at=member)
@@ -167,8 +172,7 @@ async def test_whoever_reads_was_not_removed_or_has_been_named(tmp_path, seed):
         readers = await history.readers()
         alerts = await still_members(history.hub)
         alerted = {alert.split()[0] for alert in alerts}
-        removed = set(filter(history.is_removed, readers))
-        assert removed <= history.named | alerted
+        assert readers & history.removed <= history.named | alerted
         assert ("anna" in readers) == (history.leader == "anna")
 
         # What the alerts advise must finish the removal.
