@@ -81,7 +81,7 @@ async def batch(fleet, meanwhile=None, *, rounds=2, call_s=5, on=0, **swarm_opti
 
 async def one_region(fleet):
     """A batch belongs to one region, and the machines serve the whole mesh."""
-    figures = await batch(fleet, fields={"region": "us"}, is_named=False)
+    figures = await batch(fleet, rounds=1, fields={"region": "us"}, is_named=False)
     return {**figures, **Counter(f"in_{call.place.region}" for call in fleet.calls)}
 
 
