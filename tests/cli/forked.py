@@ -111,11 +111,15 @@ def run_mesh(
 
 def write_launcher(path: Path, *arguments: str) -> None:
     """Write a program for shells that stands for `python ARGUMENTS`; see `fork_client`."""
-    words = [sys.executable, *arguments]
+    command = shlex.join([sys.executable, *arguments])
+    lines = ["#!/bin/sh", f'exec {command} "$@"', ""]
     if IS_ENABLED and _test_allows_fork:
-        client = str(Path(__file__).with_name("fork_client.py"))
-        words = [sys.executable, "-IS", client, _server(ROOT), *words]
-    path.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+        address = _server(ROOT)
+        client = [sys.executable, "-IS", str(Path(__file__).with_name("fork_client.py")), address]
+        # What a task's command starts must stay in its process tree and its sandbox.
+        may_fork = f'[ -z "$MESH_TASK_ID" ] && [ -S {address} ]'
+        lines.insert(1, f'{may_fork} && exec {shlex.join(client)} {command} "$@"')
+    path.write_text("\n".join(lines))
     path.chmod(0o755)
 
 
