@@ -30,6 +30,11 @@ from tests.released.sample import RECORDED_IN, stop_clock, unpack
 PROSE = {"why", "help", "caveats", "revoked"}
 #: Keys of `status` that describe the installation rather than the stored data.
 INSTALLATION = ("version", "home", "free_bytes", "disk")
+#: The released wording, and today's.
+PAUSED_WORKER_HINTS = (
+    "or quota; it resumes by itself",
+    "or quota, and it resumes by itself; after a fix to a Python handler, start its program again",
+)
 
 
 @pytest.fixture(params=COMMITS)
@@ -98,6 +103,7 @@ def corrected(release, results):
     results = json.loads(
         re.sub(hint, r"see mesh show \1; then mesh reopen \1", json.dumps(results))
     )
+    results = json.loads(json.dumps(results).replace(*PAUSED_WORKER_HINTS))
     if release in SINCE_0_6:
         return results
     # Workers are named by machine, and those of one machine share a cause.
