@@ -68,7 +68,8 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
         app.note(f"{TICKET_NOTE} {data['expires_at']}, for {count}: mesh join TICKET")
         if "id" in data:
             if others := access.member_names(data["admitters"]):
-                app.note(f"while this node is off, they are admitted by {others}")
+                app.note(f"these members admit them too, even while this node runs: {others}")
+                app.note("revoking such a member also removes the machines that it has admitted")
             else:
                 app.note("no other member can admit them yet, so keep this node running")
             app.note(f"to stop new joins: mesh revoke {data['id'][:8]}")

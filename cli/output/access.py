@@ -56,13 +56,20 @@ def _revoke_heading(data: dict[str, Any]) -> str:
         if data["since"] and not data["machines"]:
             heading += "\n  --since has no effect without --machines"
         return heading
+    if data["what"] == "ticket" and not data["out"]:
+        return f"{name}: it will admit no machine"
     if data.get("on"):
         return f"{name} loses only its grant for {one_line(data['on']['title'])}"
     if _stays(data):
         return f"{name} loses only the grants that this node may revoke"
+    writes = "its future writes"
     if data["since"]:
-        return f"{name}: its writes since {data['since']} and its future writes will be rejected"
-    return f"{name}: its future writes will be rejected"
+        writes = f"its writes since {data['since']} and {writes}"
+    # An agent reads with the grant of its node.
+    if data["what"] == "agent":
+        return f"{name}: {writes} will be rejected"
+    who = "the machine that has joined with it" if data["what"] == "ticket" else "it"
+    return f"{name}: {who} will receive nothing new, and {writes} will be rejected"
 
 
 def _stays(data: dict[str, Any]) -> bool:
@@ -83,6 +90,11 @@ def revoke_preview(data: dict[str, Any]) -> str:
     lines = [_revoke_heading(data)]
     if others := [member for member in data["out"] if member["node_id"] != data["node_id"]]:
         lines.append(f"  also revoked, because it admitted them: {member_names(others)}")
+    if machines := data.get("fleet_machines"):
+        lines += [
+            f"  of these, joined with a reusable ticket: {member_names(machines)}",
+            "    to bring one back, join from a new home with a reusable ticket that is valid",
+        ]
     if staying := [it for it in data.get("staying", ()) if it["node_id"] != data["node_id"]]:
         how = "with" if data["what"] == "ticket" else "through"
         lines.append(f"  admitted {how} it, and not revoked: {member_names(staying)}")
@@ -99,6 +111,8 @@ def revoke_preview(data: dict[str, Any]) -> str:
         lines.append(
             f"  it remains a member through a grant that only others can revoke: {data['remains']}"
         )
+        own = (it for it in data.get("staying", ()) if it["node_id"] == data["node_id"])
+        lines += [f"    {one_line(member['hint'])}" for member in own]
     if data["outdated"]:
         names = ", ".join(peer_name({**member, "address": ""}) for member in data["outdated"])
         lines.append(f"  too old to apply revocations: {names}; upgrade them")
@@ -161,6 +175,10 @@ def recover(data: dict[str, Any]) -> str:
         lines.append(
             "  to revoke a ticket, or remove such a member: mesh revoke ID --recovery-code -"
         )
+    lines += [
+        "  the founder's reusable tickets admit no more machines; those that have joined stay",
+        "    for a new ticket: mesh invite --reusable",
+    ]
     lines.append("  next: `mesh peers` lists the members, `mesh revoke NODE` removes one")
     return "\n".join(lines)
 

@@ -96,6 +96,12 @@ def ask(data: dict[str, Any]) -> str:
 
 def answer(data: dict[str, Any]) -> str:
     lines = [f"{done('answered', data)}  [{one_line(data['status'])}]"]
+    is_answered = all(question["answer"] for question in data.get("questions", ()))
+    if is_answered and data.get("stage") == "needs_answer":
+        lines = [
+            done("answered", data),
+            "  the task goes on once a member with the permission WRITE has received the answer",
+        ]
     for question in data.get("questions", ()):
         if question.get("confirmation") and question["id"] in data.get("answered", ()):
             lines.append(f"  you said {question['answer']['text']} to:")

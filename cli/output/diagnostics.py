@@ -21,6 +21,7 @@ from mesh.core.status_texts import (
     COPY_RUNS_THERE,
     DIVERGED,
     LOG_ENDED,
+    NOT_A_MEMBER_CODE,
     RECOVERING,
     TICKET_REUSED,
 )
@@ -215,7 +216,7 @@ def check_network(status: dict[str, Any]) -> Iterator[Finding]:
         where = peer["address"] or "(no address)"
         who = f"{peer_name(peer)} at {where}{absence_reason(peer)}"
         if is_refused(peer):
-            yield Finding("peer", False, who, RUN_DOCTOR_THERE)
+            yield Finding("peer", False, who, refusal_remedy(status, [peer]))
         else:
             yield Finding("peer", True, f"away: {who}. {_IF_AWAY} {peer['node_id'][:8]}")
     connected = sum(peer["state"] == "connected" for peer in status["peers"])
@@ -254,7 +255,11 @@ def check_local_network(status: dict[str, Any], platform: str = sys.platform) ->
         yield Finding("network", True, found + LOCAL_NETWORK_REMEDY)
 
 
-RUN_DOCTOR_THERE: Final = "run mesh doctor on that machine"
+_RUN_DOCTOR_THERE: Final = "run mesh doctor on that machine"
+_IF_NO_MEMBER: Final = (
+    "this node needs a new ticket: ask a member for `mesh invite`, then: "
+    "mesh down, mesh doctor --repair --ticket TICKET, mesh up"
+)
 _IF_AWAY: Final = (
     "If it is running, check the firewall or try another address with mesh up --peer; if it is "
     "permanently gone: mesh forget"
@@ -300,6 +305,14 @@ def absence_reason(peer: dict[str, Any]) -> str:
 def is_refused(peer: dict[str, Any]) -> bool:
     """Whether a peer is disconnected because one side refused the other, not because it is off."""
     return bool(peer.get("refused"))
+
+
+def refusal_remedy(status: dict[str, Any], peers: list[dict[str, Any]]) -> str:
+    """Return the next step after a refusal between this node and *peers*."""
+    last_codes = {goodbye["node_id"]: goodbye["code"] for goodbye in status.get("goodbyes") or ()}
+    if any(last_codes.get(peer["node_id"]) == NOT_A_MEMBER_CODE for peer in peers):
+        return _IF_NO_MEMBER
+    return _RUN_DOCTOR_THERE
 
 
 def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:

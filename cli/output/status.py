@@ -126,13 +126,8 @@ def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
         yield from _wrap("request  ", _join_requests(requests), columns, _REMEDY_LINES_MAX)
     yield from _tickets(data.get("tickets") or [])
     # A revoked node reports its own revocation as a problem instead.
-    revoked = [] if data.get("revoked") else list(data.get("revocations") or ())[:_REVOCATIONS_MAX]
-    if revoked:
-        names_by_id = {node["node_id"]: node["name"] for node in (*(data["peers"] or ()), data)}
-        for node in revoked:
-            described = node | {"by_name": names_by_id.get(node["by"]) or node["by_name"]}
-            yield from _wrap("revoked  ", _revocation(described), columns, _REMEDY_LINES_MAX)
-        yield from _wrap(f"{_INDENT}→ ", _revocation_hint(revoked), columns, _REMEDY_LINES_MAX)
+    if not data.get("revoked"):
+        yield from _revocations(data, columns)
     clock = diagnostics.clock(data)
     if clock is not None and clock.ok:
         yield f"clock    {clock.found}"
@@ -141,6 +136,19 @@ def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
         yield from _wrap(
             "offline  ", _describe_peers(data, "peers", offline), columns, _REMEDY_LINES_MAX
         )
+
+
+def _revocations(data: dict[str, Any], columns: int) -> Iterator[str]:
+    rows = list(data.get("revocations") or ())
+    shown = rows[:_REVOCATIONS_MAX]
+    names_by_id = {node["node_id"]: node["name"] for node in (*(data["peers"] or ()), data)}
+    for row in shown:
+        described = row | {"by_name": names_by_id.get(row["by"]) or row["by_name"]}
+        yield from _wrap("revoked  ", _revocation(described), columns, _REMEDY_LINES_MAX)
+    if more := len(rows) - len(shown) + (data.get("revocations_omitted") or 0):
+        yield from _wrap(_INDENT, f"and {more} more; the members that stay: mesh peers", columns, 1)
+    if nodes := [row for row in shown if "ticket_id" not in row]:
+        yield from _wrap(f"{_INDENT}→ ", _revocation_hint(nodes), columns, _REMEDY_LINES_MAX)
 
 
 def _revocation_hint(revoked: list[dict[str, Any]]) -> str:
@@ -171,8 +179,10 @@ def _join_requests(requests: list[dict[str, Any]]) -> str:
 
 
 def _revocation(revocation: dict[str, Any]) -> str:
-    """Render which node's access was revoked, by whom, when and why."""
+    """Render which node or ticket was revoked, by whom, when and why."""
     who = peer_name({**revocation, "address": ""})
+    if "ticket_id" in revocation:
+        who = f"the ticket {revocation['ticket_id'][:8]}"
     by = peer_name({"node_id": revocation["by"], "name": revocation["by_name"], "address": ""})
     why = f": {one_line(revocation['reason'])}" if revocation["reason"] else ""
     return f"{who}, revoked by {by} {revocation['at'][:_MINUTE_CHARACTERS]}{why}"
@@ -201,7 +211,7 @@ def _problems(data: dict[str, Any]) -> Iterator[Finding]:
             "peers",
             False,
             _describe_peers(data, "peers not connected", refused),
-            diagnostics.RUN_DOCTOR_THERE,
+            diagnostics.refusal_remedy(data, refused),
         )
     yield from diagnostics.check_addresses(data)
 

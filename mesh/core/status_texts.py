@@ -14,6 +14,8 @@ DIVERGED: Final = "this home and its peers hold different entries"
 LOG_ENDED: Final = "this node's own log has ended"
 #: The prefix of a `last_error` whose reason the peer has sent.
 CLOSED_BY_PEER: Final = "closed by the peer: "
+#: The `code` among a status's `goodbyes` by which a peer says that this node is not a member.
+NOT_A_MEMBER_CODE: Final = 1
 #: The `last_error` of an address at which another node has this node's key.
 COPY_RUNS_THERE: Final = "a copy of this home runs there"
 TICKET_REUSED: Final = "two machines joined with one ticket, so the work of one or both is invalid"

@@ -33,6 +33,7 @@ from capability.entry import (
 from capability.errors import CapabilityError
 from capability.ids import NodeKey
 from capability.keys import SeedSigner
+from capability.links import AuthorityEntry
 from capability.permissions import READ
 from capability.ticket import join_proof, verify_join_proof
 from capability.verdict import Reason, Verdict
@@ -52,7 +53,7 @@ from mesh.replica.bootstrap.sender import (
 )
 from mesh.replica.replica import RESTORED, RULES_VERSION, Replica
 from mesh.replica.state.rejections import describe_rejection
-from mesh.replica.write.grants import revoked_by
+from mesh.replica.write.grants import is_unused_ticket, revoked_by
 from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
 from mesh.swarm.meters import FEATURE_METERS
@@ -326,10 +327,19 @@ def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
             if verdict is Verdict.VOID:
                 return f"your grant is invalid: {describe_rejection(reason)}"
             if cuts := replica.entry_store.ledger.cuts_of(entry.id):
-                return revoked_by(replica.entry_store.ledger, cuts[0])
+                return _revocation_reason(entries, cuts[0], replica)
         elif _is_after_recovery(entry, replica):
             return "your grant was signed by a replaced founder's key: ask for a new ticket"
     return ""
+
+
+def _revocation_reason(entries: tuple[Entry, ...], cut: AuthorityEntry, replica: Replica) -> str:
+    """Describe *cut* to the peer that has presented *entries*, which may be about to join."""
+    ledger = replica.entry_store.ledger
+    known = filter(None, (ledger.links.acts.get(entry.id) for entry in entries))
+    if any(is_unused_ticket(ledger, act) for act in known):
+        return f"the ticket or its inviter was revoked: {revoked_by(ledger, cut)}"
+    return revoked_by(ledger, cut)
 
 
 def _is_after_recovery(entry: Entry, replica: Replica) -> bool:

@@ -29,7 +29,7 @@ from mesh.gossip.messages import Clock, Hello
 from mesh.gossip.reconcile import LinkSync
 from mesh.replica.replica import Replica
 from mesh.replica.transient import current_members
-from mesh.replica.write.grants import session_of
+from mesh.replica.write.grants import is_by_recovery_code, is_unused_ticket, session_of
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
 from mesh.worknode.node_profile import has_left, profile_name
 from mesh.worknode.text import iso
@@ -187,7 +187,7 @@ def status_of(
         else None,
         "blocked": replica.writer.write_barrier(),
         "revoked": replica.writer.session_grants.revocation_reason(),
-        "revocations": _revocations(replica, members),
+        **_revocations(replica, members),
         "stranded": _stranded(replica),
         "refused": dict(sorted(replica.entry_store.fold.refused.items())),
         "refusals": [
@@ -219,14 +219,15 @@ def _bootstrap_status(replica: Replica) -> dict[str, object]:
     return {"lent": entries.unverified_n, "lent_by": (marker or b"")[:PUBLIC_BYTES].hex()}
 
 
-def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[str, object]]:
-    """List the most recently revoked members and agents for the status report, newest first."""
+def _revocations(replica: Replica, members: Collection[NodeKey]) -> dict[str, object]:
+    """List the latest revoked members, agents and tickets, newest first, and count the others."""
     ledger = replica.entry_store.ledger
     links = ledger.links
     rows = {}
     if (rotation := ledger.rotation) is not None:
         for root in links.roots:
             rows[root, b""] = _revocation_row(replica, root, rotation, "the founder")
+    omitted = set()
     for act in sorted(links.cuts(), key=lambda act: act.header.hlc, reverse=True):
         target = links.acts.get(act.cut.target) if act.cut is not None else None
         grant = target.grant if target is not None else None
@@ -240,24 +241,30 @@ def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[st
         session = session_of(grant)
         # A member with several grants has a revocation for each. List the member once, and only if
         # no grant still makes it a member.
-        if (subject, session) not in rows and (session or subject not in members):
-            rows[subject, session] = _revocation_row(
-                replica, subject, act, grant.label, is_agent=bool(session)
-            )
-        if len(rows) == REVOCATIONS_LISTED_MAX:
-            break
-    return sorted(rows.values(), key=lambda row: str(row["at"]), reverse=True)
+        if (subject, session) in rows or (not session and subject in members):
+            continue
+        if len(rows) >= REVOCATIONS_LISTED_MAX:
+            omitted.add((subject, session))
+            continue
+        row = _revocation_row(replica, subject, act, grant.label, is_agent=bool(session))
+        if is_unused_ticket(ledger, target):
+            row["ticket_id"] = target.id.hex()
+        rows[subject, session] = row
+    return {
+        "revocations": sorted(rows.values(), key=lambda row: str(row["at"]), reverse=True),
+        "revocations_omitted": len(omitted),
+    }
 
 
 def _revocation_row(
     replica: Replica, subject: NodeKey, act: AuthorityEntry, name: str, *, is_agent: bool = False
 ) -> dict[str, object]:
-    by = replica.label(act.header.author)
+    is_by_code = is_by_recovery_code(replica.entry_store.ledger, act)
     return {
         "node_id": subject.hex(),
         "name": name if is_agent else replica.label(subject) or name,
         "by": act.header.author.hex(),
-        "by_name": "the recovery code" if act.rotates else by,
+        "by_name": "the recovery code" if is_by_code else replica.label(act.header.author),
         "was_founder": act.rotates,
         "at": iso(milliseconds(act.header.hlc)),
         "reason": act.cut.text if act.cut is not None else "",

@@ -47,7 +47,7 @@ def test_writes_before_revocation_stay_valid_and_later_ones_are_rejected(
         assert {row["title"] for row in host.call("list")} == {"before", "meanwhile"}, host
     # The revoked node hides its own invalid writes, too.
     assert {row["title"] for row in c.call("list")} <= {"before", "meanwhile"}
-    what_happened, what_to_do = "revoked write access", "--ticket"
+    what_happened, what_to_do = "revoked read and write access", "--ticket"
     refused = c.attempt("create", "once more").error
     assert what_happened in refused["message"] and REASON in refused["message"]
     assert what_to_do in refused["hint"]

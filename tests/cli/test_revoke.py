@@ -38,12 +38,12 @@ def test_one_command_revokes_a_node(two: tuple[Machine, Machine]) -> None:
     while not carl.ok("status")["revoked"] and time.monotonic() < deadline_s:
         time.sleep(0.1)
     error = carl.fails(6, "create", "After")
-    assert "revoked write access" in error["message"] and "stolen laptop" in error["message"]
+    assert "read and write access" in error["message"] and "stolen laptop" in error["message"]
     status = carl.run("status").stdout
     assert "stolen laptop" in status and "mesh doctor --repair --ticket" in status
     assert "revoked  carl" in anna.run("status").stdout
     assert [item["id"] for item in anna.ok("list")] == [node]
-    assert "revoked write access" in anna.fails(5, "revoke", "carl", "--yes")["message"]
+    assert "read and write access" in anna.fails(5, "revoke", "carl", "--yes")["message"]
 
 
 def test_invalidated_writes_stay_in_the_history(two: tuple[Machine, Machine]) -> None:

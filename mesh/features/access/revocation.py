@@ -30,7 +30,7 @@ from mesh.features.access.reusable_tickets import (
     revoke_in_batches,
     unreached,
 )
-from mesh.features.access.ticket_machines import machine_grants
+from mesh.features.access.ticket_machines import fleet_machines, machine_grants
 from mesh.features.agents.principals import Target, issuer_names, member_refs, node_of, target_of
 from mesh.node.node import Node
 from mesh.operations.args import AdoptArgs, RevokeArgs
@@ -101,6 +101,8 @@ class RevokeResult(Impact):
     on: Scope | None
     since: str | None
     out: list[MemberRef]
+    #: Those of `out` that go with a revoked member, and had joined with a reusable ticket.
+    fleet_machines: list[MemberRef]
     #: The target and those that have joined through it, as far as they keep their access.
     staying: list[StayingMember]
     remains: str | None
@@ -186,6 +188,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     selection = _select(context, target, order)
     plans = order.plans(node, selection.grants)
     unrevocable = selection.unrevocable if scope is None else []
+    removed = _removed_members(context, plans)
     result: RevokeResult = {
         "what": target.what,
         "name": target.name,
@@ -194,7 +197,8 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         "machines": args["machines"],
         "on": None if scope is None else {"id": id_text(scope), "title": title_of(replica, scope)},
         "since": None if order.since_ms is None else iso(order.since_ms),
-        "out": _removed_members(context, plans),
+        "out": removed,
+        "fleet_machines": _fleet_machines_among(node, removed, target),
         "staying": [],
         "remains": issuer_names(context, unrevocable) if unrevocable else None,
         **await impact_of(context, sorted({n for plan in plans for n in plan.lost})),
@@ -220,6 +224,14 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         members = selection.members | _members_behind(node, target)
         result["staying"] = staying_members(context, members, revoked)
     return result
+
+
+def _fleet_machines_among(node: Node, removed: list[MemberRef], target: Target) -> list[MemberRef]:
+    if target.what != "node":
+        return []
+    ledger = node.replica.entry_store.ledger
+    machines = {key.hex() for key in fleet_machines(ledger) if key != target.node}
+    return [member for member in removed if member["node_id"] in machines]
 
 
 def _signer(context: Context, target: Target, code: str | None) -> SeedSigner | None:

@@ -11,7 +11,7 @@ from capability.ledger import Ledger
 from capability.links import AuthorityEntry
 from mesh.features.access.removal import reach_of, worth_revoking
 from mesh.node.node import Node
-from mesh.replica.authority.reusable import Reusable, exchanged_for
+from mesh.replica.authority.reusable import Reusable, exchanged_for, reusable_tickets
 
 
 class Admission(NamedTuple):
@@ -25,6 +25,12 @@ def admissions(ledger: Ledger, ticket: Reusable) -> Iterator[Admission]:
     """Yield all admissions with *ticket*, also revoked ones. Cost: O(authority entries)."""
     for use in exchanged_for(ledger, [ticket], with_revoked=True):
         yield from _admitted_with(ledger, use)
+
+
+def fleet_machines(ledger: Ledger) -> set[NodeKey]:
+    """Return all machines that have joined with a reusable ticket. Cost: O(authority entries)."""
+    uses = exchanged_for(ledger, reusable_tickets(ledger), with_revoked=True)
+    return {admission.machine for use in uses for admission in _admitted_with(ledger, use)}
 
 
 def _admitted_with(ledger: Ledger, use: AuthorityEntry) -> Iterator[Admission]:

@@ -49,6 +49,13 @@ def approver_names(context: Context, task: WorknodeId) -> list[str]:
     return sorted(display_name(context, member) for member in members)[:NAMED_MAX]
 
 
+def keeper_name(context: Context) -> str:
+    """Name the member that can give any role: the founder, or whoever has recovered the mesh."""
+    ledger = context.node.replica.entry_store.ledger
+    keeper = next(filter(ledger.is_keeper, ledger.members()), None)
+    return "a coordinator" if keeper is None else display_name(context, keeper)
+
+
 def _approving_grants(ledger: Ledger) -> list[tuple[NodeKey, int, frozenset[WorknodeId]]]:
     rows = []
     for member in ledger.members():

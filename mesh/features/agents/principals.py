@@ -101,7 +101,8 @@ def _ticket(replica: Replica, reference: str) -> Target:
             "this node does not know that ticket",
             hint="run `mesh sync` to get the latest data from its peers, then try again",
         )
-    return Target("ticket", f"the ticket of {iso(milliseconds(act.header.hlc))}", (ticket.grant,))
+    name = f"the ticket {act.id.hex()[:8]} of {iso(milliseconds(act.header.hlc))}"
+    return Target("ticket", name, (ticket.grant,))
 
 
 def _tickets_by_id(replica: Replica, reference: str) -> list[Target]:

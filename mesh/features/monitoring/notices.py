@@ -112,7 +112,8 @@ async def needs(context: Context, survey: Survey) -> list[Need]:
             key = key_of(code, task.hex(), began, wait["message"] * (code == PULL_REQUEST))
             dated.append((row.ended_ms, Need(key, task, wait)))
         await slices.next()
-    for task, (wait, _) in await incident_waits(context):
+    for task, incident in await incident_waits(context):
+        wait = incident.wait
         key = key_of(wait["code"], task.hex(), wait["since"])
         row = node.tasks.row(task)
         hint = wait["hint"].replace("TASK", short_id(node.replica, task))

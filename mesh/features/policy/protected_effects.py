@@ -16,7 +16,7 @@ from capability.permissions import APPROVE, OWN, WRITE
 from mesh.core.errors import Denied, Precondition
 from mesh.core.workers import is_job_session
 from mesh.core.writes import Append, Create, Move, SetRegister, Write
-from mesh.features.agents.approvers import approver_names, may_approve
+from mesh.features.agents.approvers import approver_names, keeper_name, may_approve
 from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.questions import (
     COMMENTS,
@@ -109,7 +109,8 @@ def _check_yes(context: Context, task: WorknodeId, confirmations: list[Thread]) 
         names = ", ".join(approver_names(context, task)) or "a member that has it"
         raise Denied(
             "a yes to this confirmation needs the permission APPROVE, which you lack here",
-            hint=f"answer on {names}; or have the founder run: mesh grant NAME --role validator",
+            hint=f"answer on {names}; or on {keeper_name(context)}, run: "
+            "mesh grant NAME --role validator",
         )
 
 

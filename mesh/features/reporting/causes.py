@@ -289,8 +289,10 @@ class _Groups:
                 cause["message"] = KINDS[code][0]
                 # The waits of one subject have a next step of their own, or need none.
                 if not found.subject:
-                    cause["hint"] = KINDS[code][1].format(task="TASK")
+                    cause["hint"] = found.common_hint
             cause["message"] = _shortened(cause["message"])
+        if code in KINDS and not found.subject and not found.common_hint:
+            cause["hint"] = KINDS[code][1].format(task="TASK")
         cause["needs_person"] |= wait["needs_person"]
         cause["since"] = min(filter(None, (cause["since"], wait["since"])), default=None)
         cause["is_alert"] = raises_alert(code, needs_person=cause["needs_person"])

@@ -124,6 +124,8 @@ class Found(NamedTuple):
 
     wait: Wait
     subject: str = ""
+    #: The next step for several waits like this one, if it is not that of their kind.
+    common_hint: str = ""
 
 
 def target_subject(repository: str | None, branch: str) -> str:
@@ -199,6 +201,7 @@ class Waits:
             if asked and asked[-1].get("confirmation"):
                 short = short_id(self._replica, task)
                 found.wait["hint"] = f"mesh answer {short} --question {asked[-1]['id']} yes (or no)"
+                return found._replace(common_hint="mesh answer TASK yes (or no)")
             return found
         is_waiting = stage in {Stage.WAITING, Stage.PAUSED, Stage.FAILED}
         obstacle = node.tasks.obstacle(task, now_ms) if is_waiting else None

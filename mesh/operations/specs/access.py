@@ -71,7 +71,7 @@ _REVOKE: Final = Operation(
     "node, whatever their timestamps. Members that a revoked node admitted are revoked too, with "
     "what they were granted later. The command names those that stay, and how to remove them.",
     answer="`what, name, node_id, on, since, out, entries, authors, worknodes, named, remains, "
-    "outdated, unreached, ticket_id, machines, staying, done, revocations`",
+    "outdated, unreached, ticket_id, machines, fleet_machines, staying, done, revocations`",
     needs="REVOKE, or having issued the grant, directly or through other members",
     errors=(
         (2, "there is no terminal and --yes is missing"),

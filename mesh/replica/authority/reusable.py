@@ -90,10 +90,11 @@ class Reusable:
         """Return why the ticket admits nobody now; empty if it does."""
         if cuts := ledger.cuts_of(self.act.id):
             return f"the ticket or its inviter was revoked: {revoked_by(ledger, cuts[0])}"
+        if ledger.is_retired_root(self.act.header.author):
+            return "the ticket is the founder's, whose key `mesh recover` has replaced"
         granted = self.act.confers if self.act.counts else None
         if (
             granted is None
-            or ledger.is_retired_root(self.act.header.author)
             # The admitter's grant would shed these conditions.
             or granted.caveats
             or granted.nbf_ms > now_ms

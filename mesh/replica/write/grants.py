@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from capability.authority import Authority
-from capability.bodies import CAVEAT_SESSION, MEMBER, SESSION, Grant, Scope
+from capability.bodies import CAVEAT_SESSION, JOIN, MEMBER, SESSION, Grant, Scope
 from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
 from capability.links import AuthorityEntry
 from capability.permissions import DELEGATE
+from capability.reserved import REASON_ONE_ITEM
 from crdt.hlc import milliseconds
 from mesh.core.inputs import IssueGrant
 from mesh.worknode.store import Store
@@ -97,11 +98,35 @@ def revoked_by(ledger: Ledger, revocation: AuthorityEntry) -> str:
     author = revocation.header.author
     name = label_of(ledger, author) or ("the founder" if author in ledger.links.roots else "")
     revoker = f"{name} ({author.hex()[:8]})" if name else author.hex()[:8]
-    if revocation.rotates:
+    if is_by_recovery_code(ledger, revocation):
         revoker = "the holder of this mesh's recovery code"
     why = revocation.cut.text.replace("\n", " ") if revocation.cut is not None else ""
-    summary = f"{revoker} revoked write access at {iso(milliseconds(revocation.header.hlc))}"
+    at = iso(milliseconds(revocation.header.hlc))
+    summary = f"{revoker} revoked {_what_ends(ledger, revocation)} at {at}"
     return f"{summary}: {why}" if why else summary
+
+
+def _what_ends(ledger: Ledger, revocation: AuthorityEntry) -> str:
+    cut = revocation.cut
+    target = None if cut is None else ledger.links.acts.get(cut.target)
+    if cut is not None and target is not None and target.grant is not None:
+        if is_unused_ticket(ledger, target):
+            return f"the ticket {target.id.hex()[:8]}"
+        # An agent reads with the grant of its node, and a member with any grant that it has left.
+        if target.grant.akind == SESSION or cut.reason == REASON_ONE_ITEM:
+            return "write access"
+    return "read and write access"
+
+
+def is_by_recovery_code(ledger: Ledger, act: AuthorityEntry) -> bool:
+    author = act.header.author
+    return ledger.links.is_root(author) and author not in ledger.links.roots
+
+
+def is_unused_ticket(ledger: Ledger, act: AuthorityEntry) -> bool:
+    """Whether *act* is the grant of a ticket under which this node knows no member."""
+    is_ticket = act.grant is not None and act.grant.akind == JOIN
+    return is_ticket and not ledger.links.issued_under(act.id)
 
 
 def session_of(grant: Grant) -> bytes:

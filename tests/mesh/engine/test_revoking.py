@@ -85,7 +85,7 @@ def test_revoked_member_learns_the_revoker_and_reason() -> None:
     assert {each["code"] for each in goodbyes} == {GoodbyeCode.NOT_A_MEMBER}
     status = cec.status()
     assert status["member"] is False
-    assert "revoked write access" in str(status["revoked"]) and "stolen laptop" in str(
+    assert "revoked read and write access" in str(status["revoked"]) and "stolen laptop" in str(
         status["revoked"]
     )
     reply = cec.write(Create(cec.engine.replica.store.root, "task", b"late"))
@@ -160,4 +160,4 @@ def test_revoked_ticket_admits_nobody() -> None:
     world.run(5_000)
     assert not is_linked(ann, bob)
     goodbyes: Any = bob.status()["goodbyes"]
-    assert goodbyes and all("revoked write access" in each["text"] for each in goodbyes)
+    assert goodbyes and all("revoked the ticket" in each["text"] for each in goodbyes)

@@ -104,7 +104,7 @@ def test_a_revoked_worker_says_so_and_exits(nodes, connect, tmp_path):
     while not ben.call("status", {})["revoked"]:
         threading.Event().wait(0.05)
     failure = work(connect("ben"), tmp_path, "true", until_empty=False)
-    assert isinstance(failure, Denied) and "revoked write access" in failure.message
+    assert isinstance(failure, Denied) and "read and write access" in failure.message
 
 
 @pytest.mark.parametrize("size", [200, 300_000])
