@@ -39,6 +39,10 @@ _GRANTS.append(
         _MESH, _SIGNERS[LIMITED].public, perms=permissions.ALL, caveats=((CAVEAT_FIELDS, _FIELDS),)
     )
 )
+#: The machine without APPROVE. It is a member only for machines that are given its grant.
+WORKER = "w"
+_SIGNERS[WORKER] = SeedSigner(seed(WORKER))
+WORKER_GRANT = admit(_MESH, _SIGNERS[WORKER].public, perms=permissions.ALL & ~permissions.APPROVE)
 
 
 def _result(steps, peer):
@@ -59,12 +63,12 @@ class Machine(Node):
     pruner = property(lambda _: SimpleNamespace(after_swap=[], files=SimpleNamespace(lock=None)))
     meters = SimpleNamespace(heard={})
 
-    def __init__(self, name):
+    def __init__(self, name, more_grants=()):
         signer = _SIGNERS[name]
         config, home = SimpleNamespace(name=name), SimpleNamespace(path=_NO_HOME)
         parts = {"signer": signer, "mesh_id": _MESH.id, "config": config, "home": home}
         super().__init__(SimpleNamespace(**parts, log=lambda _: None))
-        self.memory = node_of(_MESH, signer, _GRANTS)
+        self.memory = node_of(_MESH, signer, [*_GRANTS, *more_grants])
         self._beats = Beats(_MESH.id, signer, None, None, None)
         #: The entries that it has, by id, and the steps that they came from.
         self.entries, self.knows = {}, set()
