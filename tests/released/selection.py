@@ -44,9 +44,16 @@ def has_changed(old, new, path, test):
     )
 
 
+def has_changed_file(old, new, path):
+    """Whether `has_changed` may hold for any test in the file *path*."""
+    return bool(_lost(old, new, path)) or has_changed(old, new, path, test=None)
+
+
 @cache
 def _lost(old, new, path):
     """Return the names of a file's top-level statements that *new* lacks; "" for unnamed ones."""
+    if (new / path).exists() and (new / path).read_bytes() == (old / path).read_bytes():
+        return set()
     lost = _statements(old / path) - _statements(new / path)
     if path == MAIN_CONFTEST:
         lost = {(name, text) for name, text in lost if "fixture'" in str(text)}
@@ -74,8 +81,16 @@ def _used(root, path):
         file = waiting.pop()
         if file not in found and file.as_posix() not in HARNESS and (root / file).is_file():
             found.add(file)
-            text = (root / file).read_text()
-            for module, names in re.findall(r"\b(tests(?:\.\w+)*)(?: import (.*))?", text):
-                modules = (module, *(f"{module}.{name}" for name in re.findall(r"\w+", names)))
-                waiting += (Path(f"{name.replace('.', '/')}.py") for name in modules)
+            waiting += _named(root, file)
     return found
+
+
+@cache
+def _named(root, file):
+    """Return the existing modules in `tests` that a file names."""
+    found = set()
+    text = (root / file).read_text()
+    for module, names in re.findall(r"\b(tests(?:\.\w+)*)(?: import (.*))?", text):
+        modules = (module, *(f"{module}.{name}" for name in re.findall(r"\w+", names)))
+        found |= {Path(f"{name.replace('.', '/')}.py") for name in modules}
+    return [path for path in found if (root / path).is_file()]

@@ -22,7 +22,7 @@ import pytest
 
 from tests.cli.machine import ROOT
 from tests.released.release import COMMITS, LATEST
-from tests.released.selection import INTERFACES
+from tests.released.selection import INTERFACES, has_changed_file
 
 HERE = Path(__file__).parent
 KINDS = ("wording", "added_key", "correction", "internal")
@@ -93,6 +93,14 @@ def _paths(folder):
     return [*INTERFACES, *(name for name in names if not name.startswith(INTERFACES))]
 
 
+def _changed_paths(folder):
+    """Name single files, so that the workers need not import all the others."""
+    paths = [folder / path for path in _paths(folder)]
+    files = [file for it in paths for file in (it.rglob("test_*.py") if it.is_dir() else [it])]
+    names = sorted(file.relative_to(folder) for file in files)
+    return [str(name) for name in names if has_changed_file(folder, ROOT, name)]
+
+
 def main(arguments):
     with tempfile.TemporaryDirectory(prefix="mesh-suite-") as name:
         folder = Path(name)
@@ -102,8 +110,12 @@ def main(arguments):
             sys.exit(f"this needs a clone with commit {COMMITS[LATEST][:7]}: git fetch --unshallow")
         except ValueError as error:
             sys.exit(f"tests/released/accepted.toml: {error}")
+        paths = _changed_paths(folder) if "--changed" in arguments else _paths(folder)
+        if not paths:
+            print("None of the release's tests has changed.")
+            return 0
         command = [sys.executable, "-m", "pytest", "-p", "tests.released.selection"]
-        command += ["--dist=worksteal", "-o", f"testpaths={' '.join(_paths(folder))}"]
+        command += ["--dist=worksteal", "-o", f"testpaths={' '.join(paths)}"]
         command += ["--continue-on-collection-errors"]
         command += [f"--changed-in={ROOT}" if word == "--changed" else word for word in arguments]
         code = subprocess.call(command, cwd=folder)

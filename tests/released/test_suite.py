@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.selection import has_changed
+from tests.released.selection import has_changed, has_changed_file
 from tests.released.suite import HERE, ROOT, apply_differences, upgrade_notes
 
 CHANGELOG = "### Upgrading\n\n- It counts right.\n\n### Fixed\n\n- A typo.\n"
@@ -58,3 +58,4 @@ def test_a_test_changes_with_its_helpers(tmp_path, edit, is_changed):
             (root / "tests").mkdir(parents=True, exist_ok=True)
             (root / name).write_text(content)
     assert has_changed(old, new, Path("tests/test_a.py"), "test_a") == is_changed
+    assert has_changed_file(old, new, Path("tests/test_a.py")) == (is_changed or "other" in edit)
