@@ -69,7 +69,7 @@ def _revoke_heading(data: dict[str, Any]) -> str:
     if data["what"] == "agent":
         return f"{name}: {writes} will be rejected"
     who = "the machine that has joined with it" if data["what"] == "ticket" else "it"
-    return f"{name}: {who} will receive nothing new, and {writes} will be rejected"
+    return f"{name}: {who} will be refused, and {writes} will be rejected"
 
 
 def _stays(data: dict[str, Any]) -> bool:
