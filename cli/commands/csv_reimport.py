@@ -179,12 +179,15 @@ def refuse_own(app: App, items: list[Item]) -> None:
     if not items:
         return
     try:
-        app.call("show", {"node": items[0].id})
+        found = app.call("show", {"node": items[0].id})
     except MeshError as error:
         # An error from a running node has only its code, and not its class.
-        if error.code in {NotFound.code, Pruned.code}:
+        if error.code in {NotFound.code, Pruned.code, UsageError.code}:
             return
         raise
+    # An id also names the items that earlier imports have made from it, even ambiguously.
+    if found["id"] != items[0].id:
+        return
     raise Conflict(
         f"{items[0].title!r:.80} and the other exported items are already in this mesh",
         hint="to change many items at once, edit the output of `mesh export --format csv` and "
