@@ -15,7 +15,7 @@ from mesh.features.index.items import FINISHED_STAGES, State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, scan
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, query_slices
+from mesh.operations.timeslice import TimeSlices, query_slices, refresh_backlog
 from mesh.replica.replica import Replica
 from mesh.worknode.batches import (
     batch_of,
@@ -72,10 +72,14 @@ class Contents:
         """Return each task with its stage. Finished tasks are not read from the store."""
         node = context.node
         slices = query_slices(node)
+        await refresh_backlog(node, slices)
         now_ms = node.now().wall_ms
+        # Asking for the stage of each ready task would take thirty times as long.
+        ready = set(node.tasks.ready(now_ms))
         found = []
         for task, state in zip(self.tasks, self.states, strict=True):
-            if (stage := FINISHED_STAGES.get(state)) is None:
+            stage = Stage.READY if task in ready else FINISHED_STAGES.get(state)
+            if stage is None:
                 stage = node.tasks.stage(task, now_ms)
                 await slices.next()
             found.append((task, stage))

@@ -121,10 +121,28 @@ def test_an_import_restores_the_inputs_of_an_export(m, jobs, command, tmp_path):
     (file := tmp_path / "plan.jsonl").write_text(command("export", jobs).out)
     seen = {}
     with Cluster(["b"]) as cluster, cluster.connect("b") as other:
-        said = command("import", "list", str(file), home=cluster.home("b"))
-        assert "not updated" not in "".join(said)
+        for _ in range(2):
+            said = command("import", "list", str(file), home=cluster.home("b"))
+            assert "not updated" not in "".join(said)
         (later,) = other.list(text="Later")
         assert later.stage == "waiting"
         other.cancel(later)
         other.serve(lambda task: seen.update({task.title: task.input}), until_empty=True)
     assert seen == {f"Review {number}": value for number, value in enumerate(inputs)}
+
+
+def test_a_page_counts_open_tasks_in_the_stages_that_show_gives(m, jobs):
+    tasks = [m.ask("create", title=title, under=jobs, batch="march")["id"] for title in "abcd"]
+    m.ask("update", node=tasks[1], set=[["not_before", "in 1 day"]])
+    m.ask("claim", node=tasks[2])
+    m.cancel(tasks[3])
+
+    def stages():
+        rows = m.ask("batch_page", under=jobs, batch="march")["rows"]
+        found = [row["stage"] for row in rows]
+        assert found == [m.ask("show", node=task)["stage"] for task in tasks]
+        return found
+
+    assert stages() == ["ready", "waiting", "running", "cancelled"]
+    m.ask("pause", node=jobs)
+    assert "ready" not in stages()
