@@ -16,6 +16,10 @@ from mesh.core.report_texts import by_machine
 
 _EVENT_CHARACTERS: Final = 30
 _ID_CHARACTERS: Final = 8
+#: The shortest prefix of an entry's id that `mesh order` takes.
+_ENTRY_CHARACTERS: Final = 12
+#: Fields that people set, and whose concurrent values are not merged.
+_SINGLE_VALUES: Final = ("title", "priority", "due", "type")
 #: The length of a timestamp cut to the second: `2026-11-20T13:29:08`.
 _SECONDS_CHARACTERS: Final = 19
 #: Fields that hold a duration in seconds.
@@ -156,7 +160,7 @@ def _task_state(task: dict[str, Any]) -> list[str]:
         # After a reopening, the earlier runs have other results.
         runs = reversed(task.get("attempts", ()))
         reasons = (run["reason"] for run in runs if run["outcome"] == "done")
-        lines += _result("result", result, first_line=next(reasons, None))
+        lines += _result("result", result, excerpt=next(reasons, None))
         for other in task.get("alternates", ()):
             lines.append(f"  also by   {one_line(other['by'])} at {other['at']}")
             lines += _result("its result", other)
@@ -182,9 +186,10 @@ def _wait(task: dict[str, Any]) -> list[str]:
     ]
 
 
-def _result(name: str, result: dict[str, Any], first_line: str | None = None) -> list[str]:
+def _result(name: str, result: dict[str, Any], excerpt: str | None = None) -> list[str]:
     if result["document"]:
-        start = f"{one_line(first_line)} … " if first_line else ""
+        # It need not be the first line, which may look like progress or precede an agent's verdict.
+        start = f'includes "{one_line(excerpt)}" ' if excerpt else ""
         return [f"  {name:<9} {start}(full text: mesh show {result['document'][:_ID_CHARACTERS]})"]
     return _field(name, result["text"]) if result["text"] else []
 
@@ -344,13 +349,30 @@ def history(rows: list[dict[str, Any]]) -> str:
         if not _is_internal(row["field"] or "")
     ]
     if fits(shown, header):
-        return table(shown, header) or "nothing was written"
+        return "\n".join([table(shown, header) or "nothing was written", *_replacements(rows)])
     lines = []
     for (at, by), together in groupby(shown, key=lambda row: row[:2]):
         lines.append(f"{at}  {one_line(by)}")
         # Indented, without a header.
         lines.append(table((("", *row[2:]) for row in together), ("",) * 5).removeprefix("\n"))
-    return "\n".join(lines)
+    return "\n".join([*lines, *_replacements(rows)])
+
+
+def _replacements(rows: list[dict[str, Any]]) -> list[str]:
+    """State the rule for each field whose last two values came from different machines."""
+    lines = []
+    for name in _SINGLE_VALUES:
+        writes = [row for row in rows if row["field"] == name and row["counts"]][-2:]
+        if [row["did"] for row in writes] != ["set", "set"]:
+            continue
+        first, second = writes
+        if first["by"] == second["by"] or first["value"] == second["value"]:
+            continue
+        lines.append(f"two machines set the {name}: the later write wins, whatever its value")
+        if first["entry"] and second["entry"]:
+            entries = " ".join(row["entry"][:_ENTRY_CHARACTERS] for row in writes)
+            lines.append(f"  → to see whether they were concurrent: mesh order {entries}")
+    return lines
 
 
 def _is_internal(field: str) -> bool:

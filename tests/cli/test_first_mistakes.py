@@ -48,5 +48,5 @@ def test_a_first_session_is_told_what_has_happened(machine):
     failed = node.run("work", "--until-empty", "--", "false", "{}")
     assert "MESH_INPUT_FILE" in failed.stderr and "this worker's runs" in failed.stdout
     node.ok("redrive", task)
-    node.run("work", "--until-empty", "--", "printf", r"first\nsecond\n")
-    assert "result    first … (full text" in node.run("show", task).stdout
+    node.run("work", "--until-empty", "--", "printf", r"50%%\nsecond\n")
+    assert 'result    includes "second" (full text' in node.run("show", task).stdout

@@ -386,7 +386,9 @@ UPDATE: Final = Operation(
     help="Change an item's fields.",
     text="Example: `mesh update 4ozx -p 0 -l urgent`. An empty VALUE unsets a field. Use --local "
     "for frequent updates: they are durable and visible here at once, and are coalesced for a few "
-    "seconds before replication. `mesh levels` lists the fields that voters decide.",
+    "seconds before replication. `mesh levels` lists the fields that voters decide. Otherwise, "
+    "if two machines set a single value such as the priority, the later write wins, and "
+    "`mesh history` has both.",
     answer="the item",
     needs="WRITE",
     errors=(

@@ -47,7 +47,8 @@ _EXPLANATIONS: Final[Mapping[str, str]] = {
         "this write is allowed only on items that its author owns"
     ),
     "a key that is not the author's own needs WRITE on the parent": (
-        "creating an item with a shared key requires permission to write to its parent"
+        "creating a task of a map, an imported item or another item with a key requires "
+        "permission to write to its parent"
     ),
     "the root Worknode does not move": "the root item cannot be moved or archived",
     "a strict operation is stamped at sealing": (

@@ -7,6 +7,7 @@ same permissions except delegation. If none can be issued, it uses the node's gr
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from typing import Final
@@ -14,10 +15,10 @@ from typing import Final
 from capability.authority import Authority, widens
 from capability.bodies import MEMBER, SESSION, Grant
 from capability.entry import KIND_GRANT, LANE_AUTHORITY, LANE_DATA, Header
-from capability.ids import ZERO_ID, NodeKey
+from capability.ids import ZERO_ID, NodeKey, WorknodeId
 from capability.keys import SeedSigner
 from capability.links import AuthorityEntry
-from capability.ops import Op
+from capability.ops import Create, Op
 from capability.permissions import DELEGATE, READ
 from capability.verdict import Verdict
 from crdt.classes import define, field
@@ -29,8 +30,10 @@ from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.genesis import META_JOIN_SEED
-from mesh.replica.write.grants import may_issue, revoked_by, session_grant, session_of
+from mesh.replica.write.grants import label_of, may_issue, revoked_by, session_grant, session_of
+from mesh.worknode.node_profile import profile_name
 from mesh.worknode.store import Origins
+from mesh.worknode.text import id_text
 
 #: Errors for a log that has ended (docs/development/formats/log.md, rule 3): peers accept no more.
 ENDED: Final = f"{LOG_ENDED}: too many of its entries are invalid"
@@ -44,6 +47,7 @@ REVOKED_HINT: Final = (
 SESSIONS_MAX: Final = 1_024
 #: Grants to this node that are tried in search of a chain short enough to present. An estimate.
 MEMBERSHIPS_MAX: Final = 16
+_KEY_DIGITS: Final = 8
 
 
 def _is_confined(issued: AuthorityEntry) -> bool:
@@ -64,6 +68,15 @@ def _has_role(issued: AuthorityEntry) -> bool:
     if issued.under is None or issued.confers is None:
         return False
     return bool(issued.under.perms & ~issued.confers.perms & ~DELEGATE)
+
+
+def _existing_item(op: Op, draft: Sequence[Op]) -> WorknodeId:
+    """Return the item that *op* writes to, or its nearest ancestor that *draft* does not create."""
+    item = op.node
+    for other in reversed(draft):
+        if other.node == item and isinstance(other.payload, Create):
+            item = other.payload.parent
+    return item
 
 
 @define
@@ -215,20 +228,28 @@ class SessionGrants:
             Denied: There is none. The message gives the reason for the last grant tried.
         """
         reason = "this node has no valid grant"
+        refused = None
         for authority in self._unexpired(session, now):
-            refusal_reason = self._first_refusal(draft, authority, session, origins, ahead)
-            if not refusal_reason:
+            refusal = self._first_refusal(draft, authority, session, origins, ahead)
+            if refusal is None:
                 return authority
-            reason = refusal_reason
+            refused, reason = refusal
         if (cut := self.revocation(session)) is not None:
             raise Denied(revoked_by(self.entry_store.ledger, cut), hint=REVOKED_HINT)
         raise Denied(
             f"permission denied: {describe_rejection(reason)}",
-            hint=(
-                "ask an administrator of the mesh for the permission: mesh grant NODE ITEM --role "
-                "worker"
-            ),
+            hint=self.grant_hint(None if refused is None else _existing_item(refused, draft)),
         )
+
+    def grant_hint(self, item: WorknodeId | None = None) -> str:
+        """Return how this node can get the rights of a worker on *item*, or in the whole mesh."""
+        store = self.entry_store.store
+        name = profile_name(store, self.author) or label_of(self.entry_store.ledger, self.author)
+        words = ["mesh", "grant", name or self.author.hex()[:_KEY_DIGITS]]
+        if item is not None and item != store.root:
+            words.append(id_text(item))
+        command = shlex.join([*words, "--role", "worker"])
+        return f"ask an administrator of the mesh for the permission: {command}"
 
     def revocation_reason(self) -> str:
         """Describe who revoked this node's access, when and why; empty if it is not revoked."""
@@ -258,7 +279,7 @@ class SessionGrants:
         session: bytes,
         origins: Origins,
         ahead: int,
-    ) -> str:
+    ) -> tuple[Op, str] | None:
         # Only a seq caveat depends on how many entries are sealed first, which is not known yet.
         seq = self.tip(LANE_DATA)[0] + 1 + ahead
         for op in draft:
@@ -271,8 +292,8 @@ class SessionGrants:
                 origins=origins,
             )
             if result.verdict is not Verdict.COUNTS:
-                return result.reason
-        return ""
+                return op, result.reason
+        return None
 
     def needed_grant(self, under: Authority, session: bytes, name: str, now: Now) -> Grant | None:
         """

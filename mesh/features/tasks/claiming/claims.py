@@ -166,12 +166,8 @@ async def claim_best(
     session = context.session
     await require_caught_up(node, may_wait=may_wait)
     if not has_anywhere(context, CLAIM) and not node.beats.region:
-        raise Denied(
-            "you may not claim tasks",
-            hint=(
-                "ask an administrator of the mesh for the permission: mesh grant NODE --role worker"
-            ),
-        )
+        hint = node.replica.writer.session_grants.grant_hint()
+        raise Denied("you may not claim tasks", hint=hint)
     warn_if_unable_to_validate(context, task_filter)
     if not node.arbiters.askers.is_asker:
         await node.notify(SeekWork())

@@ -70,7 +70,7 @@ async def test_show_and_report_give_the_running_time_of_a_reviewed_task(tmp_path
         assert view["took_s"] == view["usage"]["seconds"] == report["last"][0]["took_s"] == 90
         text = tree.show(view)
         assert view["children"] == 1 and "  children  0" in text, "the result is not a subtask"
-        assert "  result    First line … (full text: mesh show " in text
+        assert '  result    includes "First line" (full text: mesh show ' in text
 
 
 async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:

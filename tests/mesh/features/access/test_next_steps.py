@@ -1,0 +1,44 @@
+"""The commands that a refusal and a history suggest work as they are printed."""
+
+import shlex
+
+import pytest
+
+from cli.output import tree
+from mesh.core.errors import Denied
+from mesh.testing import Cluster
+from tests.mesh.features.members import mesh_of
+
+
+@pytest.mark.parametrize("key", [None, "map:march:0"])
+async def test_a_refused_creation_names_the_grant_that_allows_it(tmp_path, key):
+    async with mesh_of(tmp_path) as mesh:
+        swarm = await mesh.anna.new("Reviews", kind="swarm")
+        ben = await mesh.join("ben", role="observer")
+        with pytest.raises(Denied) as caught:
+            await ben.new("One", under=swarm, key=key)
+        words = shlex.split(caught.value.hint.partition(": ")[2])
+        assert words == ["mesh", "grant", "ben", swarm, "--role", "worker"]
+        with pytest.raises(Denied) as caught:
+            await ben.new("At the top", key=key)
+        assert caught.value.hint.endswith("mesh grant ben --role worker")
+        await mesh.anna.do("grant", who="ben", on=swarm, role="worker")
+        await mesh.agree(mesh.anna, ben)
+        await ben.new("One", under=swarm, key=key)
+
+
+@pytest.mark.integration
+def test_a_history_says_why_one_of_two_priorities_has_won():
+    with Cluster(["a", "b"]) as cluster, cluster.connect("a") as a, cluster.connect("b") as b:
+        task = a.create("Urgent?", priority=2).id
+        cluster.converge()
+        cluster.partition("a", "b")
+        a.ask("update", node=task, priority="0")
+        assert "two machines" not in tree.history(a.ask("history", node=task))
+        b.ask("update", node=task, priority="3")
+        cluster.heal()
+        cluster.converge()
+        rule, hint = tree.history(a.ask("history", node=task)).splitlines()[-2:]
+        assert rule == "two machines set the priority: the later write wins, whatever its value"
+        first, second = hint.split()[-2:]
+        assert a.ask("order", first=first, second=second)["order"] == "concurrent"
