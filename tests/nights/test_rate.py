@@ -23,6 +23,7 @@ def test_all_work_lands_below_a_rate(night):
 
 @pytest.mark.full
 def test_a_node_that_ignores_the_rate_is_noticed(night, monkeypatch):
-    monkeypatch.setattr("mesh.features.tasks.claiming.rates.rates_on", lambda *_: [])
+    for module in ("rates", "arbitration"):
+        monkeypatch.setattr(f"mesh.features.tasks.claiming.{module}.rates_on", lambda *_: [])
     with pytest.raises(Violation, match=r"^a rate holds"):
         night.run()
