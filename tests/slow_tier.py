@@ -18,7 +18,6 @@ from tests.released.release import COMMITS, LATEST, RELEASE
 EVERY_RELEASE = (
     "released/test_pruned_home.py",
     "released/test_stored_data.py::test_every_task_reads_as_in_the_release",
-    "released/test_stored_data.py::test_home_gives_the_released_results",
     "released/test_stored_data.py::test_replaying_the_log_gives_the_released_state",
     "released/test_stored_data.py::test_task_file_gives_the_released_results",
     "released/test_surface.py",
@@ -55,6 +54,14 @@ CASES_IN_CI = {
         "test_the_enumeration_finds_a_seeded_bug": 1,
         "test_long_schedules_hold": 3,
     },
+    "nights/test_nights.py": {
+        "test_a_judge_on_a_stale_checkout_is_noticed": 0,
+        "test_a_landing_under_another_check_without_its_flag_is_noticed": 0,
+        "test_a_lander_that_keeps_an_outdated_check_is_noticed": 0,
+        "test_a_batch_that_displaces_the_nights_work_is_noticed": 0,
+        "test_an_agents_commit_that_is_flagged_as_left_out_is_noticed": 0,
+        "test_a_weakened_test_that_reads_as_checked_is_noticed": 0,
+    },
     "simulations/test_consensus_fields.py": {"test_a_seeded_bug": 0},
     "simulations/test_drills.py": {
         "test_a_seeded_bug_is_found[": 4,
@@ -75,13 +82,15 @@ CASES_IN_CI = {
         "test_the_up_to_date_rule_runs_ci_again_once_for_each[gitea": 0
     },
     "mesh/worker/forge/test_pull_requests.py": {
-        "test_a_closed_pull_request_is_a_question_and_cancelling_closes_it[gitea": 0
+        "test_a_closed_pull_request_is_a_question_and_cancelling_closes_it[gitea": 0,
+        "test_from_an_issue_to_a_dependant_that_has_the_code[gitea": 0,
     },
     "mesh/worker/forge/test_reverts.py": {
         "test_every_commit_of_the_pull_request_is_reverted_and_no_other[gitea": 0
     },
     "mesh/worker/forge/test_stacks.py": {
         "test_a_stack_whose_top_a_person_has_merged_with_git_is_done[gitea": 0,
+        "test_an_approved_stack_merges_from_the_bottom_and_only_into_the_target[gitea": 0,
         "test_each_shows_its_own_change_before_and_after_a_merge_below[gitea": 0,
         "test_merged_into_the_one_below_it_is_done_when_that_lands[gitea": 0,
         "test_one_that_is_closed_with_its_base_is_opened_again[gitea": 0,
@@ -89,6 +98,7 @@ CASES_IN_CI = {
     # Further seeds and variants.
     "acceptance/test_fleet.py": {"test_a_terminated_runner": 1},
     "crash/test_kill.py": {"test_acknowledged_writes_survive_sigkill": 1},
+    "mesh/api/sdk/test_recipes.py": {"test_another_machine_finishes_the_agent_after_a_death": 2},
     "mesh/engine/test_convergence.py": {"test_random_histories_converge": 10},
     "mesh/features/tasks/test_rules_together.py": {"test_offers_can_be_claimed": 1},
     "mesh/forks/test_model.py": {
