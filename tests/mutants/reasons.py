@@ -168,7 +168,7 @@ REASONS: Final = {
         "has other effects",
     ),
     "a channel error escapes its link": (
-        "test_close_reason_reaches_both_sides",
+        "test_a_cut_connection_is_a_hang_up_only_if_it_is_direct",
         "FrameError: the connection was cut off",
     ),
     "an internal error escapes its link": (
