@@ -7,7 +7,7 @@ confirmation time out, if it heard other nodes through them. Its loops then star
 `mesh.features.tasks.claiming.hiccups`. A mesh in which all nodes were linked has no hiccups.
 
 The hiccup ends soon after a link is back, or sooner if those nodes are heard. Otherwise it ends
-when its allowance is used, since the hub may be gone for good.
+when its allowance is used, since the hub may never return.
 """
 
 from __future__ import annotations

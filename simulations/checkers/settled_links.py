@@ -41,7 +41,7 @@ class SettledLinks(Checker):
 
     def quiesced(self) -> None:
         world = self.world
-        # A member that is refused or gone for good is dialled without end, as it should be.
+        # A member that is refused or permanently gone is dialled without end, as it should be.
         if len(world.honest) < len(world.hosts) or any(host.is_gone for host in world.hosts):
             return
         world.run(until_s=world.now_s + _SETTLE_S)

@@ -187,7 +187,7 @@ async def hub_restart(fleet, rounds=8):
 
 
 async def hub_death(fleet):
-    """The founder is switched off for good. Use it with two hubs."""
+    """The founder is switched off permanently. Use it with two hubs."""
 
     async def fault():
         await trio.sleep(4)

@@ -34,8 +34,8 @@ def new_faults(released, current):
 
 
 def test_only_a_ledger_that_was_right_counts():
-    released = {"broken": [], "right": [], "mended": ["a"], "otherwise wrong": ["a"]}
-    current = {"broken": ["a"], "right": [], "mended": [], "otherwise wrong": ["b"]}
+    released = {"broken": [], "right": [], "fixed": ["a"], "otherwise wrong": ["a"]}
+    current = {"broken": ["a"], "right": [], "fixed": [], "otherwise wrong": ["b"]}
     assert new_faults(released, current) == {"broken": ["a"]}
 
 

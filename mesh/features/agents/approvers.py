@@ -50,7 +50,7 @@ def approver_names(context: Context, task: WorknodeId) -> list[str]:
 
 
 def keeper_name(context: Context) -> str:
-    """Name the member that can give any role: the founder, or whoever has recovered the mesh."""
+    """Name the member that can give any role: the founder, or the one that has recovered it."""
     ledger = context.node.replica.entry_store.ledger
     keeper = next(filter(ledger.is_keeper, ledger.members()), None)
     return "a coordinator" if keeper is None else display_name(context, keeper)

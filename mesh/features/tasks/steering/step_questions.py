@@ -106,7 +106,7 @@ def outcome_of(replica: Replica, task: WorknodeId, call: Call) -> Outcome | None
 
 
 def is_approved(replica: Replica, task: WorknodeId, call: Call) -> bool:
-    """Return whether a call has a yes that counts, even if somebody else has said no."""
+    """Return whether a call has a yes that counts, even if another member has said no."""
     return YES in call.answers_in(filter(call.has_asked, threads_of(replica, task)))
 
 

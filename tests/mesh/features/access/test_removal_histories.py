@@ -1,7 +1,7 @@
 """
 Seeded histories of invitations, added grants, revocations and recoveries, some of them offline.
 
-Whoever can still read was either not removed, or has been named to a person. The test keeps its own
+A member that can still read was not removed, or has been named to a person. The test keeps its own
 record of who has invited whom, and judges by who receives a new item.
 """
 
