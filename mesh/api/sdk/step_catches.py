@@ -50,6 +50,7 @@ class _Raised:
 
     Attributes:
         run_s: How long the run had lasted when the step raised.
+        steps_before: How many of the line's steps had ended by then.
         is_repeated: The handler has made the same call again.
         note: The error's note in the line, once a later step is stored.
         advance_note: The note that was stored when a fallback began, if any.
@@ -59,6 +60,7 @@ class _Raised:
     error: BaseException
     tick: int
     run_s: float
+    steps_before: int
     is_repeated: bool = False
     note: ErrorNote | None = None
     advance_note: ErrorNote | None = None
@@ -126,7 +128,9 @@ class Catches:
                     )
                 )
 
-    def note_raised(self, call: Scope, error: BaseException, run_s: float) -> None:
+    def note_raised(
+        self, call: Scope, error: BaseException, run_s: float, steps_before: int
+    ) -> None:
         """Record a step's error, whether it is new or replayed from an earlier run."""
         if any(isinstance(it, Stopped | Unsupported) for it in members(error)):
             return
@@ -135,7 +139,7 @@ class Catches:
                 reason = f"its steps have raised over {ERRORS_MAX:,} errors; split it into tasks"
                 self._checks.refusal = Fail(reason)
             return
-        raised = _Raised(call, error, next_tick(), run_s)
+        raised = _Raised(call, error, next_tick(), run_s, steps_before)
         self._raised.append(raised)
         self._by_error[id(error)] = raised
         if call.was_replayed:
@@ -214,6 +218,7 @@ class Catches:
             note["cancelled_after_s"] = round(failed.run_s, 3)
         else:
             note["error"] = described(error, self._mask)
+            note["steps_before"] = failed.steps_before
         return note
 
     # -- forgetting -----------------------------------------------------------------------------

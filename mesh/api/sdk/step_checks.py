@@ -67,6 +67,7 @@ class Checks:
         self._task_short = task_short
         self._tested: list[Unawaited] = []
         self._has_dropped_confirmation = False
+        self._catchable: Fail | None = None
         self._flag: str | None = None
         self._has_flagged = False
 
@@ -89,6 +90,18 @@ class Checks:
             self._has_flagged = True
             self._flag = problem
             log_warning(f"task {self._task_short} is flagged: {problem}")
+
+    def note_catchable(self, refusal: Fail) -> None:
+        """Record a refusal after which the run goes on if the handler catches the exception."""
+        self._catchable = self._catchable or refusal
+
+    def check_swallowed(self) -> None:
+        """Flag the task of a handler that has returned although one of its calls was refused."""
+        if self._catchable is not None:
+            self._raise_flag(
+                "the handler has caught this refusal and gone on, so some work may be missing: "
+                f"{self._catchable}"
+            )
 
     def take_flag(self) -> str | None:
         """Return why the task is to be flagged, if that has not been stored yet."""
@@ -130,9 +143,11 @@ class Checks:
         )
         remedy = f"put the item into it: f'{call.given_name:.20} {{item}}'"
         if not previous.has_ended or are_interleaved(previous.called_at, call.called_at):
+            refusal = Fail(f"{problem}; {remedy}")
             if self.policy.replay:
-                self.refuse(Fail(f"{problem}; {remedy}"))
-            raise Fail(f"{problem}; {remedy}")
+                self.refuse(refusal)
+            self.note_catchable(refusal)
+            raise refusal
         if are_together(previous.called_at, call.called_at):
             call.is_doubtful = True
             self._object_to("order", problem, remedy)

@@ -44,6 +44,7 @@ class ErrorNote(TypedDict):
         is_answered: The call `next` was a reaction to the error: a repeat of the failed call, or a
             call in an `except` or `finally`.
         error: The description from which `step_errors` rebuilds the exception.
+        steps_before: With `error`, how many of the line's steps had ended when the step raised.
         cancelled_after_s: In place of `error`, how long the run had lasted at the cancellation.
         followers: The later calls by their keys, if the error has ended its run.
     """
@@ -54,6 +55,7 @@ class ErrorNote(TypedDict):
     next: str
     is_answered: NotRequired[bool]
     error: NotRequired[dict[str, Any]]
+    steps_before: NotRequired[int]
     cancelled_after_s: NotRequired[float]
     followers: NotRequired[dict[str, Follower]]
 

@@ -55,7 +55,7 @@ _INCIDENTS: Final = {
     "built_twice": "built twice: machines that were apart each ran a breakdown of their own",
     "late_answer": "an answer came too late: its run had gone on with a timeout or another answer",
     "discarded_yes": "two runs may have acted on a yes, as on both sides of a partition",
-    "steps_mixed": "a resumed run may have repeated a step's work, or mixed up its results",
+    "steps_mixed": "a run may have repeated or skipped a step's work, or mixed up its results",
     "stray_handler": "done with no change: a Python `serve` without `under` took a coding task",
 }
 _CHECK_EFFECTS: Final = "check its effects with mesh show TASK; then mesh comment TASK TEXT"
