@@ -15,6 +15,7 @@ from typing import Any
 
 from attrs import evolve
 
+from capability.entry import LANE_DATA
 from capability.ids import NodeKey, WorknodeId
 from capability.verdict import Reason
 from crdt.codec import encode
@@ -54,6 +55,16 @@ def always_return(value: object) -> Callable[[Any], object]:
 def confirms_at_once(_original: object) -> object:
     """Seeded bug: report a task claim as confirmed without asking any peer."""
     return lambda _machine, item, _now: [Reply(item.request)]
+
+
+def asks_for_data_first(original: Callable[..., Any]) -> object:
+    """Seeded bug: request a peer's authority entries only when no data is left to fetch."""
+
+    def choose(wants: Any, *args: Any) -> Any:
+        ranges = original(wants, *args)
+        return tuple(it for it in ranges if it.lane == LANE_DATA) or ranges
+
+    return choose
 
 
 def grants_root(original: Callable[..., Any]) -> object:

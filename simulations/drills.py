@@ -489,6 +489,12 @@ DRILLS: Final[dict[str, Drill]] = {
         evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
         ("no stale claims",),
     ),
+    "data before authority": Drill(
+        "a node fetches a new peer's data before its authority entries (`mesh.gossip.ranges`)",
+        plant("mesh.gossip.ranges:Wants", "choose", bugs.asks_for_data_first),
+        evolve(_KILLS, minutes=0.5, faults=("join",)),
+        ("authority first",),
+    ),
     "left with the lost": Drill(
         "leases never expire (`mesh.swarm.heartbeats`)",
         plant("mesh.swarm.heartbeats:Beats", "is_lease_expired", always_return(value=False)),

@@ -13,6 +13,7 @@ import random
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
+from capability.entry import LANE_AUTHORITY, Entry
 from capability.ids import NodeKey
 from capability.keys import Signer
 from capability.verifier import ED25519, Verifier
@@ -61,7 +62,7 @@ from mesh.engine.status import (
     with_activity,
 )
 from mesh.engine.wire import Message, Unknown, decode_message, encode_message
-from mesh.gossip.broadcast import Broadcast, TreeMessage
+from mesh.gossip.broadcast import Broadcast, Position, TreeMessage
 from mesh.gossip.limits import HELLO_BYTES_MAX
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Clock, Entries, Goodbye, GoodbyeCode, Hello, Push, Rows
@@ -413,7 +414,8 @@ class Engine:
 
     def _message(self, link: int, message: Message, now: Now) -> list[Effect]:
         if isinstance(message, Push):
-            return self._entries(link, message, message.entries, now)
+            sifted = self.reconcile.sift(link, message, now)
+            return sifted.effects + self._entries(link, message, sifted.entries, now)
         if isinstance(message, TreeMessage):
             return self.broadcast.handle(link, message, now)
         if isinstance(message, Clock):
@@ -468,15 +470,30 @@ class Engine:
         if outcome.stored or outcome.new_positions:
             # A restored node is getting its own entries back, so update how far its logs were sent.
             effects += self._mark_sent() if outcome.own_branch else []
-            effects += self.broadcast.new_entries(
-                outcome.stored, link, now, hops, outcome.new_positions
-            )
+            effects += self._spread(outcome.stored, link, now, hops, outcome.new_positions)
             self.machines.beats.on_entries(outcome.stored, now)
         for author, lane in sorted(outcome.settled):
             effects += self.reconcile.proof_stored(author, lane)
         if violation and link is not None:
             effects += self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, violation)
         return outcome, effects + self._disconnect_former_members(outcome.settled, now)
+
+    def _spread(
+        self,
+        entries: Sequence[Entry],
+        source: int | None,
+        now: Now,
+        hops: int | None = None,
+        received: Sequence[Position] = (),
+    ) -> list[Effect]:
+        """Broadcast new entries. A peer that they revoke gets none of their data."""
+        if not self.replica.entry_store.has_revocation:
+            return self.broadcast.new_entries(entries, source, now, hops, received)
+        authority = [entry for entry in entries if entry.header.lane == LANE_AUTHORITY]
+        data = [entry for entry in entries if entry.header.lane != LANE_AUTHORITY]
+        effects = self.broadcast.new_entries(authority, source, now, hops, received)
+        effects += self._disconnect_former_members((), now)
+        return effects + self.broadcast.new_entries(data, source, now, hops, received)
 
     def _disconnect_former_members(
         self, settled: Collection[tuple[NodeKey, int]], now: Now
@@ -493,7 +510,7 @@ class Engine:
         # While they are unsent, the node can still avoid the fork by changing to a new key.
         if not fresh or self.replica.writer.blocked:
             return []
-        return self._mark_sent() + self.broadcast.new_entries(fresh, None, now)
+        return self._mark_sent() + self._spread(fresh, None, now)
 
     def _mark_sent(self, *, is_sending: bool = False) -> list[Effect]:
         """Persist how far this node's lanes may have been sent, before any entry leaves."""

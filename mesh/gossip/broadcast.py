@@ -67,7 +67,7 @@ from mesh.gossip.limits import (
 from mesh.gossip.messages import Graft, GraftItem, Have, Message, Prune, Push
 from mesh.gossip.tree import Lane, Link, LinkPush, haves
 
-__all__ = ["Broadcast", "LinkPush", "TreeMessage"]
+__all__ = ["Broadcast", "LinkPush", "Position", "TreeMessage"]
 
 TreeMessage: TypeAlias = Have | Graft | Prune
 

@@ -56,7 +56,7 @@ class Pull:
         effects: list[Effect] = []
         while session.bisection is None and session.split:
             key = min(session.split)
-            high = min(session.split.pop(key), self._stored_seq(key))
+            high = min(session.split.pop(key), self.stored_seq(key))
             floor = self._replica.floor(key[1], key[0])
             if high > floor:
                 session.bisection = Bisection(key, high, floor)
@@ -67,7 +67,7 @@ class Pull:
             effects += self._next_window(session, now)
         return effects
 
-    def _stored_seq(self, key: LaneKey) -> int:
+    def stored_seq(self, key: LaneKey) -> int:
         return self._replica.row(key[1], key[0]).seq
 
     def _next_window(self, session: Session, now: Now) -> list[Effect]:
@@ -89,7 +89,7 @@ class Pull:
 
     def _choose(self, session: Session, now: Now) -> tuple[Range, ...]:
         return session.wants.choose(
-            self._stored_seq,
+            self.stored_seq,
             lambda key: self._in_flight.is_available(key, session.link, now.mono_ms),
             self._in_flight.reserved_until,
         )
@@ -110,7 +110,7 @@ class Pull:
         advanced = [
             index
             for index, item in enumerate(window.ranges)
-            if self._stored_seq((item.lane, item.author)) >= item.first
+            if self.stored_seq((item.lane, item.author)) >= item.first
         ]
         # If the budget truncated the response, the ranges after that point are not stalled.
         reached = len(window.ranges) if message.done else max(advanced, default=0) + 1
@@ -154,7 +154,7 @@ class Pull:
     def on_mismatch(self, session: Session, key: LaneKey, seq: int, now: Now) -> None:
         """Queue a search for where a log forks, as the peer's entry at *seq* differs from ours."""
         session.wants.drop(key)
-        if now.mono_ms >= session.backoff_until_ms and self._stored_seq(key) >= seq:
+        if now.mono_ms >= session.backoff_until_ms and self.stored_seq(key) >= seq:
             session.add_bisection(key, seq)
             session.mark_progress(now.mono_ms)
 

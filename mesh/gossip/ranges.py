@@ -2,14 +2,16 @@
 The lanes to fetch from each peer, and the link on which each is being requested.
 
 A want is a lane and a target seq. Each request starts after the last locally stored entry, so an
-interrupted transfer wastes at most one response. Authority lanes come first. A lane is requested on
-one link at a time (`InFlight`, shared by all links).
+interrupted transfer wastes at most one response. A lane is requested on one link at a time
+(`InFlight`, shared by all links). Authority lanes come first, and data also waits for those that
+another link is fetching: they may revoke a peer to which this node would pass the data on.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from capability.entry import LANE_AUTHORITY
 from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.gossip.limits import IN_FLIGHT_MS_MAX, PASSES_MAX, RANGES_MAX, WANTS_MAX
@@ -81,6 +83,13 @@ class Wants:
         elif len(self._targets) < WANTS_MAX:
             self._targets[key] = target
 
+    def lacks_authority(self, stored_seq: Callable[[LaneKey], int]) -> bool:
+        """Whether an authority lane is still to be fetched, apart from the stalled ones."""
+        return any(
+            key[0] == LANE_AUTHORITY and key not in self._stalled and stored_seq(key) < target
+            for key, target in self._targets.items()
+        )
+
     def drop(self, key: LaneKey) -> None:
         self._targets.pop(key, None)
         self._stalled.discard(key)
@@ -137,7 +146,10 @@ class Wants:
         """
         chosen: list[Range] = []
         self.free_ms = 0
+        awaits_authority = False
         for key in sorted(self._targets):
+            if awaits_authority and key[0] != LANE_AUTHORITY:
+                break
             seq = stored_seq(key)
             target = self._targets[key]
             if seq >= target:
@@ -147,6 +159,7 @@ class Wants:
                 continue
             elif not is_available(key):
                 self.free_ms = min(self.free_ms or reserved_until(key), reserved_until(key))
+                awaits_authority = key[0] == LANE_AUTHORITY
             else:
                 chosen.append(Range(author=key[1], lane=key[0], first=seq + 1, last=target))
                 if len(chosen) == RANGES_MAX:

@@ -15,6 +15,7 @@ The engine drives it as follows. Each method returns effects or a `Reconciled`.
   `Reconciled.entries` to the replica and call `entries_done` in the same step, even if none was
   stored. Verify `Reconciled.forks`, pass them to the replica and call `forks_done` in the same
   step, even if they were rejected; it notifies all links.
+- `sift` for a push, before its entries go to the replica.
 - After a push: `gap` for an entry with missing predecessors, `entries_done` for entries whose
   predecessor differs from the local one, and `proof_stored` if the replica itself saw a fork.
 - `frontier_changed` after a step that changed a frontier row.
@@ -32,7 +33,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from capability.entry import SignedHeader
+from capability.entry import LANE_AUTHORITY, SignedHeader, decode_entry
+from capability.errors import FormError
 from capability.frontier import proof_digest
 from capability.ids import NodeKey
 from crdt.classes import frozen
@@ -40,7 +42,7 @@ from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Congested, Now
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.bisect import ForkFound
-from mesh.gossip.catch_up import CatchUps
+from mesh.gossip.catch_up import STALL_MS, CatchUps
 from mesh.gossip.comparison import Comparison
 from mesh.gossip.messages import (
     Entries,
@@ -127,7 +129,10 @@ class Reconcile:
         session.compare_later(now.mono_ms)
         self._sessions[link] = session
         self._touched[link] = None
-        is_equal = (auth_root, data_root) == self._replica.roots()
+        roots = self._replica.roots()
+        if auth_root != roots[0]:
+            session.authority_due_ms = now.mono_ms + STALL_MS
+        is_equal = (auth_root, data_root) == roots
         if is_equal:
             session.catch_up.complete()
         if parity:
@@ -216,6 +221,39 @@ class Reconcile:
             case _:
                 effects = self._compare_or_serve(session, message, now)
                 return Reconciled(effects + self._resume(session, now))
+
+    def sift(self, link: int, push: Push, now: Now) -> Reconciled:
+        """
+        Return the pushed entries that may be stored now, and request the others for later.
+
+        A node takes no data from a new peer before it has that peer's authority entries. These may
+        revoke another peer, to which the node would pass the data on.
+        """
+        session = self._sessions.get(link)
+        if session is None or not self._awaits_authority(session, now):
+            return Reconciled([], entries=push.entries)
+        try:
+            headers = [decode_entry(data, may_be_blanked=True).header for data in push.entries]
+        except FormError:
+            # The replica refuses the peer for that.
+            return Reconciled([], entries=push.entries)
+        effects: list[Effect] = []
+        entries = []
+        for data, header in zip(push.entries, headers, strict=True):
+            if header.lane == LANE_AUTHORITY:
+                entries.append(data)
+            elif session.catch_up.is_listed:
+                # Otherwise the peer's rows, which are still to come, name this entry.
+                effects += self.gap(link, header.author, header.lane, header.seq + 1, now)
+        return Reconciled(effects, entries=tuple(entries))
+
+    def _awaits_authority(self, session: Session, now: Now) -> bool:
+        if now.mono_ms >= session.authority_due_ms:
+            return False
+        if session.catch_up.is_listed and not session.wants.lacks_authority(self._pull.stored_seq):
+            session.authority_due_ms = 0
+            return False
+        return True
 
     def _compare_or_serve(self, session: Session, message: object, now: Now) -> list[Effect]:
         match message:

@@ -115,6 +115,8 @@ class Session:
     full: bool = False
     equal_version: int | None = None
     catch_up: CatchUp = field(factory=CatchUp)
+    #: Until then, the peer's pushes of data wait for its authority entries; 0 once those are here.
+    authority_due_ms: int = 0
     compared_ms: int | None = None
     _number: int = 0
 

@@ -27,6 +27,7 @@ Writes:
 Peers:
 
 - `push`: each new entry is pushed or announced to every neighbour that may lack it.
+- `authority_first`: a host takes a new peer's data only after that peer's authority entries.
 - `synced`: a link is reported as in sync only for roots that the peer has sent.
 - `settled_links`: around a hub, links stay open at rest, and dials become rare.
 - `files`: downloaded files are intact, and no byte is fetched twice.
@@ -50,6 +51,7 @@ from typing import TYPE_CHECKING, Final
 
 from simulations.checkers.agreement import Agreement
 from simulations.checkers.authority import Authority
+from simulations.checkers.authority_first import AuthorityFirst
 from simulations.checkers.bounds import Bounds
 from simulations.checkers.checker import Checker
 from simulations.checkers.durability import Durability
@@ -87,6 +89,7 @@ _CLASSES: Final = (
     *OF_TASKS,
     NoStaleClaims,
     TimelyTakeovers,
+    AuthorityFirst,
 )
 CHECKERS: Final[dict[str, Callable[[World], Checker]]] = {cls.NAME: cls for cls in _CLASSES}
 

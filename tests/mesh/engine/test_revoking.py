@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
 
+from capability.entry import LANE_DATA
 from mesh.core.errors import Denied
-from mesh.core.inputs import Revoke
+from mesh.core.inputs import Revoke, Submit
 from mesh.core.writes import Create, SetRegister
 from mesh.gossip.messages import GoodbyeCode
 from mesh.replica.authority.revoke import membership_of, plan_revocation
@@ -161,3 +163,56 @@ def test_revoked_ticket_admits_nobody() -> None:
     assert not is_linked(ann, bob)
     goodbyes: Any = bob.status()["goodbyes"]
     assert goodbyes and all("revoked the ticket" in each["text"] for each in goodbyes)
+
+
+def revoke_beyond_reach(world: World, ann: Host, cec: Host, *away: str) -> list[bytes]:
+    """Revoke Cec, who runs on and never hears of it. Return items that are created afterwards."""
+    world.partition(["ann", "bob"], ["cec"], *([name] for name in away))
+    assert revoke(ann, cec) is None
+    world.run(1_000)
+    secrets = [create(world.hosts[name], name.encode()) for name in ("ann", "bob")]
+    world.run(1_000)
+    return secrets
+
+
+def meet_both_sides(world: World, name: str, seed: int) -> list[bytes]:
+    """Let *name* meet Cec and the others, while those write. Return what they have created."""
+    world.partitions = {frozenset(("cec", other)) for other in ("ann", "bob")}
+    random = Random(seed)
+    secrets = []
+    for other in random.sample(["ann", "bob", "cec"], 3):
+        world.introduce(name, other)
+        for _ in range(random.randrange(40)):
+            author = world.hosts[random.choice(["ann", "bob"])]
+            secrets.append(create(author, str(len(secrets)).encode()))
+            world.run(random.randrange(1, 4))
+    world.run(check.CONVERGE_MS)
+    return secrets
+
+
+@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("is_new", [True, False], ids=["joins", "returns"])
+def test_node_that_catches_up_passes_nothing_to_a_revoked_member(seed: int, is_new: bool) -> None:
+    world, ann, _, cec = mesh_of_three(seed)
+    if not is_new:
+        world.join("dan", by="bob")
+        check.converges(world)
+    secrets = revoke_beyond_reach(world, ann, cec, *([] if is_new else ["dan"]))
+    if is_new:
+        world.join("dan", by="bob", meets=False)
+    secrets += meet_both_sides(world, "dan", seed)
+    assert all(shows(world.hosts["dan"], node) for node in secrets)
+    assert not any(shows(cec, node) for node in secrets)
+
+
+def test_write_in_the_batch_of_a_revocation_does_not_reach_the_revoked_member() -> None:
+    world, ann, bob, cec = mesh_of_three()
+    grants = membership_of(ann.engine.replica.entry_store, cec.signer.public)
+    root = ann.engine.replica.store.root
+    secret = Submit(ann.next_request(), (SetRegister(root, 0, "password", "changed"),))
+    before = cec.engine.replica.port.row(ann.signer.public, LANE_DATA)
+    ann.batch([Revoke(ann.next_request(), tuple(grants), None, ""), secret])
+    world.run(check.CONVERGE_MS)
+    assert bob.engine.replica.port.row(ann.signer.public, LANE_DATA).seq == before.seq + 1
+    assert cec.engine.replica.port.row(ann.signer.public, LANE_DATA) == before
+    assert cec.status()["member"] is False
