@@ -183,7 +183,7 @@ def _rekey(app: App, home: Home, ticket: str, *, accept_absent: bool) -> None:
         f"readable   {done.entries} entries; {done.unreadable} unreadable parts",
         f"set aside  {done.stranded} entries of the old key; invalid ones are rewritten",
         "next       stop every other copy of this home, then `mesh up`",
-        "then       the old key stays a member until it is revoked, with the members it invited;",
+        "then       unless it is revoked, the old key stays a member, with the members it invited;",
         f"           on its inviter or the founder, run: mesh revoke {done.former_key.hex()[:8]}",
     ]
     app.done(data, "\n".join(lines))

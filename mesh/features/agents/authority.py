@@ -7,7 +7,10 @@ from collections.abc import Callable
 from capability.bodies import CAVEAT_FIELDS, CAVEAT_OPS
 from capability.ids import WorknodeId, session_id
 from mesh.core import sessions
+from mesh.core.errors import Denied
 from mesh.operations.context import Context
+from mesh.replica.write.grants import revoked_by
+from mesh.replica.write.session_grants import REVOKED_HINT
 
 #: Programs whose sessions are agents, when a session is named after its process.
 AGENT_PROGRAMS = ("worker-", "claude", "codex", "cursor", "gemini", "opencode")
@@ -26,6 +29,13 @@ def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bo
         return lambda _: True
     births = replica.store.authorization_origins()
     return lambda worknode_id: bool(scopes) and births.missing_ancestor(worknode_id, scopes)[0]
+
+
+def require_not_revoked(context: Context) -> None:
+    """Raise Denied, naming the revocation, if the caller's grant is revoked."""
+    replica = context.node.replica
+    if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
+        raise Denied(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
 
 
 def has_anywhere(context: Context, perms: int) -> bool:

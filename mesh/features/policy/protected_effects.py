@@ -17,7 +17,7 @@ from mesh.core.errors import Denied, Precondition
 from mesh.core.workers import is_job_session
 from mesh.core.writes import Append, Create, Move, SetRegister, Write
 from mesh.features.agents.approvers import approver_names, keeper_name, may_approve
-from mesh.features.agents.authority import is_person, permission_filter
+from mesh.features.agents.authority import is_person, permission_filter, require_not_revoked
 from mesh.features.agents.questions import (
     COMMENTS,
     Thread,
@@ -81,6 +81,7 @@ def _check_answer(context: Context, task: WorknodeId, answer: Json, threads: lis
         return
     is_approvers = bool(confirmations) and permission_filter(context, APPROVE)(task)
     if not is_approvers and not _may_write(context, task):
+        require_not_revoked(context)
         raise Denied(
             f"to answer on task {short_id(context.node.replica, task)}, you need the permission "
             "WRITE, or APPROVE for a confirmation",

@@ -18,12 +18,13 @@ from weakref import WeakValueDictionary
 import trio
 from attrs import evolve
 
-from capability.ids import WorknodeId, session_id
+from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
 from mesh.core.sessions import is_detected
 from mesh.core.writes import FinishTask, ReleaseTask
+from mesh.features.agents.authority import require_not_revoked
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
 from mesh.features.runs import takers
 from mesh.features.runs.metering import note_worker
@@ -47,8 +48,6 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.replica.write.grants import revoked_by
-from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.task_state import TAKEN_OVER
@@ -227,7 +226,7 @@ class _Waiter:
     async def claim(self, task_filter: TaskFilter) -> WorkerClaim | None:
         """Search once, and claim the best task that can be claimed."""
         node = self.context.node
-        _require_not_revoked(self.context)
+        require_not_revoked(self.context)  # Otherwise its worker would wait in vain.
         await refresh_backlog(node, TimeSlices(node))
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
         while True:
@@ -384,13 +383,6 @@ def _has_rival(node: Node) -> bool:
         (beat := beats.last_beat(author)) is None or beat.idle or node.tasks.claims.count(author)
         for author in {*beats.links.values(), *beats.alive(node.now())}
     )
-
-
-def _require_not_revoked(context: Context) -> None:
-    """Raise Denied if the caller's grant is revoked, so that its worker does not wait in vain."""
-    replica = context.node.replica
-    if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
-        raise Denied(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
 
 
 async def _fail_if_taken_too_often(context: Context, view: WorkView) -> bool:

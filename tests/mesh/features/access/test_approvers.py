@@ -3,6 +3,7 @@
 import base64
 
 import pytest
+import trio
 
 from cli.output import automation, steps
 from mesh.core.errors import Denied
@@ -48,6 +49,19 @@ async def test_a_validator_answers_and_a_node_with_write_resumes(tmp_path, appro
         assert (shown["stage"], await outcome(anna, task, approver=approver)) == ("ready", word)
         signer = f"manager ({manager.node.node_key.hex()[:8]})"
         assert f"{word}; signed by {signer}" in "\n".join(steps.question_lines(shown))
+
+
+async def test_a_removed_approver_is_told_of_the_revocation(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, manager = mesh.anna, await mesh.join("manager", role="validator")
+        task = await asking(anna, approver=True)
+        await mesh.agree(anna, manager)
+        await anna.do("revoke", who="manager", reason="left the firm", yes=True)
+        with trio.fail_after(30):
+            while (await manager.do("status"))["member"]:  # noqa: ASYNC110 - no event marks it
+                await trio.sleep(0.01)
+        with pytest.raises(Denied, match="left the firm"):
+            await manager.do("answer", "@maria", node=task, text="yes")
 
 
 async def test_a_validator_answers_nothing_else_and_an_old_question_holds_nothing_up(tmp_path):
