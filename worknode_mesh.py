@@ -44,7 +44,7 @@ if TYPE_CHECKING:
         Unknown,
         UsageError,
     )
-    from mesh.testing import Cluster
+    from mesh.testing import Cluster, Rehearsal, RehearsalFailed, rehearsals
 
 __all__ = [
     "FOLDER",
@@ -63,6 +63,8 @@ __all__ = [
     "Outcome",
     "Precondition",
     "Pruned",
+    "Rehearsal",
+    "RehearsalFailed",
     "Session",
     "Snooze",
     "Stopped",
@@ -79,6 +81,7 @@ __all__ = [
     "main",
     "offer",
     "open_node",
+    "rehearsals",
 ]
 
 _SDK = {
@@ -97,6 +100,8 @@ _SDK = {
     "Outcome": "api.sdk.mapping",
     "Precondition": "core.errors",
     "Pruned": "core.errors",
+    "Rehearsal": "testing",
+    "RehearsalFailed": "testing",
     "Session": "api.sdk.session",
     "Snooze": "api.sdk.errors",
     "Stopped": "api.sdk.errors",
@@ -111,6 +116,7 @@ _SDK = {
     "init": "api.own_node",
     "join": "api.own_node",
     "open_node": "api.embedded",
+    "rehearsals": "testing",
 }
 
 _HERE = os.path.dirname(os.path.abspath(__file__))  # noqa: PTH100, PTH120 - see above

@@ -158,7 +158,8 @@ def test_every_name_in_the_python_reference_exists() -> None:
 def test_the_python_reference_has_exactly_the_public_names() -> None:
     page = (DOCS / "reference/python.md").read_text()
     documented = set(re.findall(r"^::: mesh\.\S*?(\w+)$", page, re.MULTILINE))
-    assert documented == {*importlib.import_module("mesh").__all__, "Cluster"}
+    packages = map(importlib.import_module, ("mesh", "mesh.testing"))
+    assert documented == {name for package in packages for name in package.__all__}
     assert documented == set(worknode_mesh.__all__) - {"FOLDER", "main", "offer"}
     named = documented - {"JsonValue"}  # A type alias does not know its name.
     assert {getattr(worknode_mesh, name).__name__ for name in named} == named

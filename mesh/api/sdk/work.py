@@ -75,7 +75,7 @@ class ClaimedTask(Worknode):
         self.result: Any = None
         self.reported_s = -math.inf
         self._run = Run(found, session.state.claims)
-        self._steps = Steps(self._run, policy or StepPolicy())
+        self._steps = Steps(self._run, policy or StepPolicy(), session.state.points)
         self._questions = Questions(self._run, self._steps)
         self._maps = Maps(self._run, self._steps, session.state.waits)
         self._input: Any = None

@@ -31,8 +31,6 @@ from mesh.transport.shaped_stream import Shape, ShapedStream
 from mesh.transport.tcp import DialError, dial
 from mesh.worknode.text import parse_microseconds
 
-__all__ = ["Cluster"]
-
 _LOOPBACK: Final = (("127.0.0.1", 0),)
 _POLL_S: Final = 0.05
 _CUT: Final = "the test has cut this connection"

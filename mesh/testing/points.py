@@ -1,0 +1,116 @@
+"""The points at which a task's runs can be interrupted, and the interruption at one of them."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final
+
+import anyio
+
+from crdt.classes import frozen
+from mesh.api.sdk import failures
+from mesh.api.sdk.run import Run
+from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.step_traffic import Traffic
+
+#: How long a stop waits for the running steps, which may be waiting for the stopped one. A guess.
+_RUNNING_S_MAX: Final = 10.0
+
+
+class Cut(Enum):
+    """How a task is interrupted."""
+
+    STOP_BEFORE_STEP = auto()
+    STOP_BEFORE_RESULT = auto()
+    ERROR_IN_STEP = auto()
+
+
+@frozen
+class Point:
+    """*number* counts, from 1, the steps that all runs of the task have begun to compute."""
+
+    cut: Cut
+    number: int = 0
+
+    def described(self, step_name: str | None) -> str:
+        step = f"step {self.number}" if step_name is None else f"step {self.number} ({step_name!r})"
+        if self.cut is Cut.STOP_BEFORE_STEP:
+            return f"stopped before {step}"
+        if self.cut is Cut.ERROR_IN_STEP:
+            return f"with an error in {step}"
+        return "stopped before its result"
+
+
+class Interrupter:
+    """
+    Interrupts one task once, at *point*. It implements `step_points.Points`.
+
+    Attributes:
+        begun: The kind of each step that has been begun, such as `step` or `map`.
+        step_name: The name of the step at *point*, once a run has got there.
+        last_error: What the latest run has ended with.
+    """
+
+    def __init__(self, task: str, point: Point | None, error: Exception | None) -> None:
+        self._task = task
+        self._due = point
+        self._error = error
+        self._stopping: Run | None = None
+        self.begun: list[str] = []
+        self.step_name: str | None = None
+        self.last_error: Exception | None = None
+
+    def points(self, *, with_errors: bool) -> list[Point]:
+        """Return the points that the task has passed."""
+        numbered = list(enumerate(self.begun, start=1))
+        points = [Point(Cut.STOP_BEFORE_STEP, number) for number, _ in numbered]
+        points.append(Point(Cut.STOP_BEFORE_RESULT))
+        if with_errors:
+            points += [Point(Cut.ERROR_IN_STEP, it) for it, kind in numbered if kind == "step"]
+        return points
+
+    async def before_step(self, run: Run, traffic: Traffic, step: Scope) -> None:
+        if run.id != self._task:
+            return
+        if run is not self._stopping:
+            run.raise_if_stopped()
+            self.begun.append(step.kind)
+            if self._take(Point(Cut.ERROR_IN_STEP, len(self.begun))):
+                assert self._error is not None
+                self.step_name = step.name
+                step.error = self._error
+                raise self._error.with_traceback(None)
+            if not self._take(Point(Cut.STOP_BEFORE_STEP, len(self.begun))):
+                return
+            self.step_name = step.name
+            self._stopping = run
+        # A task group would cancel the running steps, perhaps between an effect and its record.
+        traffic.rest(step)
+        with anyio.move_on_after(_RUNNING_S_MAX):
+            await traffic.until(traffic.are_all_resting)
+        raise _stop(run)
+
+    def before_outcome(self, run: Run, error: Exception | None) -> Exception | None:
+        if run.id != self._task:
+            return error
+        self.last_error = error
+        if run.attempt.has_concluded or run.attempt.is_interrupted:
+            return error
+        # The handler may have cancelled the stopped step, as by a timeout, and gone on.
+        if run is self._stopping:
+            return _stop(run)
+        is_last_run = error is None or failures.report_of(error).is_final
+        if is_last_run and self._take(Point(Cut.STOP_BEFORE_RESULT)):
+            return _stop(run)
+        return error
+
+    def _take(self, point: Point) -> bool:
+        """Whether the interruption is due at *point*. If so, it is not due again."""
+        is_due = point == self._due
+        if is_due:
+            self._due = None
+        return is_due
+
+
+def _stop(run: Run) -> Exception:
+    return run.stopped(f"task {run.short} was stopped by its rehearsal")

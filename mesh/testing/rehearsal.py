@@ -1,0 +1,287 @@
+"""`rehearsals`: runs a handler once for each point at which it can be interrupted."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import tempfile
+import threading
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+
+import anyio
+
+from crdt.classes import define
+from mesh.api.embedded import with_services
+from mesh.api.node_thread import NodeThread
+from mesh.api.sdk.documents import Worknode
+from mesh.api.sdk.failures import members
+from mesh.api.sdk.serving import check_handler
+from mesh.api.sdk.session import Session
+from mesh.api.sdk.step_branches import task_or_thread
+from mesh.api.sdk.values import Duration, seconds_of
+from mesh.core.errors import UsageError
+from mesh.node.clock import wall_ms
+from mesh.node.node import open_node
+from mesh.node.setup import init_mesh
+from mesh.testing.attendant import Attendant, RehearsalFailed
+from mesh.testing.points import Interrupter, Point
+
+Handler: TypeAlias = Callable[[Any], Any]
+
+#: The default of `limit`: about half a minute for a handler whose steps take no time.
+POINTS_MAX: Final = 100
+#: How many tasks each handler of `workers` runs at once. A guess.
+_WORKERS_JOBS: Final = 10
+
+
+@define(kw_only=True)
+class _Script:
+    """
+    What all rehearsals of a handler share; see `rehearsals`.
+
+    Attributes:
+        runner: One event loop for them all, since a client's open connections belong to a loop.
+    """
+
+    handler: Handler
+    input: Any
+    title: str
+    answer: Callable[[str], str]
+    error: Callable[[], Exception] | None
+    workers: Mapping[str, Handler]
+    accept_flags: frozenset[str]
+    timeout_s: float
+    runner: asyncio.Runner | None = None
+
+
+def rehearsals(
+    handler: Handler,
+    *,
+    input: Any = None,  # noqa: A002 - as `task.input`
+    title: str = "Rehearsal",
+    answer: str | Callable[[str], str] = "yes",
+    error: Exception | type[Exception] | None = None,
+    workers: Mapping[str, Handler] | None = None,
+    accept_flags: Iterable[str] = (),
+    limit: int | None = None,
+    timeout: Duration = 60,
+) -> Iterator[Rehearsal]:
+    """
+    Yield a rehearsal without an interruption, and then one for each point that it has passed.
+
+        for rehearsal in rehearsals(refund, input={"order": 17}):
+            payments.clear()
+            rehearsal.run()
+            assert payments == [(17, 30)], rehearsal
+
+    The points are before each step and before the result. The handler is served with
+    `replay=True`, and really calls its steps' functions, so give it fake providers.
+
+    Args:
+        handler: As for `serve`.
+        input: The task's input.
+        title: The task's title.
+        answer: The answer to each question, or a function from a question's text to its answer.
+        error: Add a rehearsal for each step, in which the step raises this once, without its
+            function being called.
+        workers: The handlers of other swarms, such as those of `task.map`, by the swarm's path.
+        accept_flags: The codes of flags that do not fail a rehearsal, such as `steps_mixed`.
+        limit: Rehearse at most this many points, evenly spread. By default that is 100, with a
+            warning if there are more.
+        timeout: After this long, a rehearsal's task counts as stuck.
+    """
+    for each in (handler, *(workers or {}).values()):
+        check_handler(each, jobs=1)
+    if limit is not None and (type(limit) is not int or limit < 1):
+        raise UsageError(f"invalid limit: {limit!r:.40}", hint="pass a number above 0")
+    script = _Script(
+        handler=handler,
+        input=input,
+        title=title,
+        answer=partial(_answer_to, answer),
+        error=None if error is None else _error_factory(error),
+        workers=workers or {},
+        accept_flags=frozenset([accept_flags] if isinstance(accept_flags, str) else accept_flags),
+        timeout_s=seconds_of(timeout, "timeout"),
+    )
+    return _each_rehearsal(script, limit)
+
+
+def _each_rehearsal(script: _Script, limit: int | None) -> Iterator[Rehearsal]:
+    # With a factory, the runner leaves the thread's current event loop as it is.
+    with closing(asyncio.Runner(loop_factory=asyncio.new_event_loop)) as runner:
+        script.runner = runner
+        try:
+            first = Rehearsal(script, None)
+            yield first
+            points = first._passed_points()  # noqa: SLF001 - hidden only from tests
+            chosen = _spread(points, limit or POINTS_MAX)
+            sample = (
+                f"a sample of {len(chosen)} of {len(points)} points" if chosen != points else ""
+            )
+            if sample and limit is None:
+                warnings.warn(f"these rehearsals are {sample}; pass `limit`", stacklevel=2)
+            for point in chosen:
+                rehearsal = Rehearsal(script, point, sample)
+                yield rehearsal
+                rehearsal._passed_points()  # noqa: SLF001 - likewise
+        finally:
+            script.runner = None
+
+
+def _spread(points: list[Point], most: int) -> list[Point]:
+    """Return *most* of the points at even distances, with the last one."""
+    if len(points) <= most:
+        return points
+    return [points[(number + 1) * len(points) // most - 1] for number in range(most)]
+
+
+def _answer_to(answer: str | Callable[[str], str], question: str) -> str:
+    given = answer(question) if callable(answer) else answer
+    if not isinstance(given, str):
+        raise UsageError(
+            f"invalid answer to {question!r:.80}: {given!r:.40}",
+            hint='give text, such as "yes" or "no"',
+        )
+    return given
+
+
+def _error_factory(error: object) -> Callable[[], Exception]:
+    hint = 'pass an exception, such as ConnectionError("down")'
+    if isinstance(error, Exception):
+        return lambda: error
+    if not (isinstance(error, type) and issubclass(error, Exception)):
+        raise UsageError(f"invalid error: {error!r:.60}", hint=hint)
+    factory = partial(error, "a rehearsed error")
+    try:
+        factory()
+    except TypeError as cause:
+        raise UsageError(f"{error.__name__} needs more than a message", hint=hint) from cause
+    return factory
+
+
+class Rehearsal:
+    """
+    One task for the handler, in a new mesh of its own. `str()` says where it is interrupted.
+
+    Attributes:
+        is_sample: The handler has more points than are rehearsed.
+    """
+
+    def __init__(self, script: _Script, point: Point | None, sample: str = "") -> None:
+        self._script = script
+        self._point = point
+        self._sample = sample
+        self._interrupter: Interrupter | None = None
+        self.is_sample = bool(sample)
+
+    def __repr__(self) -> str:
+        if self._point is None:
+            return "rehearsal without an interruption"
+        step_name = self._interrupter.step_name if self._interrupter else None
+        text = f"rehearsal {self._point.described(step_name)}"
+        return f"{text}, in {self._sample}" if self._sample else text
+
+    def run(self) -> Any:
+        """
+        Serve the task until it is done, and return its result. An async handler runs under asyncio.
+
+        Raises:
+            RehearsalFailed: The task has failed, is stuck, or has a flag that is not accepted.
+        """
+        if not isinstance(task_or_thread(), threading.Thread):
+            raise UsageError(
+                "rehearsal.run() would block this event loop",
+                hint="write: await rehearsal.run_async()",
+            )
+        if (runner := self._script.runner) is None:
+            return asyncio.run(self.run_async())
+        return runner.run(self.run_async(), context=contextvars.copy_context())
+
+    async def run_async(self) -> Any:
+        """Like `run`, but in the caller's event loop, which may be trio's."""
+        try:
+            with _lone_node() as node:
+                async with node.connect("") as session:
+                    return await self._play(session)
+        except RehearsalFailed as failure:
+            failure.add_note(f"In the {self}.")
+            raise
+
+    async def _play(self, session: Session) -> Any:
+        script = self._script
+        swarm = await session.create("Rehearsals", kind="swarm")
+        task = await session.create(script.title, under=swarm, input=script.input, retries=0)
+        interrupter = Interrupter(task.id, self._point, script.error() if script.error else None)
+        session.state.points = interrupter
+        self._interrupter = interrupter
+        serve = partial(session.serve, patience=0, replay=True)
+        loops = [partial(serve, script.handler, under=swarm)]
+        for path, worker in script.workers.items():
+            under = await _swarm_at(session, path)
+            loops.append(partial(serve, worker, under=under, jobs=_WORKERS_JOBS))
+        done = await self._attend(Attendant(session, task, interrupter, script.answer), loops)
+        for flag in done.get("flags") or ():
+            if flag["code"] not in script.accept_flags:
+                raise RehearsalFailed("flagged", f"{flag['code']}: {flag['message']}")
+        return await session.result(task)
+
+    async def _attend(self, attendant: Attendant, loops: list[partial[Any]]) -> Worknode:
+        """Return the finished task. An error is raised without an exception group."""
+        timeout_s = self._script.timeout_s
+        done = None
+        error = None
+        try:
+            async with anyio.create_task_group() as group:
+                for loop in loops:
+                    group.start_soon(loop)
+                with anyio.move_on_after(timeout_s):
+                    done = await attendant.until_done()
+                group.cancel_scope.cancel()
+        except BaseExceptionGroup as errors:
+            error = next(members(errors))
+        if error is not None:
+            raise error
+        if done is None:
+            raise RehearsalFailed(
+                "stuck", f"it has not ended within the timeout of {timeout_s:g} s"
+            )
+        return done
+
+    def _passed_points(self) -> list[Point]:
+        """Raises UsageError if this rehearsal has not run, as its test checks nothing then."""
+        if self._interrupter is None:
+            raise UsageError(
+                f"the {self} has not been run",
+                hint="call run() on each rehearsal before you take the next",
+            )
+        return self._interrupter.points(with_errors=self._script.error is not None)
+
+
+@contextmanager
+def _lone_node() -> Iterator[NodeThread]:
+    """Run the only node of a new mesh. It listens on its Unix socket alone."""
+    with tempfile.TemporaryDirectory(prefix="mesh-") as folder:
+        home = Path(folder) / "home"
+        init_mesh(home, "rehearsal", wall_ms(), node_name="rehearsal")
+        opening = open_node(home, listen=(), mdns=False)
+        node = NodeThread(with_services(opening, serve=True, housekeeping=True))
+        try:
+            node.started.result()
+            yield node
+        finally:
+            node.stop(at_once=True)
+            node.ended.result()
+
+
+async def _swarm_at(session: Session, path: str) -> Worknode:
+    swarm = None
+    for title in path.strip("/").split("/"):
+        swarm = await session.create(title, kind="swarm", under=swarm, key=title)
+    assert swarm is not None
+    return swarm
