@@ -11,8 +11,6 @@ from __future__ import annotations
 import base64
 import dataclasses
 import math
-import sys
-from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -22,6 +20,7 @@ from uuid import UUID
 
 from pydantic import AnyUrl, BaseModel, TypeAdapter
 
+from mesh.api.sdk.classes import loaded_class, name_of_class
 from mesh.api.sdk.errors import Fail
 
 _CLASS: Final = "$class"
@@ -51,7 +50,7 @@ def stored(value: Any) -> Any:
 
 
 def _with_class(kind: type, content: object) -> dict[str, object]:
-    return {_CLASS: _name_of(kind), "value": content}
+    return {_CLASS: name_of_class(kind), "value": content}
 
 
 def _content(value: Any) -> Any:
@@ -82,7 +81,9 @@ def restored(data: Any) -> Any:
         return data
     if _CLASS not in data:
         return {key: restored(member) for key, member in data.items()}
-    return _instance(_loaded_class(data[_CLASS]), restored(data["value"]))
+    if (kind := loaded_class(data[_CLASS])) is None:
+        raise _missing(data[_CLASS])
+    return _instance(kind, restored(data["value"]))
 
 
 def _instance(kind: Any, content: Any) -> Any:
@@ -97,35 +98,11 @@ def _instance(kind: Any, content: Any) -> Any:
         value = TypeAdapter(kind).validate_python(text)
         return value.replace(fold=fold) if fold else value
     if not hasattr(kind, "__dataclass_fields__"):
-        raise _missing(_name_of(kind))
+        raise _missing(name_of_class(kind))
     instance = object.__new__(kind)
     for name, member in content.items():
         object.__setattr__(instance, name, member)
     return instance
-
-
-def _name_of(kind: type) -> str:
-    return f"{getattr(kind, '__module__', '')}:{kind.__qualname__}"
-
-
-def _loaded_class(name: str) -> type:
-    module, _, own_name = name.partition(":")
-    listed = getattr(sys.modules.get(module), "__dict__", {}).get(own_name)
-    if isinstance(listed, type):
-        return listed
-    # A module does not list the classes that a function has defined. The newest comes last.
-    found = [it for it in _all_classes() if it.__qualname__ == own_name and _name_of(it) == name]
-    if not found:
-        raise _missing(name)
-    return found[-1]
-
-
-def _all_classes() -> Iterable[type]:
-    classes: list[type] = [object]
-    for kind in classes:
-        subclasses: list[type] = type.__subclasses__(kind)
-        classes += (it for it in subclasses if it.__base__ is kind)
-    return classes
 
 
 def _missing(name: str) -> Fail:

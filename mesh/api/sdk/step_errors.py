@@ -2,7 +2,7 @@
 A step's exception as JSON, and the exception that a later run gets in its place.
 
 The handler must take the same path as before, so the rebuilt error has what handlers usually test:
-its class, message and simple attributes, its response's status and headers, its cause, and the
+its class, message and simple attributes, parts of its request and response, its cause, and the
 exceptions of a group. The JSON may come from any member of the mesh, so nothing is imported or
 unpickled, and no `__init__` runs.
 """
@@ -10,15 +10,23 @@ unpickled, and no `__init__` runs.
 from __future__ import annotations
 
 import inspect
+import io
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
-from crdt.classes import frozen
+from mesh.api.sdk.classes import loaded_class, name_of_class
+from mesh.api.sdk.step_responses import (
+    NOT_STORED,
+    Headers,
+    StoredRequest,
+    StoredResponse,
+    described_request,
+)
 
 #: How many exceptions are stored for one step, counting causes and members of groups; and how many
 #: characters of each exception's message and attributes. Together they stay below the limit of a
@@ -32,40 +40,6 @@ _CLASSES_CACHED_MAX: Final = 256
 _HEADERS: Final = frozenset({"headers", "hdrs", "litellm_response_headers"})
 _SECRET_HEADERS: Final = frozenset({"authorization", "set-cookie"})
 _MARK: Final = "_mesh_is_rebuilt"
-
-
-class Headers(Mapping[str, str]):
-    """A stored response's headers, whose names may be written in any case."""
-
-    def __init__(self, headers: Mapping[str, str]) -> None:
-        self._headers = {name.lower(): value for name, value in headers.items()}
-
-    def __getitem__(self, name: str) -> str:
-        return self._headers[name.lower()]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._headers)
-
-    def __len__(self) -> int:
-        return len(self._headers)
-
-
-@frozen
-class StoredResponse:
-    """What is left of the HTTP response that an error has carried."""
-
-    status_code: int
-    headers: Headers
-
-    @property
-    def status(self) -> int:
-        return self.status_code
-
-    def __getattr__(self, name: str) -> NoReturn:
-        raise AttributeError(
-            f"the response of a step's stored error has no {name!r}, but only `status_code` and "
-            "`headers`; catch the error inside the step, and return what you need"
-        )
 
 
 def is_rebuilt(error: BaseException) -> bool:
@@ -97,7 +71,7 @@ class _Describer:
         self._errors_left -= 1
         classes = [it for it in type(error).__mro__ if issubclass(it, Exception)]
         description: dict[str, Any] = {
-            "classes": [_name_of(it) for it in classes],
+            "classes": [name_of_class(it) for it in classes],
             "message": self._text(message_of(error))[:_MESSAGE_CHARACTERS_MAX],
             "attributes": {},
             "headers": {},
@@ -113,6 +87,9 @@ class _Describer:
                     room -= size
         with suppress(Exception):
             description["response"] = self._response(error.response)  # type: ignore[attr-defined]
+        with suppress(Exception):
+            request = described_request(error)
+            description["request"] = {name: self._text(it) for name, it in request.items()}
         if isinstance(error, BaseExceptionGroup):
             description["title"] = self._text(error.message)[:_MESSAGE_CHARACTERS_MAX]
             description["members"] = self._members(error)
@@ -148,7 +125,7 @@ class _Describer:
         simple = partial(self._simple, depth=depth + 1)
         match value:
             case Enum():
-                return {"enum": _name_of(type(value)), "value": simple(value.value)}
+                return {"enum": name_of_class(type(value)), "value": simple(value.value)}
             case str():
                 return self._text(value)
             case int() | float() | None:
@@ -180,10 +157,6 @@ def _attributes(error: BaseException) -> Iterator[tuple[str, Any]]:
     yield from ((name, value) for name, value in list(vars(error).items()) if name != _MARK)
 
 
-def _name_of(kind: type) -> str:
-    return f"{kind.__module__}:{kind.__qualname__}"
-
-
 # -- rebuilding -----------------------------------------------------------------------------------
 
 
@@ -198,28 +171,11 @@ def rebuilt(description: Mapping[str, Any]) -> Exception:
 
 def _nearest_error(description: Mapping[str, Any]) -> Exception:
     for name in description["classes"]:
-        if (kind := _loaded_class(name, Exception)) is not None:
+        if (kind := loaded_class(name, Exception)) is not None:
             # A class that cannot be made without its `__init__` gives way to its base.
             with suppress(Exception):
                 return _with_message(kind, description)
     return _instance(Exception, description)
-
-
-def _loaded_class(name: str, base: type) -> Any:
-    """
-    Return the loaded class called *name* that derives from *base*, or None.
-
-    A lookup in the module would miss a class that is defined inside a function.
-    """
-    found = None
-    unvisited = [base]
-    while unvisited:
-        kind = unvisited.pop(0)
-        if _MARK not in vars(kind):
-            # If a handler defines the class in each run, the newest comes last.
-            found = kind if _name_of(kind) == name else found
-            unvisited += type.__subclasses__(kind)
-    return found
 
 
 def _with_message(kind: Any, description: Mapping[str, Any]) -> Exception:
@@ -250,8 +206,7 @@ def _instance(kind: type[Exception], description: Mapping[str, Any]) -> Exceptio
         with suppress(Exception):  # Its enum is not loaded, or has changed.
             attributes[name] = _value_of(form)
     attributes |= {name: Headers(it) for name, it in description["headers"].items()}
-    if response := description.get("response"):
-        attributes["response"] = StoredResponse(response["status"], Headers(response["headers"]))
+    attributes = _request_and_response(description, attributes)
     for name, value in attributes.items():
         if name == "__notes__" or not name.startswith("__"):
             with suppress(Exception):  # It is read-only.
@@ -260,10 +215,27 @@ def _instance(kind: type[Exception], description: Mapping[str, Any]) -> Exceptio
     return error
 
 
+def _request_and_response(description: Mapping[str, Any], stored: dict[str, Any]) -> dict[str, Any]:
+    """Return the *stored* attributes, and those in which HTTP clients keep the two."""
+    request = StoredRequest()
+    attributes: dict[str, Any] = {}
+    if "request" in description:
+        request = StoredRequest.of(description["request"])
+    if "request" in description or "response" in description:
+        attributes["request"] = request
+    if "urllib.error:HTTPError" in description["classes"]:
+        attributes["read"] = io.BytesIO(NOT_STORED.encode()).read
+    attributes |= stored
+    if response := description.get("response"):
+        headers = Headers(response["headers"])
+        attributes["response"] = StoredResponse(response["status"], headers, request)
+    return attributes
+
+
 def _value_of(form: Any) -> Any:
     match form:
         case {"enum": name, "value": value}:
-            return _loaded_class(name, Enum)(_value_of(value))
+            return loaded_class(name, Enum)(_value_of(value))
         case {"tuple": members}:
             return tuple(map(_value_of, members))
         case {"dict": items}:
