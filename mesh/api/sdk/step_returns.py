@@ -11,12 +11,14 @@ import inspect
 import json
 from collections.abc import Mapping
 from contextlib import suppress
+from copy import deepcopy
 from datetime import time
 from decimal import Decimal
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from uuid import UUID
 
+from mesh.api.sdk.step_defaults import accept_own_defaults, model_with_own_defaults
 from mesh.api.sdk.values import fields_of, result_json, usual_form
 from mesh.core.errors import UsageError
 
@@ -64,8 +66,9 @@ def restored(text: str, kind: Any, step: str) -> Any:
         wanted = getattr(kind, "__name__", kind)
         raise UsageError(
             f"the result of step {step!r} does not fit {wanted}: {problems}",
-            hint="give the class the types that the step's function returns; to call the function "
-            "again, rename the step, or: mesh redrive --fresh TASK",
+            hint="give the class the types that the step's function returns, or restore the "
+            "earlier class; `mesh redrive TASK` then pays nothing twice. To call only this "
+            "function again, rename the step",
         ) from error
 
 
@@ -90,6 +93,7 @@ def _converter() -> Converter:
     converter.register_structure_hook(UUID, lambda value, _: UUID(value))
     converter.register_structure_hook(Decimal, lambda value, _: Decimal(str(value)))
     converter.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
+    accept_own_defaults(converter)
     converter.register_structure_hook_func(lambda kind: hasattr(kind, "model_dump"), _as_model)
     return converter
 
@@ -116,12 +120,18 @@ def _as_model(value: Any, model: Any) -> Any:
     """Return a Pydantic model. Its dump has the names of its fields, and not their aliases."""
     takes_names = "by_name" in inspect.signature(model.model_validate_json).parameters
     options = {"by_name": True} if takes_names else {}
+
+    def validate(dump: Any) -> Any:
+        return model.model_validate_json(json.dumps(dump), **options)
+
     try:
-        return model.model_validate_json(json.dumps(value), **options)
-    except ValueError:
-        if not (isinstance(value, dict) and _is_response_class(model)):
+        return validate(value)
+    except ValueError as error:
+        if isinstance(value, dict) and _is_response_class(model):
+            return model.model_construct(**value)
+        if (instance := model_with_own_defaults(deepcopy(value), error, validate)) is None:
             raise
-        return model.model_construct(**value)
+        return instance
 
 
 def _is_response_class(model: type) -> bool:
