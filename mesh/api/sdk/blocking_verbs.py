@@ -238,7 +238,8 @@ class BlockingVerbs:
         result: Documents = self.ask("questions", under=name_of(under))
         for question in result:
             if question.get("confirmation"):
-                question["task"] = ConfirmingTask(question["task"], question["id"])
+                # Some serializers, such as `yaml.safe_dump`, refuse a subclass of `dict`.
+                question["task"] = dict(ConfirmingTask(question["task"], question["id"]))
         return result
 
     def cancel(

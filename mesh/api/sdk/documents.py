@@ -61,17 +61,21 @@ Named: TypeAlias = Mapping[str, Any] | str
 
 
 class ConfirmingTask(dict[str, Any]):
-    """The `task` of a listed confirmation. An answer through it is for that confirmation only."""
+    """A task with the key `confirmation_id`. An answer through it is for that confirmation only."""
 
     def __init__(self, task: Mapping[str, Any], question: str | None = None) -> None:
-        super().__init__(task)
-        self.question = question
+        super().__init__(task, confirmation_id=question)
+
+    @property
+    def question(self) -> str | None:
+        question: str | None = self["confirmation_id"]
+        return question
 
 
 def task_and_question(node: Named) -> tuple[str | None, str | None]:
     """Return the task that an answer to *node* is for, and the question if *node* implies one."""
-    if isinstance(node, ConfirmingTask):
-        return name_of(node), node.question
+    if isinstance(node, Mapping) and "confirmation_id" in node:
+        return name_of(node), node["confirmation_id"]
     if isinstance(node, Mapping) and "text" in node and "task" in node:
         # A node of 0.6.0 or older gives its questions no ids.
         return name_of(node["task"]), node.get("id")

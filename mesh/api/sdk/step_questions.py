@@ -14,6 +14,7 @@ import os
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
+from types import CoroutineType
 from typing import Any, Final, NamedTuple
 
 from mesh.api.sdk.errors import Stopped, Unsupported, log_warning
@@ -217,6 +218,11 @@ class PendingConfirmation(Coroutine[Any, Any, bool]):
         self._checks = checks
         self.was_awaited = False
         self._was_cancelled = False
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Pass for a native coroutine, since some callers await only what `iscoroutine` accepts."""
+        return CoroutineType
 
     def __bool__(self) -> bool:
         self._checks.note_tested(self)
