@@ -28,7 +28,7 @@ from crdt.classes import frozen
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import with_causes
-from mesh.api.sdk.step_digests import digests_of
+from mesh.api.sdk.step_digests import Uncompared, digests_of
 from mesh.api.sdk.steps import SIBLINGS_S_MAX
 from mesh.api.sdk.work import Task
 
@@ -50,13 +50,14 @@ class AgentRun:
     label: str
 
     @classmethod
-    async def begin(cls, agent: str, prompt: object) -> Self:
-        tag = await async_task().step(f"agent {agent}", _new_tag, prompt)
+    async def begin(cls, agent: str, prompt: object, *given: object) -> Self:
+        """*given* is what else may say which item the run is for: `deps` and earlier messages."""
+        tag = await async_task().step(f"agent {agent}", _new_tag, prompt, Uncompared(*given))
         return cls(f"{agent} {tag}")
 
     @classmethod
-    def begin_blocking(cls, agent: str, prompt: object) -> Self:
-        tag = current_task().step(f"agent {agent}", _new_tag, prompt)
+    def begin_blocking(cls, agent: str, prompt: object, *given: object) -> Self:
+        tag = current_task().step(f"agent {agent}", _new_tag, prompt, Uncompared(*given))
         return cls(f"{agent} {tag}")
 
     async def step(self, name: str, work: Callable[[], Awaitable[Any]]) -> Any:
@@ -97,7 +98,7 @@ def tool_name(request: int, position: int, tool: str) -> str:
     return f"tool {request}.{position} {tool}"
 
 
-def _new_tag(_prompt: object) -> str:
+def _new_tag(_prompt: object, _given: Uncompared) -> str:
     return os.urandom(_TAG_BYTES).hex()
 
 

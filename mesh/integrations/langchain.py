@@ -69,7 +69,7 @@ class MeshMiddleware(AgentMiddleware[Any, Any, Any]):
         messages = request.state["messages"]
         stamp = _next_stamp(messages)
         if stamp is None:
-            stamp = _first_stamp(AgentRun.begin_blocking(_agent_name(), _prompt(messages)))
+            stamp = _first_stamp(AgentRun.begin_blocking(_agent_name(), *_inputs(request)))
         name = request_name(stamp["request"])
         data = AgentRun(stamp["run"]).step_blocking(name, lambda: _call_blocking(handler, request))
         return _stamped(restored(data), stamp, messages)
@@ -82,7 +82,7 @@ class MeshMiddleware(AgentMiddleware[Any, Any, Any]):
         messages = request.state["messages"]
         stamp = _next_stamp(messages)
         if stamp is None:
-            stamp = _first_stamp(await AgentRun.begin(_agent_name(), _prompt(messages)))
+            stamp = _first_stamp(await AgentRun.begin(_agent_name(), *_inputs(request)))
         name = request_name(stamp["request"])
         data = await AgentRun(stamp["run"]).step(name, lambda: _call(handler, request))
         return _stamped(restored(data), stamp, messages)
@@ -116,6 +116,13 @@ def _require_blocking_task() -> None:
 
 
 # -- which step a call is -------------------------------------------------------------------------
+
+
+def _inputs(request: ModelRequest[Any]) -> tuple[object, object, object]:
+    """Return a new run's prompt, its context, and its messages without their random ids."""
+    messages = request.state["messages"]
+    context = getattr(request.runtime, "context", None)
+    return _prompt(messages), context, [it.content for it in messages]
 
 
 def _prompt(messages: Sequence[BaseMessage]) -> object:

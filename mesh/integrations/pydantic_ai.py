@@ -99,7 +99,7 @@ class MeshDurability(BaseDurabilityCapability[Any]):
         if not has_task(self.name):
             return await handler()
         self._warn_of_shared_client()
-        run = await AgentRun.begin(self.name, ctx.prompt)
+        run = await AgentRun.begin(self.name, ctx.prompt, ctx.deps, ctx.messages)
         with setting(_RUN, (self.name, run)):
             return await super().wrap_run(ctx, handler=handler)
 

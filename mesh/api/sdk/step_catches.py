@@ -32,7 +32,7 @@ from mesh.api.sdk.errors import Fail, Snooze, Stopped, Unsupported
 from mesh.api.sdk.failures import members
 from mesh.api.sdk.step_branches import Branch, are_together, next_tick
 from mesh.api.sdk.step_checks import Checks
-from mesh.api.sdk.step_digests import Fingerprint
+from mesh.api.sdk.step_digests import ABRIDGED, Fingerprint
 from mesh.api.sdk.step_errors import described, message_of
 from mesh.api.sdk.step_line import ErrorNote, Follower, Line, Record
 from mesh.api.sdk.step_scopes import Scope
@@ -111,7 +111,7 @@ class Catches:
         # after the error of a different step.
         is_clean_up = stored["handles"] is not None
         is_same_clean_up = is_clean_up and current["handles"] in {None, stored["handles"]}
-        is_other_call = stored["digest"] != current["digest"] and not is_same_clean_up
+        is_other_call = _differ(stored["digest"], current["digest"]) and not is_same_clean_up
         is_early_question = "after" in stored and stored["after"] not in self._reached
         is_other_function = stored["functions"] != current["functions"]
         if is_other_call or is_other_function or is_early_question:
@@ -295,6 +295,11 @@ class Catches:
             "functions": call.fingerprint.functions,
             "handles": handles,
         }
+
+
+def _differ(stored_digest: str, digest: str) -> bool:
+    may_be_of_older_worker = digest.startswith(ABRIDGED) and not stored_digest.startswith(ABRIDGED)
+    return stored_digest != digest and not may_be_of_older_worker
 
 
 def _identity(call: Scope) -> tuple[Scope | None, str, Fingerprint]:

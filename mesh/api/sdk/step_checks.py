@@ -19,7 +19,7 @@ from mesh.api.sdk.step_line import Line
 from mesh.api.sdk.step_scopes import Scope
 from mesh.core.errors import UsageError
 
-_START_AFRESH: Final = "to discard all steps of the task: mesh redrive --fresh TASK"
+_EARLIER_CODE: Final = "serve it with the code and data of its earlier run"
 _NOT_AWAITED: Final = (
     "task.confirm was used without `await`, so nobody was asked; write: if await task.confirm(…)"
 )
@@ -77,9 +77,9 @@ class Checks:
         self.refusal = self.refusal or error
         raise error
 
-    def _object_to(self, topic: str, problem: str, remedy: str) -> None:
+    def _object_to(self, topic: str, problem: str, remedy: str, *, way_out: str = "") -> None:
         if self.policy.replay:
-            self.refuse(Fail(f"{problem}; {remedy}"))
+            self.refuse(Fail(f"{problem}; {remedy}{way_out}"))
         self.policy.warn_once(
             topic,
             f"task {self._task_short}: {problem}; {remedy}. With replay=True, such a task fails",
@@ -129,6 +129,20 @@ class Checks:
                 f"know whether it is inside step {hosts[0].name!r:.60}",
                 "start the thread's work with pool.submit(contextvars.copy_context().run, "
                 "function, …)",
+            )
+
+    def check_item(self, call: Scope) -> None:
+        """Warn if only an argument that is not compared tells *call* from the previous one."""
+        previous = call.previous
+        if previous is None or previous.has_raised or previous.arguments != call.arguments:
+            return
+        if previous.fingerprint.uncompared != call.fingerprint.uncompared:
+            self.policy.warn_once(
+                "item",
+                f"task {self._task_short}: two calls of step {call.given_name!r:.60} differ only "
+                "in an argument that is not compared between runs, such as a database's object or "
+                "an agent's deps. If their order changes, one gets the other's result; put the "
+                "item into the step's name, or into the agent's prompt",
             )
 
     def check_order(self, call: Scope) -> None:
@@ -206,7 +220,10 @@ class Checks:
                 "arguments",
                 f"step {call.name!r} was stored with other arguments, and may be another item's",
                 "put the item into the step's name, and whatever changes between runs into a step "
-                f"or into the step's function; {_START_AFRESH}",
+                "or into the step's function",
+                way_out=_way_out(
+                    f"{_EARLIER_CODE}, or without replay=True if the stored result is this call's"
+                ),
             )
 
     def _flag_doubtful(self, call: Scope) -> None:
@@ -222,7 +239,7 @@ class Checks:
                 Fail(
                     f"step {call.name!r} was called after an error in an earlier run, and seems to "
                     "be for another item or action now; put both into its name or text, and pass "
-                    f"the item as an argument; {_START_AFRESH}"
+                    f"the item as an argument{_way_out(_EARLIER_CODE)}"
                 )
             )
 
@@ -231,7 +248,8 @@ class Checks:
             Fail(
                 f"after the stored error of step {failed.name!r}, the handler calls {call.name!r}, "
                 "which it did not do before, and could pay twice; decide by the error's class, "
-                f"message or simple attributes, and not by the time; {_START_AFRESH}"
+                "message or simple attributes, and not by the time"
+                + _way_out("make the handler react as it did before")
             )
         )
 
@@ -239,7 +257,7 @@ class Checks:
         self.refuse(
             Fail(
                 f"step {call.name!r} was stored with these arguments under another number, and "
-                f"would be paid twice; put the item into the step's name; {_START_AFRESH}"
+                f"would be paid twice; put the item into the step's name{_way_out(_EARLIER_CODE)}"
             )
         )
 
@@ -271,5 +289,14 @@ class Checks:
         self._object_to(
             "cancellation",
             f"step {call.name!r} was cancelled in an earlier run, as by a timeout, but not in this",
-            f"restore that timeout; {_START_AFRESH}",
+            "keep that timeout while tasks are open",
+            way_out=_way_out("restore the timeout"),
         )
+
+
+def _way_out(action: str) -> str:
+    """Return the end of a refusal's text, which says how to finish the refused task."""
+    return (
+        ". To finish this task without paying twice, rename none of its steps; run `mesh redrive "
+        f"TASK`, and {action}. Only if all its steps may run again: mesh redrive --fresh TASK"
+    )

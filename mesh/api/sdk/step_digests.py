@@ -4,18 +4,38 @@ Digests of a step's call, which tell whether two calls are for the same thing.
 *Data* is what has a JSON form, and also sets, bytes, and mappings with other keys. A client or a
 lock is not data: it differs between two processes, and says nothing about the item at hand. The
 data beside it in a dictionary or a model still counts.
+
+A function's *surroundings* are its closure, defaults and `self`. They may hold a whole data set,
+so only a bounded part of them is read, and a large value is *abridged* to its size and a sample.
 """
 
 from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Callable, ItemsView, Iterable, KeysView, Mapping, Sequence, ValuesView
-from contextlib import suppress
+from collections import UserDict, deque
+from collections.abc import (
+    Callable,
+    ItemsView,
+    Iterable,
+    Iterator,
+    KeysView,
+    Mapping,
+    Sequence,
+    ValuesView,
+)
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 from numbers import Number
-from types import BuiltinMethodType, FunctionType, MethodType, ModuleType, SimpleNamespace
+from types import (
+    BuiltinMethodType,
+    FunctionType,
+    MappingProxyType,
+    MethodType,
+    ModuleType,
+    SimpleNamespace,
+)
 from typing import Any, Final
 
 from crdt.classes import field, frozen
@@ -26,6 +46,14 @@ from mesh.api.sdk.values import fields_of, usual_form
 #: limit is lower because a closure may hold a whole data set, and is read at each call. Guesses.
 _ARGUMENT_MEMBERS_MAX: Final = 100_000
 _SURROUNDING_MEMBERS_MAX: Final = 1_000
+#: How many bytes or characters of one call's surroundings are read before values are abridged, and
+#: how many members the sample of such a value has. Guesses.
+_SURROUNDING_BYTES_MAX: Final = 256 * 1024
+_SAMPLE_MEMBERS: Final = 128
+#: Other mappings and sequences may fetch each member from a disk or a server.
+_CONTAINERS_IN_MEMORY: Final = (dict, list, tuple, deque, range, MappingProxyType, UserDict)
+#: Begins the digest of a call with an abridged value. A worker of 0.8.0 has abridged none.
+ABRIDGED: Final = "~"
 _DEPTH_MAX: Final = 40
 _NO_DATA: Final = "?"
 #: How many functions are read for one call: the step's own, and those in arguments and closures.
@@ -39,15 +67,27 @@ class Fingerprint:
 
     Attributes:
         digest: Covers the data, and is the same in any process.
-        identities: The ids of the objects that are not data. They are valid only within one run.
+        identities: The ids of the objects that are not data, and the hashes of abridged texts. They
+            are valid only within one run.
         objects: Keeps those objects alive, so that Python does not reuse their ids.
         functions: Covers the names of the function, and of those among its arguments.
+        uncompared: Tells, within one run, the parts of the arguments that no later run compares.
     """
 
     digest: str = ""
     identities: tuple[int, ...] = ()
     objects: tuple[object, ...] = field(default=(), eq=False)
     functions: str = field(default="", eq=False)
+    uncompared: tuple[object, ...] = field(default=(), eq=False)
+
+
+class Uncompared:
+    """An argument that may say which item a call is for, but may also differ between runs."""
+
+    def __init__(self, *values: object) -> None:
+        reader = _Reader()
+        self.identity = (_digest([reader.read_surroundings(values)]), *reader.identities())
+        self._objects = reader.objects
 
 
 def digests_of(
@@ -64,6 +104,7 @@ def digests_of(
     reader = _Reader()
     data = []
     everything = []
+    uncompared: list[object] = []
     while isinstance(function, partial):
         args = (*function.args, *args)
         kwargs = {**function.keywords, **kwargs}
@@ -76,17 +117,28 @@ def digests_of(
         if len(reader.objects) > objects_before:
             # The argument may contain a function, whose closure is not an explicit argument. So
             # read the argument again without looking into functions.
-            text = _Reader(functions_max=0).read(value, _ARGUMENT_MEMBERS_MAX)
+            data_reader = _Reader(functions_max=0)
+            text = data_reader.read(value, _ARGUMENT_MEMBERS_MAX)
+            uncompared += [it for it in data_reader.objects if not _is_function(it)]
         if text != _NO_DATA:
             data.append(f"{place}={text}")
     if function is not None:
         everything.append(reader.read_function(function))
-    identities = tuple(map(id, reader.objects))
     given = (function, *(value for _, value in arguments))
     functions = _digest([salt, *map(_name_of_function, filter(callable, given))])
     digest = _digest([salt, *everything])
-    fingerprint = Fingerprint(digest, identities, tuple(reader.objects), functions)
+    fingerprint = Fingerprint(
+        f"{ABRIDGED}{digest}" if reader.has_abridged else digest,
+        reader.identities(),
+        (*reader.objects, *uncompared),
+        functions,
+        tuple(it.identity if isinstance(it, Uncompared) else id(it) for it in uncompared),
+    )
     return _digest([salt, *data]) if data else "", fingerprint
+
+
+def _is_function(value: object) -> bool:
+    return isinstance(value, FunctionType | MethodType | BuiltinMethodType | partial)
 
 
 def _name_of_function(function: object) -> str:
@@ -113,6 +165,13 @@ class _Reader:
         self.objects: list[object] = []
         self._members_left = 0
         self._functions: list[object] = []
+        self.has_abridged = False
+        self._is_in_surroundings = False
+        self._bytes_left = _SURROUNDING_BYTES_MAX
+        self._hashes: list[int] = []
+
+    def identities(self) -> tuple[int, ...]:
+        return (*map(id, self.objects), *self._hashes)
 
     def read(self, value: object, members_max: int) -> str:
         outer_members_left = self._members_left
@@ -135,7 +194,8 @@ class _Reader:
             return "as before"
         self._functions.append(function)
         if isinstance(function, partial):
-            given = self._surroundings([function.args, function.keywords])
+            bound = (function.args, function.keywords)
+            given = " ".join(self.read(it, _SURROUNDING_MEMBERS_MAX) for it in bound)
             return f"{self.read_function(function.func)} {given}"
         if isinstance(function, MethodType):
             return f"{self.read_function(function.__func__)} {self._read_self(function.__self__)}"
@@ -148,24 +208,32 @@ class _Reader:
         for cell in function.__closure__ or ():
             with suppress(ValueError):  # The variable has no value yet.
                 values.append(cell.cell_contents)
-        return f"{function.__qualname__} {self._surroundings(values)}"
+        return f"{function.__qualname__} {self.read_surroundings(values)}"
 
-    def _surroundings(self, values: Iterable[object]) -> str:
-        return " ".join(self.read(value, _SURROUNDING_MEMBERS_MAX) for value in values)
+    def read_surroundings(self, values: Iterable[object]) -> str:
+        was_in_surroundings = self._is_in_surroundings
+        self._is_in_surroundings = True
+        try:
+            return " ".join(self.read(value, _SURROUNDING_MEMBERS_MAX) for value in values)
+        finally:
+            self._is_in_surroundings = was_in_surroundings
 
     def _read_self(self, owner: object) -> str:
         attributes = getattr(owner, "__dict__", None)
         if not attributes or isinstance(owner, type | ModuleType | Mapping):
-            return self.read(owner, _SURROUNDING_MEMBERS_MAX)
+            return self.read_surroundings([owner])
         # Skip callable attributes. An API client stores bound methods of its components, and the
         # attributes of those components change with each request.
         own = {name: value for name, value in attributes.copy().items() if not callable(value)}
-        return f"{type(owner).__qualname__} {self.read(own, _SURROUNDING_MEMBERS_MAX)}"
+        return f"{type(owner).__qualname__} {self.read_surroundings([own])}"
 
     def _text(self, value: Any, depth: int) -> str:
         self._members_left -= 1
         if self._members_left < 0 or depth > _DEPTH_MAX:
             return "…"
+        if self._is_in_surroundings and (abridged := self._abridged(value)) is not None:
+            self.has_abridged = True
+            return abridged
         if (scalar := _scalar_text(value)) is not None:
             return scalar
         text_of = partial(self._text, depth=depth + 1)
@@ -179,7 +247,8 @@ class _Reader:
             # Each process iterates a set in another order, so its first members differ between
             # runs. Of a set that is too large to read whole, only the size counts.
             members = value if len(value) <= self._members_left else ()
-            return f"<{len(value)} {','.join(sorted(map(text_of, members)))}>"
+            with self._abridging_all():
+                return f"<{len(value)} {','.join(sorted(map(text_of, members)))}>"
         is_function = isinstance(value, FunctionType | MethodType | partial)
         if is_function and len(self._functions) < self._functions_max:
             return self.read_function(value)
@@ -189,6 +258,42 @@ class _Reader:
             data = [f"{place}={text}" for place, text in bound.items() if text != _NO_DATA]
             return f"({','.join(data)})" if data else _NO_DATA
         return self._object(value)
+
+    def _abridged(self, value: Any) -> str | None:
+        """Return the size and a sample of a value that is too costly to read; otherwise None."""
+        if isinstance(value, str | bytes | bytearray):
+            if self._may_read(len(value)):
+                return None
+            if not isinstance(value, bytearray):
+                # Python computes this only once for each object.
+                self._hashes.append(hash(value))
+            return f"{len(value)} {value[:: len(value) // _SAMPLE_MEMBERS]!r}"
+        if _is_array(value):
+            if self._may_read(value.nbytes):
+                return None
+            sample = value.flat[:: max(1, value.size // _SAMPLE_MEMBERS)]
+            return f"{value.shape} {_scalar_text(sample)}"
+        is_container = isinstance(value, Mapping | Sequence)
+        may_fetch = is_container and not isinstance(value, _CONTAINERS_IN_MEMORY)
+        if may_fetch and len(value) > _SAMPLE_MEMBERS:
+            return f"{type(value).__qualname__} {len(value)}"
+        return None
+
+    def _may_read(self, size: int) -> bool:
+        if size > max(self._bytes_left, 2 * _SAMPLE_MEMBERS):
+            return False
+        self._bytes_left -= size
+        return True
+
+    @contextmanager
+    def _abridging_all(self) -> Iterator[None]:
+        """Keep the order in which the block reads its values from deciding which are abridged."""
+        bytes_left = self._bytes_left
+        self._bytes_left = 0
+        try:
+            yield
+        finally:
+            self._bytes_left = bytes_left
 
     def _object(self, value: object) -> str:
         self.objects.append(value)
@@ -213,10 +318,14 @@ def _scalar_text(value: Any) -> str | None:
         return str(value)
     if isinstance(value, bytes | bytearray):
         return hashlib.blake2b(value).hexdigest()
+    return hashlib.blake2b(value.tobytes()).hexdigest() if _is_array(value) else None
+
+
+def _is_array(value: Any) -> bool:
+    """Whether *value* is a NumPy array or scalar that holds data, and not Python objects."""
     numpy = sys.modules.get("numpy")
-    if numpy is not None and isinstance(value, numpy.ndarray | numpy.generic):
-        return None if value.dtype.hasobject else hashlib.blake2b(value.tobytes()).hexdigest()
-    return None
+    is_numpys = numpy is not None and isinstance(value, numpy.ndarray | numpy.generic)
+    return is_numpys and not value.dtype.hasobject
 
 
 def _digest(texts: Iterable[str]) -> str:

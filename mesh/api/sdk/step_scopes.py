@@ -43,6 +43,7 @@ class Scope:
         is_doubtful: Another run could give this call's number to another call.
         era: The era of the line. It is set only for a `task.map` that creates its children.
         error: What its function has raised, or the cancellation that has ended it.
+        has_raised: It has ended with an error, which `error` no longer holds.
         was_replayed: It got what an earlier run has stored.
         was_spared: A `spend` inside it has returned although the run was to end, so that the step
             can finish. Its next `spend` raises `Stopped`.
@@ -65,6 +66,7 @@ class Scope:
     began_s: float = 0.0
     era: str | None = None
     error: BaseException | None = None
+    has_raised: bool = False
     was_replayed: bool = False
     was_spared: bool = False
     is_spoilt: bool = False

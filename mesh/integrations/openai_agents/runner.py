@@ -49,7 +49,8 @@ class MeshRunner:
             return await Runner.run(starting_agent, input, **options)
         with _prepared(starting_agent, input, options) as (turns, provider):
             # In the caller's own async task, the step can tell whether runs are parallel.
-            turns.run = await AgentRun.begin(starting_agent.name, _prompt(input))
+            given = (_prompt(input), options.get("context"), input)
+            turns.run = await AgentRun.begin(starting_agent.name, *given)
             return await _run(starting_agent, input, options, provider)
 
     @classmethod
@@ -59,7 +60,8 @@ class MeshRunner:
         if not can_block(current_task()):
             raise Fail("async code has called MeshRunner.run_sync; await MeshRunner.run")
         with _prepared(starting_agent, input, options) as (turns, provider):
-            turns.run = AgentRun.begin_blocking(starting_agent.name, _prompt(input))
+            given = (_prompt(input), options.get("context"), input)
+            turns.run = AgentRun.begin_blocking(starting_agent.name, *given)
             return run_in_shared_loop(_run(starting_agent, input, options, provider))
 
     @classmethod
@@ -145,7 +147,9 @@ class _BeforeRequest:
     async def __call__(self, request: CallModelData[Any]) -> ModelInputData:
         turns = PREPARED.get()
         if turns is not None and turns.run is None:
-            turns.run = await AgentRun.begin(request.agent.name, _prompt(request.model_data.input))
+            items = request.model_data.input
+            given = (_prompt(items), request.context, items)
+            turns.run = await AgentRun.begin(request.agent.name, *given)
         model = self.model_of_run or request.agent.model
         if isinstance(model, Model):
             wrap_model(model)

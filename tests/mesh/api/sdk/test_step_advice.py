@@ -1,0 +1,96 @@
+"""The warning of an item that is not compared, and the remedies that refusals name."""
+
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+import mesh
+from mesh.integrations.agent_run import AgentRun
+from tests.mesh.api.sdk import test_replay
+from tests.mesh.api.sdk.test_replay import failure
+from tests.mesh.api.sdk.test_steps import serve
+
+pytestmark = pytest.mark.integration
+approve = test_replay.approve
+task = test_replay.task
+WARNING = "differ only in an argument that is not compared"
+
+
+class Order:
+    """An ordinary class, as an ORM's."""
+
+
+CLIENT = Order()
+
+
+def ignore(*_):
+    pass
+
+
+def refuse(_):
+    raise ConnectionError
+
+
+#: Each makes the call of a step for a number, and says whether that deserves the warning.
+CALLS = {
+    "an object": (lambda _: ("pay", ignore, Order()), True),
+    "an object in a dictionary": (lambda _: ("pay", ignore, {"order": Order(), "sum": 3}), True),
+    "an object in a partial": (lambda _: ("pay", partial(ignore, Order())), True),
+    "the item in the name": (lambda it: (f"pay {it}", ignore, Order()), False),
+    "the item beside the object": (lambda it: ("pay", ignore, it, Order()), False),
+    "the same client": (lambda _: ("poll", ignore, CLIENT), False),
+    "a closure": (lambda it: ("pay", ignore, lambda: it), False),
+    "a retry": (lambda _: ("pay", refuse, Order()), False),
+}
+
+
+@pytest.mark.parametrize("case", CALLS)
+def test_an_item_that_is_not_compared_is_warned_of_once(m, task, caplog, case):
+    call, is_warned = CALLS[case]
+
+    def handler(run):
+        for number in range(3):
+            with suppress(ConnectionError):
+                run.step(*call(number))
+
+    serve(m, handler, task, replay=True)
+    assert (m.show(task).stage, caplog.text.count(WARNING)) == ("done", int(is_warned))
+
+
+@pytest.mark.parametrize(
+    ("prompts", "orders", "is_warned"),
+    [("aa", "AB", True), ("ab", "AB", False), ("aa", "AA", False)],
+)
+def test_an_agents_deps_are_warned_of_but_not_compared(
+    m, task, approve, caplog, *, prompts, orders, is_warned
+):
+    async def handler(run):
+        for prompt, order in zip(prompts, orders, strict=True):
+            await AgentRun.begin("desk", prompt, {"order": order, "attempt": run.attempt})
+        return await run.confirm("Go on?")
+
+    approve(handler, replay=True)
+    assert (m.result(task), WARNING in caplog.text) == (True, is_warned)
+
+
+@pytest.mark.parametrize("remedy", ["the earlier code", "without replay"])
+def test_a_refusals_first_remedies_repeat_no_payment(m, node_home, task, remedy):
+    def handler(run, prompt):
+        run.step("pay", paid.append, prompt)
+        return run.confirm("Go on?")
+
+    paid = []
+    serve(m, partial(handler, prompt="old"), task, replay=True)
+    with mesh.connect(home=node_home, session="ana") as ana:
+        ana.answer(m.questions(under=task)[0], "yes")
+    serve(m, partial(handler, prompt="new"), task, replay=True)
+    reason = failure(m, task)
+    assert reason.index("earlier run") < reason.index("without replay") < reason.index("--fresh")
+
+    m.redrive(task)
+    if remedy == "the earlier code":
+        serve(m, partial(handler, prompt="old"), task, replay=True)
+    else:
+        serve(m, partial(handler, prompt="new"), task)
+    assert (m.result(task), paid) == (True, ["old"])
