@@ -79,12 +79,21 @@ def identity(pid: int) -> Process:
     return Process(pid, "?") if info is None else info.process
 
 
+@cache
+def _own_identity(pid: int) -> Process:
+    """Cached by the PID, which a fork changes."""
+    return identity(pid)
+
+
 def is_running(process: Process) -> bool:
     """
     Whether *process* is still running, as opposed to a zombie or a later one with its id.
 
     A worker in another container is known by its lock; see `mesh.observe.process_locks`.
     """
+    # A program's node asks about that program several times for each task.
+    if process.pid == os.getpid() and process == _own_identity(process.pid):
+        return True
     info = inspect_process(process.pid)
     if info is not None and info.process == process and not info.is_over:
         return True
