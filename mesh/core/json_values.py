@@ -10,6 +10,8 @@ from mesh.core.errors import UsageError
 
 #: The largest input, and the largest result. Anything larger belongs in an attached file.
 VALUE_BYTES_MAX: Final = 4 * 1024 * 1024
+#: The largest message to a task. With its id, it fits into one record of a log.
+MESSAGE_BYTES_MAX: Final = 64_000
 #: Well within Python's recursion limit, wherever a value is read.
 NESTING_MAX: Final = 100
 #: The types that `done` can be told for its result.
@@ -20,8 +22,8 @@ RESULT_MARK: Final = "_result_mark"
 _EXACTLY: Final = "="
 
 
-def checked_input(text: str) -> str:
-    """Return an input without a byte order mark. Raises UsageError unless it is JSON."""
+def checked_input(text: str, name: str = "input") -> str:
+    """Return *text* without a byte order mark. Raises UsageError about *name* unless it is JSON."""
     text = text.removeprefix("\ufeff").strip()
     try:
         level = [json.loads(text, parse_constant=_finite, parse_float=_finite)]
@@ -33,10 +35,10 @@ def checked_input(text: str) -> str:
         pass
     except ValueError as error:
         raise UsageError(
-            f"the input {text!r:.60} is not JSON: {error}",
+            f"the {name} {text!r:.60} is not JSON: {error}",
             hint="""put names and text in straight double quotes, as in '{"text": "hello"}'""",
         ) from None
-    raise UsageError(f"the input nests more than {NESTING_MAX} levels deep", hint="flatten it")
+    raise UsageError(f"the {name} nests more than {NESTING_MAX} levels deep", hint="flatten it")
 
 
 def _finite(text: str) -> float:

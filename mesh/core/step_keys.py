@@ -11,6 +11,7 @@ from typing import Final
 _ERROR_SUFFIX: Final = "!"
 _TICKET_SUFFIX: Final = "?"
 _BEGINNING_SUFFIX: Final = "("
+_MESSAGE_PREFIX: Final = "message "
 #: In place of an enclosing step's key, for a step that lies in none.
 RUN_KEY: Final = "run"
 #: The note that says why a person should look at the task.
@@ -23,7 +24,7 @@ def error_key(step_key: str) -> str:
 
 
 def ticket_key(step_key: str) -> str:
-    """Return the key of the note with the random value that ties a question to its line."""
+    """Return the key of the note with a question's random value, or with a wait's deadline."""
     return step_key + _TICKET_SUFFIX
 
 
@@ -56,3 +57,14 @@ def step_key_of(note_key: str) -> str:
 def question_key(step_key: str, ticket: str) -> str:
     """Return what a question is asked under. One that 0.7.0 has asked has only its step's key."""
     return f"{step_key} {ticket}"
+
+
+def message_mark(message_id: str) -> str:
+    """Return what the step that takes a message stores in place of a digest of its arguments."""
+    return _MESSAGE_PREFIX + message_id
+
+
+def taken_message(arguments: str) -> str | None:
+    """Return the id of the message that a step has taken, given its stored *arguments*."""
+    is_mark = arguments.startswith(_MESSAGE_PREFIX)
+    return arguments.removeprefix(_MESSAGE_PREFIX) if is_mark else None

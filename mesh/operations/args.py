@@ -1267,6 +1267,12 @@ class SearchArgs(TypedDict):
     limit: int
 
 
+class SendArgs(TypedDict):
+    node: str
+    value: str
+    key: str | None
+
+
 class ShowArgs(TypedDict):
     node: str
     work_log: bool
@@ -1314,6 +1320,12 @@ class StepsLoadArgs(TypedDict):
     node: str
 
 
+class StepsLookArgs(TypedDict):
+    node: str
+    receiving: bool
+    taken: str
+
+
 class StepsQuestionArgs(TypedDict):
     node: str
     key: str
@@ -1324,6 +1336,17 @@ class StepsQuestionArgs(TypedDict):
     dry_run: bool
     seconds: float | None
     own_questions: tuple[str, ...] | None
+
+
+class StepsSuspendArgs(TypedDict):
+    node: str
+    attempt: int
+    era: str
+    last_run: str | None
+    last_steps: int
+    until_ms: int | None
+    receiving: bool
+    taken: str
 
 
 class StepsWaitArgs(TypedDict):

@@ -44,6 +44,7 @@ from mesh.worknode.record import is_plain_output
 from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
 from mesh.worknode.stops import LANDING, OFFER, PAUSES, RULES, Activity, Barrier, Stop, barrier
 from mesh.worknode.store import Store
+from mesh.worknode.suspension import ENDLESS_MS, suspension_obstacle
 from mesh.worknode.task import ORDER_BITS, Row, row_of
 from mesh.worknode.task_state import CANCELLED, COMPLETED, ENDED, FREE, STARTED, EntryOrder, Step
 from mesh.worknode.urgency import rises_at
@@ -145,7 +146,7 @@ class Backlog:
     enforcement: GateEnforcement | None = None
     _parked: set[WorknodeId] = field(factory=set, repr=False)
     _goals: set[WorknodeId] = field(factory=set, repr=False)
-    #: A heap of the times at which a task's priority may rise.
+    #: A heap of the times at which a task's priority may rise, or its suspension ends.
     _rises: list[tuple[int, WorknodeId]] = field(factory=list, repr=False)
     _rows: dict[WorknodeId, Row] = field(factory=dict, repr=False)
     #: Tasks that the store has evicted. Their rows are dropped too, and read again on demand.
@@ -241,7 +242,7 @@ class Backlog:
             ranked = self._ranked_unless(is_unwanted, ranked, named, from_last=from_last)
         for _, node in ranked:
             row = self._rows[node]
-            if node in self.promised or row.retry_ms > now_ms:
+            if node in self.promised or row.retry_ms > now_ms or row.wakes_ms > now_ms:
                 continue
             if (row.expires_ms is not None or self._expiring) and self.has_expired(node, now_ms):
                 continue
@@ -542,6 +543,10 @@ class Backlog:
             return self._parked_obstacle(node, row.parked)
         if obstacle := own if is_stacked else self._blockers_of(node) or own:
             return obstacle
+        if suspended := suspension_obstacle(row.suspension, now_ms):
+            # A pause or a cancellation outlasts the wait, so name that first.
+            is_stopped = self._barrier(node, OFFER) is not None
+            return self.held_back(node, now_ms) if is_stopped else suspended
         if full := self.full().intersection(ancestors_of(self.store, node)):
             return Obstacle(WaitReason.SWARM_FULL, "waits for a free slot in", tuple(full))
         return self.held_back(node, now_ms, is_stacked=is_stacked)
@@ -810,7 +815,7 @@ class Backlog:
             yield from below
 
     def _advance(self, now_ms: int) -> None:
-        """Advance the backlog's clock, and re-sort tasks whose priority has risen with time."""
+        """Advance the backlog's clock, and re-sort tasks that wake or become more urgent."""
         self.now_ms = now_ms
         risen = set()
         self.refresh()
@@ -861,6 +866,8 @@ class Backlog:
             for at_ms in rises_at(new.since_ms, new.due_ms) - known:
                 if at_ms > self.now_ms:
                     heappush(self._rises, (at_ms, node))
+            if new.suspension is not None and self.now_ms < new.wakes_ms < ENDLESS_MS:
+                heappush(self._rises, (new.wakes_ms, node))
 
     def _sort_in_all(self, again: set[WorknodeId]) -> None:
         """Recompute the urgency of the tasks in *again*, and pass it on to their prerequisites."""
@@ -914,6 +921,8 @@ class Backlog:
     def _is_free(self, node: WorknodeId) -> bool:
         row = self._rows[node]
         if row.status not in FREE or row.holder is not None or row.parked or row.stops:
+            return False
+        if row.wakes_ms > self.now_ms:
             return False
         if any(map(self._is_open, self._tasks_below.get(node, ()))):
             return False

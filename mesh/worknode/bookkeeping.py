@@ -20,10 +20,12 @@ ARCHIVED_UNFINISHED: Final = "_archived_unfinished"
 CANCELLED_UNFINISHED: Final = "_cancelled_unfinished"
 #: Of `mesh.features.agents.questions`.
 APPROVALS: Final = "_confirmed"
+#: Of `mesh.worknode.suspension`.
+SUSPENSION: Final = "_suspension"
 
 BOOKKEEPING: Final = frozenset(
     {
         *(STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES),
-        *(ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED, APPROVALS),
+        *(ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED, APPROVALS, SUSPENSION),
     }
 )

@@ -40,6 +40,10 @@ class WaitReason(Enum):
     EXPIRED = auto()
     #: Its retry or snooze time, or that of an ancestor, is still in the future.
     DEFERRED = auto()
+    #: Its handler waits for a time, or for a message with a timeout.
+    SLEEPING = auto()
+    #: Its handler waits for a message, without a timeout.
+    RECEIVING = auto()
     #: A swarm above it is at its limit of concurrent claims.
     SWARM_FULL = auto()
     #: It is delivered, and awaits approval or landing.
@@ -78,6 +82,8 @@ class WaitReason(Enum):
 _ADVISORY: Final = frozenset(
     {
         WaitReason.DEFERRED,
+        WaitReason.SLEEPING,
+        WaitReason.RECEIVING,
         WaitReason.PAUSED,
         WaitReason.ANCESTOR,
         WaitReason.MARKED,
@@ -129,7 +135,7 @@ def own_obstacle(
     if expires_ms is not None and expires_ms <= now_ms:
         return Obstacle(WaitReason.EXPIRED, "has expired")
     if retry_ms > now_ms:
-        return Obstacle(WaitReason.DEFERRED, f"is deferred for {_span(retry_ms - now_ms)}")
+        return Obstacle(WaitReason.DEFERRED, f"is deferred for {span_text(retry_ms - now_ms)}")
     return None
 
 
@@ -142,12 +148,12 @@ def inherited_obstacle(
     if is_paused:
         return Obstacle(WaitReason.PAUSED, "has a paused ancestor:", (ancestor,))
     if not_before_ms > now_ms:
-        why = f"is deferred for {_span(not_before_ms - now_ms)} by its ancestor"
+        why = f"is deferred for {span_text(not_before_ms - now_ms)} by its ancestor"
         return Obstacle(WaitReason.DEFERRED, why, (ancestor,))
     return None
 
 
-def _span(ms: int) -> str:
+def span_text(ms: int) -> str:
     for unit, unit_ms in (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000)):
         if ms >= 2 * unit_ms:
             return f"{round(ms / unit_ms)} {unit}"
@@ -158,13 +164,15 @@ def column_of(obstacle: Obstacle | None) -> Column:
     """
     Return the listing column of an unfinished task, given why it cannot be started now.
 
-    `claimed` is being worked on, `later` is deferred, `waiting` is paused or depends on other work
-    or a review, and `stuck` needs a person.
+    `claimed` is being worked on, `later` waits for a time, `waiting` is paused or depends on other
+    work, a review or a message, and `stuck` needs a person.
     """
     if obstacle is None or obstacle.reason is WaitReason.CLAIMED:
         return "claimed"
-    if obstacle.reason is WaitReason.DEFERRED:
+    if obstacle.reason in {WaitReason.DEFERRED, WaitReason.SLEEPING}:
         return "later"
+    if obstacle.reason is WaitReason.RECEIVING:
+        return "waiting"
     if obstacle.reason is WaitReason.PRUNED:
         return "stuck"
     is_waiting = obstacle.on or obstacle.reason in {WaitReason.DELIVERED, WaitReason.PAUSED}

@@ -12,8 +12,8 @@ step 3 offline while a server takes the task over after step 2, and stores its o
 When they meet, the server's line is the longer, and the laptop's step 3 never enters it.
 
 A line also has *notes*, which are records like steps: errors, the arguments of unfinished steps,
-the tickets of questions, and flags. Of these, only a ticket adds to a line's length. So a late step
-does not displace a line that is waiting for an answer.
+the tickets of questions and waits, and flags. Of these, only a ticket adds to a line's length. So a
+late step does not displace a line that is waiting.
 
 A *fresh start* discards all lines. Each line records the last fresh start that its first run knew,
 as its `era`, so a step that arrives late cannot revive a discarded one.
@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
-from crdt.cells import LOG, dot_entry
+from crdt.cells import LOG, CellKey, dot_entry
 from crdt.classes import define, field, frozen
 from mesh.core import step_keys
 from mesh.core.writes import Append, SetRegister, Write
@@ -41,6 +41,7 @@ from mesh.worknode.task_state import CANCELLED, is_status_change
 from mesh.worknode.text import Json, from_json, to_json
 
 _LOG: Final = "_steps"
+STEPS: Final[CellKey] = (NS_WORK, _LOG, LOG)
 #: A register that a caller writes to start afresh. Only its timestamp counts.
 _FRESH: Final = "_fresh_start"
 #: A register with the text of the latest flag, so that a report need not read the steps.
@@ -69,7 +70,8 @@ class Step:
         number: Its position among that run's steps, from 0.
         key: What a later run finds it by.
         text: Its result as JSON.
-        arguments: A digest of its arguments; for an answer, the ticket of its question.
+        arguments: A digest of its arguments; for an answer, the ticket of its question; for a
+            `receive`, the mark of its message.
         within: The key of the step around it; empty if its worker has not said.
         is_doubtful: Another run could have given its key to another call.
         hlc: When it was stored.
@@ -129,7 +131,7 @@ class _Run:
 
 
 def has_steps(store: Store, task: WorknodeId) -> bool:
-    return store.cell(task, (NS_WORK, _LOG, LOG)) is not None
+    return store.cell(task, STEPS) is not None
 
 
 def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> list[list[Write]]:

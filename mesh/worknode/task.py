@@ -48,6 +48,7 @@ from mesh.worknode.stops import (
     standing,
 )
 from mesh.worknode.store import STATUS, Store
+from mesh.worknode.suspension import Suspension, deferral_ms, suspension_of
 from mesh.worknode.task_state import CANCELLED, ENDED, FREE, Step, TaskState
 from mesh.worknode.text import node_of, parse_duration
 from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
@@ -157,6 +158,8 @@ class Row:
     has_race: bool
     #: Of a swarm: when it was given `when_apart=share`.
     shared_since_ms: int | None = None
+    #: What its handler waits for. The time may have passed.
+    suspension: Suspension | None = None
     is_stub: bool = False
     #: Needs that were added since the last pruning. One that is missing has yet to get its stub.
     late_needs: frozenset[WorknodeId] = frozenset()
@@ -174,6 +177,11 @@ class Row:
     @property
     def is_paused(self) -> bool:
         return any(isinstance(stop, PAUSES) for stop in self.stops)
+
+    @property
+    def wakes_ms(self) -> int:
+        """When its suspension ends by itself; 0 if it has none."""
+        return 0 if self.suspension is None else self.suspension.until_ms
 
     @property
     def slots(self) -> int | None:
@@ -216,7 +224,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
     if not is_plain(record) or any(step.value == CANCELLED for step in record.steps):
         history = history_of(store, node)
     state = standing_status(history) if history else status_of(record, task_state)
-    not_before_ms = _instant(cells, "not_before") or 0
+    not_before_ms = deferral_ms(record)
     stops = standing(store, node, state)
     respects_assignees = _register(cells, "respect_assignees")
     row = Row(
@@ -245,6 +253,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         shared_since_ms=_shared_since_ms(cells) if kind == "swarm" else None,
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),
         not_before_ms=not_before_ms,
+        suspension=suspension_of(record, task_state),
         stops=stops,
         has_stop_marks=has_marks(record),
         is_shelved=state == "blocked" and is_deferred(str(_register(cells, "source_status"))),

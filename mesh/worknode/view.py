@@ -27,6 +27,7 @@ from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import NAMESPACE_NAMES, TYPE_NAMES, Kind
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
+from mesh.worknode.suspension import is_endless
 from mesh.worknode.text import Json, id_text, iso, to_json
 
 #: Returns a member's name; empty if it is unknown.
@@ -155,7 +156,7 @@ class Views:
             }
         for key in self._in_order(reader, kind):
             value = self._cell(node, reader, key)
-            if value is None or value == []:
+            if value is None or value == [] or is_endless(key, reader.cells):
                 continue
             ns, name, type_code = key
             name = renamed.get(key, name)

@@ -242,6 +242,18 @@ class BlockingVerbs:
                 question["task"] = dict(ConfirmingTask(question["task"], question["id"]))
         return result
 
+    def send(self, node: Named, value: Any, key: str | None = None) -> bool:
+        """
+        Add a message for a task's handler, which takes it with `task.receive`.
+
+        The task need not have started. A message whose *key* the task already has is dropped, and
+        the call then returns False, even if the task has ended. With a new key, it raises
+        Precondition if the task has ended.
+        """
+        text = json_text(value, "the message", is_lenient=True)
+        is_new: bool = (self.ask("send", node=name_of(node), value=text, key=key))["is_new"]
+        return is_new
+
     def cancel(
         self, node: Named | None = None, *, reason: str | None = None, batch: str | None = None
     ) -> Worknode:

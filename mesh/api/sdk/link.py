@@ -145,6 +145,10 @@ class Link:
             self._has_reruns = await self.has_runs() and await self._knows("values_begin")
         return self._has_reruns
 
+    async def has_waits(self) -> bool:
+        """Whether the node suspends tasks and takes messages. Those came with `has_reruns`."""
+        return await self.has_reruns()
+
     async def has_values(self) -> bool:
         """Whether inputs and the types of results can be stored."""
         return self.home is None or await self.has_loops()

@@ -16,7 +16,7 @@ from crdt.classes import define, field
 from mesh.api.sdk.errors import Fail, Unsupported, log_warning
 from mesh.api.sdk.step_branches import are_interleaved, are_together
 from mesh.api.sdk.step_line import Line
-from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.step_scopes import WAIT_KINDS, Scope
 from mesh.core.errors import UsageError
 
 _EARLIER_CODE: Final = "serve it with the code and data of its earlier run"
@@ -156,6 +156,9 @@ class Checks:
             "each other's results when the task resumes"
         )
         remedy = f"put the item into it: f'{call.given_name:.20} {{item}}'"
+        if call.kind in WAIT_KINDS:
+            problem = f"parallel branches call task.{call.kind}, and could get each other's waits"
+            remedy = f"give each call a step: task.step(f'wait for {{item}}', task.{call.kind}, …)"
         if not previous.has_ended or are_interleaved(previous.called_at, call.called_at):
             refusal = Fail(f"{problem}; {remedy}")
             if self.policy.replay:

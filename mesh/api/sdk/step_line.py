@@ -87,7 +87,7 @@ class Line:
             `step_keys.beginning_key`.
         doubtful: The keys of the steps whose number another run could give to another call.
         errors: The notes that earlier runs have left, by their steps' keys.
-        tickets: The random value of each question, by its step's key.
+        tickets: The random value of each question and the deadline of each wait, by step key.
         is_from_older_node: The node is of 0.7.0, and stores no arguments, doubts or flags.
         older_members: The names of the connected members of 0.7.0 or earlier.
     """
@@ -119,6 +119,11 @@ class Line:
         self._fork = loaded["fork"] or [None, 0]
         self._run_name = os.urandom(6).hex()
         self._added = 0
+
+    @property
+    def end(self) -> tuple[str | None, int]:
+        """The run with which the line ends, and how many records that run has stored."""
+        return (self._run_name, self._added) if self._added else (self._fork[0], self._fork[1])
 
     def kept_error(self, key: str) -> ErrorNote | None:
         """Return the note of a step that is to raise again."""

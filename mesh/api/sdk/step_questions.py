@@ -107,7 +107,7 @@ class Questions:
         if not outcome["is_closed"]:
             if scope.key not in self._steps.line.tickets and not outcome.get("is_open"):
                 await self._draw_ticket(scope)
-            async with self._steps.traffic.turn_of_question(scope, _wait_s_max(scope)):
+            async with self._steps.traffic.turn_of_question(scope, wait_s_max(scope)):
                 own = self._own_questions(self._key(scope))
                 send = partial(
                     self._request, scope, terms, text=scope.given_name, own_questions=own
@@ -177,7 +177,7 @@ class Questions:
         traffic = self._steps.traffic
         try:
             async with traffic.turn_of_question(
-                scope, _wait_s_max(scope) if scope.has_context else 0
+                scope, wait_s_max(scope) if scope.has_context else 0
             ):
                 run.raise_if_stopped()
                 await run.link.repeated("ask", node=run.id, text=text)
@@ -195,7 +195,7 @@ class Questions:
             )
 
 
-def _wait_s_max(scope: Scope) -> float:
+def wait_s_max(scope: Scope) -> float:
     return math.inf if scope.has_context and not scope.is_in_executor else UNKNOWN_THREAD_WAIT_S
 
 

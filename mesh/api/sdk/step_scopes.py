@@ -21,6 +21,7 @@ from mesh.api.sdk.step_branches import Moment, enter_step, moment_of_call, task_
 from mesh.api.sdk.step_digests import Fingerprint
 
 QUESTION_KINDS: Final = frozenset({"confirm", "ask"})
+WAIT_KINDS: Final = frozenset({"sleep", "receive"})
 _NAME_CHARACTERS_MAX: Final = 200
 #: Threads may call steps at the same instant.
 _numbering: Final = threading.Lock()
@@ -29,7 +30,7 @@ _numbering: Final = threading.Lock()
 @define(eq=False)
 class Scope:
     """
-    One call of a step, map or question; or a whole run, which has no `parent`.
+    One call of a step, map, question or wait; or a whole run, which has no `parent`.
 
     Attributes:
         name: For people, with its number and the names of the enclosing steps.
@@ -108,7 +109,8 @@ class Scope:
 
     @property
     def is_question(self) -> bool:
-        return self.kind in QUESTION_KINDS
+        """Whether this call may end the run, and so has no function to compute. A wait counts."""
+        return self.kind in QUESTION_KINDS or self.kind in WAIT_KINDS
 
     def lineage(self) -> list[Scope]:
         """Return this scope and those around it, from the innermost to that of the whole run."""

@@ -24,12 +24,14 @@ class Traffic:
 
     Attributes:
         running: The steps that are being computed, including those that rest.
-        has_asked: A question has ended the run.
+        has_asked: A question or a wait has ended the run.
+        calls_ended: How many calls have ended so far, stored ones too.
     """
 
     def __init__(self) -> None:
         self.running: set[Scope] = set()
         self.has_asked = False
+        self.calls_ended = 0
         self._resting: set[Scope] = set()
         #: `_asking` counts the questions that wait for their turn or are being sent. `_sending`
         #: counts only those that are being sent.
@@ -45,6 +47,7 @@ class Traffic:
         self._resting.discard(scope)
 
     def end(self, scope: Scope) -> None:
+        self.calls_ended += 1
         self.running.discard(scope)
         self._resting.discard(scope)
         self._notify()

@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager
+from datetime import datetime
 from decimal import Decimal
 from functools import partial
 from numbers import Integral, Real
@@ -38,6 +39,7 @@ from mesh.api.sdk.step_maps import Maps
 from mesh.api.sdk.step_questions import PendingConfirmation, Questions, Terms
 from mesh.api.sdk.step_returns import NOT_COMPUTED, JsonValue
 from mesh.api.sdk.step_scopes import SCOPE, Scope
+from mesh.api.sdk.step_waits import Waits
 from mesh.api.sdk.steps import Steps, check_name
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core.errors import Conflict, MeshError, UsageError
@@ -62,7 +64,7 @@ class ClaimedTask(Worknode):
 
     __slots__ = (
         "_has_values", "_input", "_loop_thread", "_maps", "_outer", "_outer_handling", "_pid",
-        "_questions", "_run", "_steps", "reported_s", "result", "session",
+        "_questions", "_run", "_steps", "_waits", "reported_s", "result", "session",
     )  # fmt: skip
 
     def __init__(
@@ -78,6 +80,7 @@ class ClaimedTask(Worknode):
         self._steps = Steps(self._run, policy or StepPolicy(), session.state.points)
         self._questions = Questions(self._run, self._steps)
         self._maps = Maps(self._run, self._steps, session.state.waits)
+        self._waits = Waits(self._run, self._steps)
         self._input: Any = None
         self._has_values = True
         #: If this task's block is nested in another block or handler, the run of the outer one.
@@ -405,6 +408,24 @@ class Task(ClaimedTask):
         asking = self._halting(self._confirmation(text, timeout, approver=approver), at_once=True)
         return PendingConfirmation(asking, self._steps.checks)
 
+    def sleep(self, duration: Duration | datetime) -> Coroutine[Any, Any, None]:
+        """
+        Wait for *duration*, or until that time, without occupying a job.
+
+        The deadline is stored like a step. Until it has come, this ends the run as `confirm` does.
+        """
+        return self._halting(self._waits.sleeping(duration), at_once=True)
+
+    def receive(
+        self, timeout: Duration | None = None, default: Any = None
+    ) -> Coroutine[Any, Any, Any]:
+        """
+        Return the value of the task's next message from `m.send`; *default* after *timeout*.
+
+        The outcome is stored like a step. Until there is one, this ends the run as `confirm` does.
+        """
+        return self._halting(self._waits.receiving(timeout, default), at_once=True)
+
     @overload
     def step(
         self,
@@ -616,6 +637,14 @@ class BlockingTask(ClaimedTask):
         if inspect.iscoroutine(answer):
             return PendingConfirmation(answer, self._steps.checks)  # type: ignore[return-value]
         return bool(answer)
+
+    def sleep(self, duration: Duration | datetime) -> None:
+        """Wait for *duration*, or until that time, without occupying a job; see `Task.sleep`."""
+        return self._perform(self._waits.sleeping(duration), at_once=True)
+
+    def receive(self, timeout: Duration | None = None, default: Any = None) -> Any:
+        """Return the value of the task's next message; see `Task.receive`."""
+        return self._perform(self._waits.receiving(timeout, default), at_once=True)
 
     @overload
     def step(

@@ -15,6 +15,7 @@ from mesh.features.landing.records import landing_of, target_of
 from mesh.features.tasks.steering.instructions import (
     Correction,
     corrections_of,
+    is_handlers,
     is_persons,
     is_workers,
     unseen_by,
@@ -108,13 +109,17 @@ def _unseen(replica: Replica, task: WorknodeId, claim: Step) -> list[Correction]
     return [it for it in corrections_of(replica, task) if it in unseen or not it.is_inherited]
 
 
+def _is_unattended(replica: Replica, claim: Step) -> bool:
+    return is_workers(replica, claim) or is_handlers(replica, claim)
+
+
 def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
     """Return the corrections for which a task's finished work is flagged "instructions changed"."""
     if not corrections_of(replica, task) or not is_steerable(replica, task):
         return []
     claim = _finished_claim(replica, task)
     run = next((run for run in runs_of(replica, task) if run.claim == claim), None)
-    if run is None or not (run.is_delivered or is_workers(replica, run.claim)):
+    if run is None or not (run.is_delivered or _is_unattended(replica, run.claim)):
         return []
     result = replica.store.task_state(task).result
     delivered_hlc = (run.end or result or run.claim).hlc

@@ -14,7 +14,7 @@ from mesh.features.landing.queue import return_delivery
 from mesh.features.landing.records import target_of
 from mesh.features.memory import messages
 from mesh.features.policy.edits import speaks_for_person
-from mesh.features.tasks.steering.instructions import is_workers, version_of
+from mesh.features.tasks.steering.instructions import is_handlers, is_workers, version_of
 from mesh.operations.args import TellArgs
 from mesh.operations.context import Context
 from mesh.worknode.gates import checked_task
@@ -32,6 +32,7 @@ Effect = Literal[
 
 _FLAGGED: Final = 'the work is flagged "instructions changed"'
 _NEXT_RUN: Final = "it will be in the prompt of the task's next run"
+_UNLESS_READ: Final = f"a Python handler has no prompt, so unless it reads its inbox, {_FLAGGED}"
 _NAMED_MAX: Final = 5
 #: What a person must do before a task in such a stage runs again.
 _FIRST_STEPS: Final = {
@@ -130,11 +131,18 @@ async def _follow_through(
             return await _after_delivery(context, task, is_now=is_now)
     elif holder is not None and not is_delivered:
         if not is_workers(replica, holder):
-            return _Outlook("inbox", f"{holder_name(context, holder)} has it in its inbox")
+            text = f"{holder_name(context, holder)} has it in its inbox"
+            if is_person and is_handlers(replica, holder):
+                text += f"; {_UNLESS_READ}"
+            return _Outlook("inbox", text)
         if is_person:
             return _during_run(context, task, holder, is_now=is_now, may_return=is_now)
     step = _FIRST_STEPS.get(stage or Stage.READY)
     waits = f", which waits for a person: {step.format(task=short)}" if step else ""
+    claims = replica.store.task_state(task).claims.values()
+    last = max(claims, key=lambda claim: claim.hlc, default=None)
+    if is_person and last is not None and is_handlers(replica, last):
+        return _Outlook("next_run", f"it is in the inbox of the next run{waits}; {_UNLESS_READ}")
     return _Outlook("next_run", _NEXT_RUN + waits)
 
 

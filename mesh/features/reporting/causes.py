@@ -56,12 +56,14 @@ _INCIDENTS: Final = {
     "late_answer": "an answer came too late: its run had gone on with a timeout or another answer",
     "discarded_yes": "two runs may have acted on a yes, as on both sides of a partition",
     "steps_mixed": "a run may have repeated or skipped a step's work, or mixed up its results",
+    "unread_message": "ended without reading a message that was sent to its handler",
     "stray_handler": "done with no change: a Python `serve` without `under` took a coding task",
 }
 _CHECK_EFFECTS: Final = "check its effects with mesh show TASK; then mesh comment TASK TEXT"
 _HINTS: Final = {
     "discarded_yes": _CHECK_EFFECTS,
     "steps_mixed": _CHECK_EFFECTS,
+    "unread_message": "see the message with mesh show TASK; then mesh comment TASK TEXT",
     "stray_handler": "pass `under` to serve; then mesh reopen TASK, or mesh comment TASK TEXT",
     "left_out": "see mesh show TASK; then mesh reopen TASK to add it, or mesh comment TASK TEXT",
     "built_twice": "see mesh show TASK; then revert a subtask, or mesh comment TASK TEXT",

@@ -22,6 +22,7 @@ from mesh.features.landing import changed_checks
 from mesh.features.landing.corrections import missed_corrections, missed_rejections
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.features.reporting.unread_messages import left_unread
 from mesh.features.tasks.claiming.stray_handlers import empty_stray_results
 from mesh.features.tasks.goals.rival_plans import built_twice
 from mesh.node.node import Node
@@ -58,6 +59,7 @@ _CODES: Final = frozenset(
         "late_answer",
         "discarded_yes",
         "steps_mixed",
+        "unread_message",
         "stray_handler",
     }
 )
@@ -189,6 +191,7 @@ def _events(replica: Replica, task: WorknodeId) -> list[int]:
     missed += [it.hlc for it in missed_rejections(replica, task)]
     missed += built_twice(store, task).values()
     missed += [hlc for hlc, _ in left_out_of(replica, task)]
+    missed += [it.hlc for it in left_unread(replica, task)]
     missed += empty_stray_results(replica, task)
     missed += withdrawals.missed_archivings(store, task)
     missed += withdrawals.missed_cancellations(store, task)

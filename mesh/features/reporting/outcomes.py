@@ -21,6 +21,7 @@ from mesh.features.landing.receipts import (
 )
 from mesh.features.landing.records import expected_tests, landing_of, target_of
 from mesh.features.landing.revert_records import original_of
+from mesh.features.reporting.unread_messages import left_unread
 from mesh.features.tasks.claiming.stray_handlers import empty_stray_results
 from mesh.features.tasks.goals.judgement import Judgement, judgement_of
 from mesh.features.tasks.goals.rival_plans import built_twice
@@ -73,6 +74,7 @@ class Flag(TypedDict):
         "late_answer",
         "discarded_yes",
         "steps_mixed",
+        "unread_message",
         "stray_handler",
         "conflicting_edits",
     ]
@@ -260,6 +262,9 @@ def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
             "code": "instructions_changed",
             "message": "instructions changed: its agent did not see a person's correction",
         }
+    if unread := left_unread(replica, task_id):
+        count = "a message" if len(unread) == 1 else f"{len(unread):,} messages, the first"
+        yield {"code": "unread_message", "message": f"it never read {count}: {unread[0].text:.200}"}
     if empty_stray_results(replica, task_id):
         yield {
             "code": "stray_handler",

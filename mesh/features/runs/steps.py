@@ -29,6 +29,7 @@ from mesh.worknode.pruned import is_stub, require_unpruned
 from mesh.worknode.reading import register
 from mesh.worknode.resolve import resolve, resolve_run
 from mesh.worknode.steps import Fork, Step, continued_line, step_batches
+from mesh.worknode.suspension import clearing_writes
 
 _NOTES_VERSION: Final = (0, 8)
 
@@ -114,7 +115,10 @@ async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping
         arguments=args["arguments"], within=args["within"], is_doubtful=args["is_doubtful"],
     )  # fmt: skip
     fork = Fork(args["after_run"], args["after_steps"]) if args["after_run"] else None
-    for batch in step_batches(task, step, args["era"], fork):
+    batches = step_batches(task, step, args["era"], fork)
+    # Any new record ends a suspension.
+    batches[-1] += clearing_writes(task, replica.store.worknodes[task])
+    for batch in batches:
         await context.submit(batch)
 
 

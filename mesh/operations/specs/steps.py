@@ -1,16 +1,22 @@
-"""Operation specs for the steps and confirmations of Python runs. They have no commands."""
+"""Operation specs for the steps, questions and waits of Python runs. They have no commands."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from mesh.core.json_values import VALUE_BYTES_MAX
-from mesh.operations.spec import MISSING, Argument, Family, Operation
+from mesh.core.json_values import MESSAGE_BYTES_MAX, VALUE_BYTES_MAX
+from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
 
 _TASK: Final = Argument("node", required=True, help="The id of the caller's task.")
 _ATTEMPT: Final = Argument("attempt", "int", required=True, least=0, help="The caller's attempt.")
 _KEY: Final = Argument("key", required=True, bytes_max=64, help="What a later run finds it by.")
 _ERA: Final = Argument("era", required=True, bytes_max=32, help="From `steps_load`.")
+_TAKEN: Final = Argument(
+    "taken",
+    default="",
+    bytes_max=512 * 1024,
+    help="The ids of the messages that the caller's line has taken, separated by spaces.",
+)
 
 #: What `loop_report` takes for a run's `step`. A run's first step says which line it continues.
 STEP: Final = (
@@ -95,6 +101,70 @@ FAMILY: Final = Family(
             "with `approver`, also `is_approved`",
             needs="WRITE and COMMENT",
             errors=(MISSING,),
+        ),
+        Operation(
+            "steps_look",
+            "mesh.features.runs.waiting:look",
+            (
+                _TASK,
+                Argument("receiving", "flag", default=False, help="Look for a message too."),
+                _TAKEN,
+            ),
+            effect="read",
+            acts=True,
+            is_command=False,
+            help="Return what can end a run's wait: the time, and the task's next message.",
+            answer="`now_ms`, and the `message` with its `id, text, at_ms`, or null",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "steps_suspend",
+            "mesh.features.runs.waiting:suspend",
+            (
+                _TASK,
+                _ATTEMPT,
+                _ERA,
+                Argument("last_run", bytes_max=32, help="The run with which its line ends."),
+                Argument("last_steps", "int", default=0, least=0, help="That run's records."),
+                Argument("until_ms", "int", least=0, help="The earliest deadline, in Unix ms."),
+                Argument("receiving", "flag", default=False, help="A message ends the wait."),
+                _TAKEN,
+            ),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Release the caller's task until a time or a message, unless that has come.",
+            answer="`is_suspended`, which is false if the run is to go on",
+            needs="WRITE",
+            errors=(MISSING, (4, "the claim has ended")),
+        ),
+        Operation(
+            "send",
+            "mesh.features.runs.messages:send",
+            (
+                Argument("node", required=True, help="The task's id, id prefix or path."),
+                Argument(
+                    "value",
+                    required=True,
+                    # The handler has the real limit, and a better hint.
+                    bytes_max=VALUE_BYTES_MAX,
+                    help=f"The message as JSON text, of at most {MESSAGE_BYTES_MAX:,} bytes.",
+                ),
+                Argument(
+                    "key",
+                    bytes_max=1_024,
+                    help="Names the message, so that sending it again adds nothing.",
+                ),
+            ),
+            effect="write",
+            acts=True,
+            is_command=False,
+            may="work",
+            subtree=("node",),
+            help="Add a message for a task's handler, which takes it with `task.receive`.",
+            answer="the task's `id` and `short`, and `is_new`, which is false for a known key",
+            needs="WRITE",
+            errors=(MISSING, (5, "the task has ended, or has too many messages"), DENIED),
         ),
     ),
 )

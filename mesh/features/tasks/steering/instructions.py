@@ -20,7 +20,7 @@ from crdt.codec import encode
 from crdt.text import has_conflict
 from mesh.core import sessions
 from mesh.core.workers import is_job_session
-from mesh.features.agents.registry import agent_of, session_name
+from mesh.features.agents.registry import agent_of, has_loop, session_name
 from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER, inherited_messages
 from mesh.features.policy.edits import (
     COMMENTS,
@@ -218,6 +218,11 @@ def is_workers(replica: Replica, claim: Step) -> bool:
     return is_job_session(_session_of(replica, claim))
 
 
+def is_handlers(replica: Replica, claim: Step) -> bool:
+    """Return whether a Python loop has made a claim. Its handler gets no prompt."""
+    return has_loop(replica, replica.author_of(claim.at), claim.session)
+
+
 def is_persons(replica: Replica, claim: Step) -> bool:
     return sessions.is_person(_session_of(replica, claim))
 
@@ -231,13 +236,20 @@ def unseen_by(replica: Replica, task: WorknodeId, claim: Step) -> list[Correctio
     Return the corrections that the run of *claim* has not been given.
 
     A released worker does not record what a run has been given. Without such a record, the run is
-    assumed to have the corrections from before its claim.
+    assumed to have the corrections from before its claim. That does not hold for the messages to
+    a Python handler's task, which the handler has only if it has read its inbox.
     """
     corrections = corrections_of(replica, task)
     version = version_of(replica, task, claim) if corrections else None
     if version is not None:
         return [one for one in corrections if one.key not in version.seen]
-    later = (one for one in corrections if one.hlc > claim.hlc)
+    has_prompt = not (corrections and is_handlers(replica, claim))
+
+    def is_assumed(one: Correction) -> bool:
+        is_own_message = one.kind == "message" and not one.is_inherited
+        return one.hlc <= claim.hlc and (has_prompt or not is_own_message)
+
+    later = (one for one in corrections if not is_assumed(one))
     # A message that is marked as read counts as given. An inherited message is an exception for a
     # worker's run, since the agent of another task may have marked it.
     return [

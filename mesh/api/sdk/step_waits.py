@@ -1,0 +1,287 @@
+"""
+A run's waits: `task.sleep` and `task.receive`.
+
+A wait is a step. If it cannot end at once, it stores its deadline as a ticket, and the node
+suspends the task. A later run reaches the same call, finds the deadline passed or a message there,
+and stores that outcome. The node's clock decides, since the same clock wakes the task.
+
+Suspending ends the run, and a branch that was cut off would stand still until the wait is over. So
+a wait lets the other branches go on until they all wait too.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+import anyio
+
+from crdt.classes import define
+from mesh.api.sdk.errors import Unsupported
+from mesh.api.sdk.run import Run
+from mesh.api.sdk.step_line import Record
+from mesh.api.sdk.step_questions import wait_s_max
+from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.steps import Steps
+from mesh.api.sdk.values import Duration, seconds_of
+from mesh.core import step_keys
+from mesh.core.errors import Conflict, UsageError
+from mesh.core.json_values import value_or_text
+from mesh.core.workers import ClaimState
+
+#: The time for which no branch must have made or ended a call before the run is suspended. A guess:
+#: enough for a thread to get from one step to its next.
+QUIET_S: Final = 0.05
+#: While other branches keep the run going, a wait looks at the node this often.
+_LOOK_S: Final = 1.0
+#: A century, as for every duration.
+_WAIT_S_MAX: Final = 3_155_760_000
+
+
+@define(eq=False)
+class _Wait:
+    """
+    One call of `sleep` or `receive`.
+
+    Attributes:
+        duration_s: The time from the first look at the node's clock to the deadline, if given.
+        until_ms: The deadline; None without one, or before that look.
+    """
+
+    scope: Scope
+    duration_s: float | None = None
+    until_ms: int | None = None
+
+    @property
+    def is_receiving(self) -> bool:
+        return self.scope.kind == "receive"
+
+
+class Waits:
+    """The waits of one run. Only `sleeping` and `receiving` may be called in any thread."""
+
+    def __init__(self, run: Run, steps: Steps) -> None:
+        self._run = run
+        self._steps = steps
+        #: The waits that have begun and have no outcome.
+        self._open: list[_Wait] = []
+        #: The marks of the messages that this run has taken, by their steps' keys.
+        self._marks: dict[str, str] = {}
+
+    def sleeping(self, duration: Duration | datetime) -> Callable[[], Awaitable[None]]:
+        """Number a call of `sleep`, and return what performs it."""
+        if isinstance(duration, datetime):
+            until_ms = _unix_ms(duration)
+            wait = _Wait(self._steps.call("sleep", "sleep"), until_ms=until_ms)
+        else:
+            duration_s = _seconds(duration, "duration")
+            wait = _Wait(self._steps.call("sleep", "sleep"), duration_s)
+
+        async def sleep() -> None:
+            await self._result(wait)
+
+        return sleep
+
+    def receiving(self, timeout: Duration | None, default: Any) -> Callable[[], Awaitable[Any]]:
+        """Number a call of `receive`, and return what performs it."""
+        if default is not None and timeout is None:
+            raise UsageError("`default` is the value after a timeout", hint="pass `timeout` too")
+        duration_s = None if timeout is None else _seconds(timeout, "timeout")
+        wait = _Wait(self._steps.call("receive", "receive"), duration_s)
+
+        async def receive() -> Any:
+            text = await self._result(wait)
+            key = wait.scope.key
+            mark = self._marks.get(key) or self._steps.line.arguments.get(key, "")
+            return default if step_keys.taken_message(mark) is None else json.loads(text)
+
+        return receive
+
+    async def _result(self, wait: _Wait) -> str:
+        """Return the stored outcome of a wait as JSON. Without one, end the wait or the run."""
+        steps = self._steps
+        with steps.ending(wait.scope):
+            if not await self._run.link.has_waits():
+                raise Unsupported.of(f"task.{wait.scope.kind}", "0.9.0")
+            if (text := await steps.begin(wait.scope)) is None:
+                self._open.append(wait)
+                try:
+                    text = await self._outcome(wait)
+                finally:
+                    # A branch that waits later repeats the suspension, with the terms of all.
+                    if not steps.traffic.has_asked:
+                        self._close(wait)
+        return text
+
+    def _close(self, wait: _Wait) -> None:
+        if wait in self._open:
+            self._open.remove(wait)
+
+    async def _outcome(self, wait: _Wait) -> str:
+        steps = self._steps
+        scope = wait.scope
+        if scope.key in steps.line.tickets:
+            ticket = steps.line.tickets[scope.key]
+            wait.duration_s = None
+            wait.until_ms = int(ticket) if ticket else None
+        patience_s = anyio.current_time() + wait_s_max(scope)
+        while True:
+            self._run.raise_if_stopped()
+            seen = await self._look(wait)
+            if wait.until_ms is None and wait.duration_s is not None:
+                wait.until_ms = seen["now_ms"] + math.ceil(1_000 * wait.duration_s)
+            left_s = math.inf if wait.until_ms is None else (wait.until_ms - seen["now_ms"]) / 1_000
+            message = seen["message"]
+            if message is not None and not self._is_late(wait, message["at_ms"], left_s):
+                if self._may_take(wait, message["id"]):
+                    return await self._take(wait, message["id"], message["text"])
+                # An earlier call gets this message, and another may be behind it.
+                left_s = math.inf
+            elif left_s <= 0:
+                return await self._store(wait, _time_up_text(wait))
+            await self._store_ticket(wait)
+            steps.traffic.rest(scope)
+            is_quiet = await self._becomes_quiet(min(left_s, _LOOK_S))
+            if is_quiet or anyio.current_time() >= patience_s:
+                await self._suspend(scope)
+
+    async def _look(self, wait: _Wait) -> Any:
+        return await self._run.link.repeated(
+            "steps_look", node=self._run.id, **self._mailbox_arguments(wait.is_receiving)
+        )
+
+    def _mailbox_arguments(self, is_receiving: bool) -> dict[str, Any]:  # noqa: FBT001
+        return {"receiving": True, "taken": " ".join(self._taken())} if is_receiving else {}
+
+    def _taken(self) -> list[str]:
+        marks = [*self._steps.line.arguments.values(), *self._marks.values()]
+        return list(filter(None, map(step_keys.taken_message, marks)))
+
+    # -- ending a wait --------------------------------------------------------------------------
+
+    def _is_late(self, wait: _Wait, sent_ms: int, left_s: float) -> bool:
+        """Whether a message was sent after the timeout, as while no worker was running."""
+        has_waited = wait.scope.key in self._steps.line.tickets
+        return has_waited and left_s <= 0 and sent_ms > (wait.until_ms or 0)
+
+    def _may_take(self, wait: _Wait, message_id: str) -> bool:
+        receives = (it.scope for it in self._open if it.is_receiving)
+        first = min(receives, key=lambda scope: scope.called_at.tick)
+        return (
+            first is wait.scope and step_keys.message_mark(message_id) not in self._marks.values()
+        )
+
+    async def _take(self, wait: _Wait, message_id: str, text: str) -> str:
+        # A redaction can have made the text invalid.
+        text = self._steps.storable_text(wait.scope, value_or_text(text))
+        wait.scope.arguments = step_keys.message_mark(message_id)
+        self._marks[wait.scope.key] = wait.scope.arguments
+        return await self._store(wait, text)
+
+    async def _store(self, wait: _Wait, text: str) -> str:
+        self._close(wait)
+        self._steps.traffic.resume(wait.scope)
+        self._steps.line.tickets.pop(wait.scope.key, None)
+        await self._steps.store(wait.scope, text)
+        return text
+
+    # -- ending the run -------------------------------------------------------------------------
+
+    async def _store_ticket(self, wait: _Wait) -> None:
+        scope = wait.scope
+        tickets = self._steps.line.tickets
+        if scope.key not in tickets:
+            tickets[scope.key] = "" if wait.until_ms is None else str(wait.until_ms)
+            key = step_keys.ticket_key(scope.key)
+            note = Record(key=key, name=scope.name, text=json.dumps(tickets[scope.key]))
+            await self._steps.store_notes(scope, note)
+
+    async def _becomes_quiet(self, within_s: float) -> bool:
+        """Return whether all branches wait. A `task.map` goes on, since it occupies no job."""
+        traffic = self._steps.traffic
+
+        def are_all_waiting() -> bool:
+            return traffic.are_all_resting() and all(it.kind != "map" for it in traffic.running)
+
+        with anyio.move_on_after(within_s):
+            while True:
+                await traffic.until(are_all_waiting)
+                ended = traffic.calls_ended
+                await anyio.sleep(QUIET_S)
+                if traffic.calls_ended == ended and are_all_waiting():
+                    return True
+        return False
+
+    async def _suspend(self, scope: Scope) -> None:
+        """End the run, unless the node finds that one of its waits can end."""
+        run = self._run
+        traffic = self._steps.traffic
+        if run.is_settled:
+            raise run.stopped(f"the run of task {run.short} has ended")
+        async with traffic.turn_of_question(scope, 0):
+            with run.holding_news():
+                try:
+                    is_suspended = (await self._request_suspension())["is_suspended"]
+                except Conflict:
+                    run.lose()
+                    raise run.stopped(
+                        f"task {run.short} was stopped: its claim has ended"
+                    ) from None
+                if is_suspended and not traffic.has_asked:
+                    run.conclude(ClaimState.RELEASED)
+                    traffic.has_asked = True
+        if is_suspended:
+            await traffic.all_questions_sent()
+            raise run.stopped(f"task {run.short} waits in task.{scope.kind}")
+
+    async def _request_suspension(self) -> Any:
+        line = self._steps.line
+        last_run, last_steps = line.end
+        deadlines = [it.until_ms for it in self._open if it.until_ms is not None]
+        return await self._run.link.repeated(
+            "steps_suspend",
+            node=self._run.id,
+            attempt=self._run.number,
+            era=line.era,
+            last_run=last_run,
+            last_steps=last_steps,
+            until_ms=min(deadlines, default=None),
+            **self._mailbox_arguments(any(it.is_receiving for it in self._open)),
+        )
+
+
+def _seconds(duration: object, name: str) -> float:
+    """Return a duration in seconds. One such as `deadline - now` is negative in a later run."""
+    given = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if isinstance(given, int | float) and -math.inf < given < 0:
+        return 0
+    seconds = seconds_of(duration, name)
+    if seconds > _WAIT_S_MAX:
+        raise UsageError(
+            f"invalid {name}: {duration!r:.40} is longer than a century",
+            hint='pass seconds, a timedelta, or text like "3d"',
+        )
+    return seconds
+
+
+def _unix_ms(moment: datetime) -> int:
+    """Return a deadline in ms. Python reads a time without a zone in this program's."""
+    try:
+        seconds = moment.timestamp()
+    except (ValueError, OverflowError, OSError):
+        seconds = math.inf
+    if seconds > 2 * _WAIT_S_MAX:
+        raise UsageError(
+            f"cannot sleep until {moment}", hint="pass a time within a century from now"
+        )
+    return max(0, math.ceil(1_000 * seconds))
+
+
+def _time_up_text(wait: _Wait) -> str:
+    """Return the result of a wait that has reached its deadline. Only people read it."""
+    assert wait.until_ms is not None
+    deadline = datetime.fromtimestamp(wait.until_ms / 1_000, UTC).isoformat(timespec="seconds")
+    return json.dumps(f"{'no message by' if wait.is_receiving else 'until'} {deadline}")

@@ -1,0 +1,114 @@
+"""The node's side of `task.sleep` and `task.receive`. `mesh.worknode.suspension` has the rules."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from capability.ids import WorknodeId
+from crdt.hlc import milliseconds
+from mesh.core.errors import Conflict
+from mesh.core.workers import ClaimState
+from mesh.core.writes import ReleaseTask, Write
+from mesh.features.tasks.outcomes.claim_outcomes import claim_state
+from mesh.features.tasks.steering.step_questions import confirmation_steps
+from mesh.operations.args import StepsLookArgs, StepsSuspendArgs
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.mailbox import Message, messages_of
+from mesh.worknode.names import short_id
+from mesh.worknode.resolve import resolve
+from mesh.worknode.steps import Fork, continued_line
+from mesh.worknode.suspension import (
+    ENDLESS_MS,
+    Suspension,
+    clearing_writes,
+    deferral_ms,
+    suspension_of,
+    suspension_writes,
+)
+
+
+class MessageView(TypedDict):
+    """A message with its value as JSON, and the time at which it was sent."""
+
+    id: str
+    text: str
+    at_ms: int
+
+
+class Look(TypedDict):
+    """The node's time, and the oldest message that the caller has not taken."""
+
+    now_ms: int
+    message: MessageView | None
+
+
+class Suspended(TypedDict):
+    """Whether the caller's run is over. If it is not, one of its waits can end now."""
+
+    is_suspended: bool
+
+
+async def look(context: Context, args: StepsLookArgs) -> Look:
+    replica = context.node.replica
+    task = resolve(replica, args["node"])
+    now_ms = context.node.now().wall_ms
+    message = _next_message(replica, task, args["taken"]) if args["receiving"] else None
+    if message is None:
+        return {"now_ms": now_ms, "message": None}
+    view = MessageView(id=message.id, text=message.text, at_ms=milliseconds(message.hlc))
+    return {"now_ms": now_ms, "message": view}
+
+
+def _next_message(replica: Replica, task: WorknodeId, taken: str) -> Message | None:
+    ids = set(taken.split())
+    return next((it for it in messages_of(replica, task).values() if it.id not in ids), None)
+
+
+async def suspend(context: Context, args: StepsSuspendArgs) -> Suspended:
+    """Suspend the caller's task. A run may repeat this, also with the terms of further waits."""
+    node = context.node
+    task = resolve(node.replica, args["node"])
+    await node.settled()
+    replica = node.replica
+    claim = claim_state(context, task, args["attempt"])
+    if claim.is_lost:
+        raise Conflict(
+            f"your claim on task {short_id(replica, task)} has ended", hint="stop working on it"
+        )
+    until_ms = ENDLESS_MS if args["until_ms"] is None else min(args["until_ms"], ENDLESS_MS)
+    has_message = args["receiving"] and _next_message(replica, task, args["taken"]) is not None
+    is_due = has_message or until_ms <= node.now().wall_ms
+    if is_due and claim is ClaimState.HELD:
+        return {"is_suspended": False}
+    writes: list[Write] = []
+    is_latest = replica.store.task_state(task).highest_attempt == args["attempt"]
+    if is_latest and claim in {ClaimState.HELD, ClaimState.RELEASED}:
+        # If another line has overtaken the caller's, the next run finds out what that waits for.
+        must_wait = not is_due and _is_continued(replica, task, args)
+        wanted = Suspension(until_ms, args["receiving"]) if must_wait else None
+        writes += _writes_for(context, task, wanted)
+    if claim is ClaimState.HELD:
+        writes.append(ReleaseTask(task))
+    if writes:
+        await context.submit(writes)
+    return {"is_suspended": True}
+
+
+def _is_continued(replica: Replica, task: WorknodeId, args: StepsSuspendArgs) -> bool:
+    """Whether the next run would continue the caller's line."""
+    line = continued_line(replica, task, confirmation_steps(replica, task))
+    return line.era == args["era"] and line.end == Fork(args["last_run"] or "", args["last_steps"])
+
+
+def _writes_for(context: Context, task: WorknodeId, wanted: Suspension | None) -> list[Write]:
+    store = context.node.replica.store
+    record = store.worknodes[task]
+    state = store.task_state(task)
+    if wanted is None:
+        return clearing_writes(task, record)
+    # After a person's deferral, the handler runs and waits again.
+    is_deferred = deferral_ms(record) > context.node.now().wall_ms
+    if is_deferred or suspension_of(record, state) == wanted:
+        return []
+    return suspension_writes(task, record, state, wanted)
