@@ -41,6 +41,8 @@ async def main():
     options = {"home": FOLDER / name, "name": name, "mdns": False, "timeout_s": 120}
     options["listen"] = [tuple(address) for address in PLAN["listen"]]
     ticket = os.environ.get("MESH_TICKET")
+    if PLAN["relay"] and not ticket:
+        options["relay"] = PLAN["relay"]
     began_s = time.monotonic()
     async with mesh.join(ticket, **options) if ticket else mesh.init(**options) as m:
         swarm = await m.create("Rows", kind="swarm", key="rows")

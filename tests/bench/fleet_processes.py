@@ -15,6 +15,8 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import psutil
@@ -32,6 +34,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--rows", type=int, default=600)
     parser.add_argument("--port", type=int, default=7_399, help="the hub's, on 127.0.0.1")
     parser.add_argument("--lan", action="store_true", help="workers can dial each other")
+    parser.add_argument("--relay", action="store_true", help="all meet through a `mesh relay`")
     parser.add_argument("--restart", action="store_true", help="kill a hub that runs no tasks")
     parser.add_argument("--released", type=int, default=0, help=f"the last N nodes run {LATEST}")
     parser.add_argument("--idle", type=float, default=15, help="seconds before the batch")
@@ -43,14 +46,30 @@ class Processes:
         self.arguments = arguments
         self.folder = folder
         self.running: dict[int, subprocess.Popen] = {}
+        self.relay_url = ""
+
+    @contextmanager
+    def relay(self) -> Iterator[None]:
+        home = self.folder / "relay"
+        command = [sys.executable, "-m", "cli", "--home", str(home), "relay"]
+        command += ["--listen", f"127.0.0.1:{self.arguments.port}"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                self.relay_url = process.stdout.readline().strip()
+                yield
+            finally:
+                process.terminate()
 
     def start(self, number: int) -> None:
         arguments = self.arguments
         listen = [("127.0.0.1", 0)] if arguments.lan else []
+        if number == 0 and not arguments.relay:
+            listen = [("127.0.0.1", arguments.port)]
         plan = {
             "folder": str(self.folder),
             "name": f"n{number}",
-            "listen": listen if number else [("127.0.0.1", arguments.port)],
+            "listen": listen,
+            "relay": self.relay_url,
             "serves": number > 0 or not arguments.restart,
             "rows": arguments.rows if number == int(arguments.restart) else 0,
         }
@@ -102,10 +121,12 @@ def _measure(processes: Processes) -> None:
     print(f"{arguments.nodes} nodes joined in {time.monotonic() - began_s:.0f} s")
     print(f"the slowest `join` took {max(map(float, processes.lines('joined'))):.0f} s", flush=True)
     time.sleep(arguments.idle / 2)
+    closed_before = processes.closed_links()
     before_s = processes.cpu_s()
     time.sleep(arguments.idle / 2)
     idle_s = processes.cpu_s() - before_s
     print(f"idle: {200 * idle_s / arguments.idle / arguments.nodes:.1f} % of a core per node")
+    print(f"links closed meanwhile: {dict(processes.closed_links() - closed_before)}")
     closed_before = processes.closed_links()
     before_s = processes.cpu_s()
     (processes.folder / "go").touch()
@@ -127,7 +148,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         processes = Processes(arguments, Path(folder))
         try:
-            _measure(processes)
+            with processes.relay() if arguments.relay else nullcontext():
+                _measure(processes)
         finally:
             for number in list(processes.running):
                 processes.kill(number)

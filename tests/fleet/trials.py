@@ -5,9 +5,11 @@ from __future__ import annotations
 import statistics
 import time
 from collections import Counter
+from datetime import UTC, datetime
 
 import trio
 
+from mesh.swarm.shares import weight
 from mesh.worknode.text import id_bytes
 
 _BATCH_S_MAX = 1_500
@@ -49,11 +51,22 @@ async def trickle(fleet, tasks=10):
     return {**fleet.tally(), "median_wait_s": statistics.median(waits_s)}
 
 
-async def _map(fleet, swarm, inputs, *, on=0, within_s=_BATCH_S_MAX):
+async def one_start_time(fleet, tasks=10):
+    """All machines are idle, and some tasks become ready at the same moment."""
+    swarm = await fleet.new_swarm()
+    m = fleet.machines[0].m
+    fields = {"not_before": datetime.fromtimestamp(time.time() + 10, UTC)}
+    created = [await m.create(f"Call {n}", under=swarm, input=2, set=fields) for n in range(tasks)]
+    for task in created:
+        await m.result(task)
+    return fleet.tally()
+
+
+async def _map(fleet, swarm, inputs, *, on=0, within_s=_BATCH_S_MAX, key=None):
     """Run `map` on one machine, and return how many rows are done."""
     done = 0
     with trio.move_on_after(within_s):
-        async for row in fleet.machines[on].m.map(inputs, under=swarm):
+        async for row in fleet.machines[on].m.map(inputs, under=swarm, key=key):
             done += row.stage == "done"
     return done
 
@@ -85,7 +98,7 @@ async def one_region(fleet):
     return {**figures, **Counter(f"in_{call.place.region}" for call in fleet.calls)}
 
 
-async def rate(fleet, starts=5, period_s=3, periods=8):
+async def rate(fleet, starts=5, period_s=3, periods=8, meanwhile=None):
     """A long queue waits for a rate."""
     swarm = await fleet.new_swarm()
     m = fleet.machines[0].m
@@ -93,7 +106,10 @@ async def rate(fleet, starts=5, period_s=3, periods=8):
     allowed = starts * periods
     span_s = periods * period_s
     rows = allowed + 2 * fleet.options.nodes
-    await _map(fleet, swarm, [1] * rows, within_s=span_s + period_s)
+    async with trio.open_nursery() as nursery:
+        if meanwhile:
+            nursery.start_soon(meanwhile, swarm)
+        await _map(fleet, swarm, [1] * rows, within_s=span_s + period_s)
     await m.cancel(swarm)
     times_s = sorted(call.began_s for call in fleet.calls)
     by_place = Counter(call.place for call in fleet.calls)
@@ -103,6 +119,22 @@ async def rate(fleet, starts=5, period_s=3, periods=8):
         "machines": len(by_place),
         "most_on_one_machine": max(by_place.values()),
     }
+
+
+async def slow_rate(fleet):
+    """The same, with one start in a period."""
+    return await rate(fleet, starts=1, period_s=5, periods=4)
+
+
+async def arbiter_death(fleet):
+    """The same, but the worker that is first in rank for the rate is switched off."""
+
+    async def fault(swarm):
+        await trio.sleep(7)
+        subject = id_bytes(swarm.id)
+        min(fleet.live[1:], key=lambda it: weight(it.m.replica.author, subject)).switch_off()
+
+    return await rate(fleet, periods=12, meanwhile=fault)
 
 
 async def slots(fleet, agents_max=4, span_s=20):
@@ -208,6 +240,21 @@ async def rolling_restart(fleet):
     return await batch(fleet, fault, rounds=4)
 
 
+async def full_restart(fleet):
+    """All machines stop in the middle of a batch, and start again at once."""
+    swarm = await fleet.new_swarm()
+    rows = [5] * 3 * len(fleet.live) * fleet.options.jobs
+    await _map(fleet, swarm, rows, within_s=8, key="rows")
+    numbers = [machine.number for machine in fleet.live]
+    async with trio.open_nursery() as nursery:
+        for machine in fleet.live:
+            nursery.start_soon(machine.stop)
+    for machine in [fleet.start(number) for number in numbers]:
+        await machine.started.wait()
+    done = await _map(fleet, swarm, rows, key="rows")
+    return {**fleet.tally(), "undone": len(rows) - done}
+
+
 async def half_killed(fleet):
     """Half of the machines are switched off."""
 
@@ -267,8 +314,8 @@ async def share(fleet):
 TRIALS = {
     trial.__name__: trial
     for trial in (
-        *(idle, trickle, batch, one_region, rate, slots),
+        *(idle, trickle, one_start_time, batch, one_region, rate, slow_rate, arbiter_death, slots),
         *(hiccup, flapping, hiccup_of_many_maps, hub_restart, hub_death),
-        *(rolling_restart, half_killed, stalls, short_lived, share),
+        *(rolling_restart, full_restart, half_killed, stalls, short_lived, share),
     )
 }
