@@ -8,7 +8,7 @@ import pytest
 
 from cli.app import App
 from cli.commands.join import wait_for_copy
-from mesh.core.errors import Denied
+from mesh.core.errors import Denied, Unavailable
 
 REFUSED = [{"node_id": "ab" * 32, "code": 3, "text": "this ticket has expired"}]
 KEYS = {"mesh_id": "m", "node_id": "n", "entries": 1, "worknodes": 0, "state_hash": "h"}
@@ -46,3 +46,13 @@ def test_being_in_sync_without_a_grant_is_no_success() -> None:
     refused = {**void, "peers": [peer("waiting")], "goodbyes": REFUSED}
     with pytest.raises(Denied):
         wait_for_copy(ScriptedApp(void, refused), 30.0)
+
+
+@pytest.mark.parametrize(("state", "advises_relay"), [("waiting", True), ("connected", False)])
+def test_timeout_advises_a_relay_only_if_no_member_has_answered(
+    state: str, advises_relay: bool
+) -> None:
+    status = {**KEYS, "peers": [peer(state, in_sync=False)], "goodbyes": []}
+    with pytest.raises(Unavailable) as raised:
+        wait_for_copy(ScriptedApp(status), 0.0)
+    assert ("relay" in raised.value.hint) is advises_relay
