@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from mesh.core.sessions import read_process
 from mesh.observe.processes import is_running
+from mesh.storage.replacing import replacing
 
 
 class _Record(NamedTuple):
@@ -34,9 +35,9 @@ def record_session(home: Path, session: str, process: str, *, is_only_session: b
         path = _path(home, key)
         if _read(path) != record:
             path.parent.mkdir(parents=True, exist_ok=True)
-            draft = path.with_name(f".{os.getpid()}")
-            draft.write_text("\n".join(record), encoding="utf-8", errors="replace")
-            draft.replace(path)
+            # `delete_ended` skips hidden names.
+            with replacing(path, draft_name=f".{os.getpid()}") as file:
+                file.write("\n".join(record).encode(errors="replace"))
 
 
 def delete_ended(home: Path) -> None:

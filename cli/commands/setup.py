@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import tempfile
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -18,6 +16,7 @@ from cli.parsing.options import command
 from mesh.core.errors import LocalError, UsageError
 from mesh.operations.specs.memory import TOOLS
 from mesh.storage.errors import HomeMissing
+from mesh.storage.replacing import replace_file
 
 _NEXT = {
     "codex": "next: start codex here, and trust the hooks in /hooks",
@@ -229,19 +228,4 @@ def _write(part: ConfigFile, text: str) -> None:
             path.parent.rmdir()
         return
     path.parent.mkdir(parents=True, exist_ok=True)
-    mode = path.stat().st_mode & 0o777 if path.exists() else 0o666 & ~_umask()
-    handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-    try:
-        with os.fdopen(handle, "w", encoding="utf-8") as file:
-            file.write(text)
-        Path(name).chmod(mode)
-        Path(name).replace(path)
-    except BaseException:
-        Path(name).unlink(missing_ok=True)
-        raise
-
-
-def _umask() -> int:
-    mask = os.umask(0o077)
-    os.umask(mask)
-    return mask
+    replace_file(path, text)

@@ -35,6 +35,7 @@ from mesh.core.addresses import text_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, FILES_QUOTA_MB
 from mesh.core.relays import read_relays
+from mesh.storage.replacing import replace_file
 
 FILE: Final = "config.toml"
 #: The file of earlier versions, read until the settings are next written.
@@ -463,7 +464,6 @@ def write(home: Path, values: Mapping[str, Any]) -> None:
         OSError: The write failed; the file is unchanged.
     """
     path = home / FILE
-    new = home / f"{FILE}.new"
     # Values that reached the node as JSON contain lists instead of tuples.
     values = {name: SETTINGS[name].read(value) for name, value in values.items()}
     if is_saved(home, values):
@@ -481,6 +481,6 @@ def write(home: Path, values: Mapping[str, Any]) -> None:
     for name, value in values.items():
         if document.get(name) != to_file_format(value):
             document[name] = to_file_format(value)
-    new.write_text(tomlkit.dumps(document), encoding="utf-8")
-    new.replace(path)
+    # The file may be a link into the user's dotfiles.
+    replace_file(Path(os.path.realpath(path)), tomlkit.dumps(document), is_durable=True)
     (home / LEGACY_FILE).unlink(missing_ok=True)

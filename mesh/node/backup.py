@@ -28,8 +28,7 @@ from mesh.core.version import VERSION
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore, attempt_logs, blobs
 from mesh.storage.blobs import BlobStore
-from mesh.storage.fsync import full_fsync
-from mesh.storage.keyfile import sync_folder
+from mesh.storage.fsync import full_fsync, sync_folder
 from mesh.storage.schema import storage_error
 from mesh.storage.sqlite import copy_database
 

@@ -41,8 +41,7 @@ from mesh.node.swap import remove
 from mesh.replica.repair.recovery import META_BLOCKED, META_RESTORED
 from mesh.storage import Home, HomeExists, SqliteStore, attempt_logs, blobs
 from mesh.storage.blobs import BlobStore, BlobWriter
-from mesh.storage.fsync import full_fsync
-from mesh.storage.keyfile import sync_folder
+from mesh.storage.fsync import full_fsync, sync_folder
 from mesh.storage.schema import storage_error
 from mesh.storage.side_readers import stands_alone
 from mesh.worknode.text import iso

@@ -10,15 +10,14 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from contextlib import closing
 from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
 from mesh.core.errors import StorageError
 from mesh.storage import Home
-from mesh.storage.fsync import full_fsync
-from mesh.storage.keyfile import sync_folder
+from mesh.storage.fsync import sync_folder
+from mesh.storage.replacing import replacing
 from mesh.storage.schema import repair_marker
 from mesh.storage.wal import wal_of
 
@@ -144,23 +143,12 @@ def preserve_database(
 
 def _write_atomically(path: Path, content: Path | str) -> None:
     """Atomically create the file *path* with the text *content*, or as a copy if that is a path."""
-    part = path.parent / PART
-    part.unlink(missing_ok=True)
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-    try:
-        with closing(os.fdopen(os.open(part, flags, 0o600), "wb")) as target:
-            if isinstance(content, str):
-                target.write(content.encode())
-            else:
-                with content.open("rb") as source:
-                    shutil.copyfileobj(source, target)
-            target.flush()
-            full_fsync(target.fileno())
-        part.replace(path)
-    except BaseException:
-        # On a full disk, a partial copy would use the space that the user is trying to free.
-        part.unlink(missing_ok=True)
-        raise
+    with replacing(path, mode=0o600, is_durable=True, draft_name=PART) as target:
+        if isinstance(content, str):
+            target.write(content.encode())
+        else:
+            with content.open("rb") as source:
+                shutil.copyfileobj(source, target)
 
 
 def remove(*paths: Path) -> None:

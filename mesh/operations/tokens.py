@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
@@ -20,7 +19,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.errors import BackPressure, Conflict, NotFound, StorageError
 from mesh.operations.spec import Operation
 from mesh.operations.specs import OPERATIONS
-from mesh.storage.fsync import full_fsync
+from mesh.storage.replacing import replace_file
 
 FILE: Final = "tokens.json"
 #: Tokens per home; more than one machine plausibly needs.
@@ -156,14 +155,9 @@ class Tokens:
         return self._by_digest
 
     def _write(self, tokens: list[Token]) -> None:
-        new = self._path.with_suffix(".new")
+        text = json.dumps([asdict(token) for token in tokens])
         try:
-            handle = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-            with os.fdopen(handle, "w", encoding="utf-8") as file:
-                json.dump([asdict(token) for token in tokens], file)
-                file.flush()
-                full_fsync(handle)
-            new.replace(self._path)
+            replace_file(self._path, text, mode=0o600, is_durable=True)
         except OSError as error:
             raise StorageError(f"{self._path} cannot be written: {error}") from error
         self._version = ()

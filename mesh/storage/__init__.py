@@ -10,6 +10,7 @@ The home:
 
 - `home`: the layout, the permissions and the lock. `errors` says why a home cannot be opened.
 - `keyfile`: the node's key. `fsync` makes a file survive a power failure.
+- `replacing`: the one way to replace a file, in the home or elsewhere.
 - `encryption`: encryption at rest, through the system calls in `fscrypt`.
 - `erase` and `redacted_files`: what `mesh leave` deletes, and erasing redacted text from files.
 

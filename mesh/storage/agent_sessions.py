@@ -18,6 +18,8 @@ from typing import Final
 from attrs import asdict, field, fields_dict, frozen
 from attrs.validators import deep_iterable, instance_of, optional
 
+from mesh.storage.replacing import replace_file
+
 FOLDER: Final = "agent-sessions"
 FILES: Final = "files"
 #: How long a session is kept after its task has ended.
@@ -81,9 +83,7 @@ class SessionRecord:
     def write(self, place: Path) -> None:
         """Raises OSError."""
         create(place)
-        draft = place / f"{_RECORD}.new"
-        draft.write_text(json.dumps(asdict(self)))
-        draft.replace(place / _RECORD)
+        replace_file(place / _RECORD, json.dumps(asdict(self)))
 
 
 def place_of(home: Path, task: str, *, role: str, agent: str) -> Path:

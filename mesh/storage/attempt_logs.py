@@ -17,6 +17,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from mesh.storage.replacing import replacing
+
 FOLDER: Final = "attempts"
 #: Output is written as it arrives up to this size.
 HEAD_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -118,13 +120,11 @@ def _open_locked(path: Path) -> int:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
     if os.fstat(descriptor).st_nlink <= 1:
         return descriptor
-    copy = path.with_suffix(".new")
     try:
-        shutil.copy(path, copy)
-        copy.replace(path)
+        with path.open("rb") as source, replacing(path) as copy:
+            shutil.copyfileobj(source, copy)
     finally:
         os.close(descriptor)
-        copy.unlink(missing_ok=True)
     return _open_locked(path)
 
 

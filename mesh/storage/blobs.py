@@ -21,8 +21,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from crdt.classes import frozen
-from mesh.storage.fsync import full_fsync
-from mesh.storage.keyfile import sync_folder
+from mesh.storage.fsync import full_fsync, sync_folder
 
 FOLDER: Final = "blobs"
 #: Bytes that are read or written at once.

@@ -20,9 +20,8 @@ from typing import Final
 from capability.passphrase import SALT_BYTES, WrongPassphrase, decrypt_stream, encrypt_stream
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.storage import fscrypt
-from mesh.storage.fsync import full_fsync
+from mesh.storage.fsync import full_fsync, sync_folder
 from mesh.storage.home import Home
-from mesh.storage.keyfile import sync_folder
 
 _ATTRIBUTE: Final = "user.worknode-mesh.key"
 #: Constants of renameat2(2).

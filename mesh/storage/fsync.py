@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+from pathlib import Path
 from typing import Final
 
 #: What a file system without `F_FULLFSYNC` (SMB, some FUSE mounts) reports.
@@ -23,3 +24,12 @@ def full_fsync(descriptor: int) -> None:
         else:
             return
     os.fsync(descriptor)
+
+
+def sync_folder(path: Path) -> None:
+    """Fsync a directory, so that the creation and removal of files in it are durable."""
+    handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        full_fsync(handle)
+    finally:
+        os.close(handle)

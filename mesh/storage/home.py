@@ -21,6 +21,7 @@ from weakref import WeakSet
 
 from mesh.core.errors import StorageError
 from mesh.storage.errors import HomeExists, HomeInUse, HomeMissing, HomeRefused
+from mesh.storage.fsync import sync_folder
 
 NAME: Final = "worknode-mesh"
 #: Longest Unix socket path in bytes. The limit is 104 on macOS and 108 on Linux, including the
@@ -152,8 +153,6 @@ class Home:
             HomeRefused: The folder exists and is not private to this user.
             StorageError: Disk I/O failed.
         """
-        from mesh.storage import keyfile  # noqa: PLC0415 - see above
-
         home = cls(path)
         try:
             home.path.parent.mkdir(parents=True, exist_ok=True)
@@ -162,7 +161,7 @@ class Home:
             except FileExistsError:
                 _make_private_if_empty(home.path)
             else:
-                keyfile.sync_folder(home.path.parent)
+                sync_folder(home.path.parent)
         except OSError as error:
             raise _folder_error(home.path, "create the folder", error) from error
         _refuse_exposed_folder(home.path)

@@ -27,7 +27,7 @@ from typing import Final
 
 from mesh.core.errors import StorageError
 from mesh.storage.errors import HomeExists, KeyFileRefused
-from mesh.storage.fsync import full_fsync
+from mesh.storage.fsync import full_fsync, sync_folder
 
 MAGIC: Final = b"WNMKEY\r\n"
 VERSION: Final = 1
@@ -113,15 +113,6 @@ def read_key(path: Path) -> bytes:
     finally:
         os.close(handle)
     return _decode(path, data)
-
-
-def sync_folder(path: Path) -> None:
-    """Fsync a directory, so that the creation and removal of files in it are durable."""
-    handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        full_fsync(handle)
-    finally:
-        os.close(handle)
 
 
 def _write_synced(path: Path, data: bytes) -> None:

@@ -18,8 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from mesh.core.errors import MeshError, Precondition, StorageError
 from mesh.core.sessions import Process, read_process
-from mesh.storage.fsync import full_fsync
-from mesh.storage.keyfile import sync_folder
+from mesh.storage.replacing import replace_file
 
 FOLDER: Final = "spool"
 _UPLOADS: Final = "uploads"
@@ -75,16 +74,7 @@ def write_durably(path: Path, text: str) -> None:
     """Replace a file in a folder of the home atomically. Raises OSError."""
     for folder in (path.parent.parent, path.parent):
         folder.mkdir(mode=0o700, exist_ok=True)
-    partial = path.with_suffix(".partial")
-    try:
-        with partial.open("w") as file:
-            file.write(text)
-            file.flush()
-            full_fsync(file.fileno())
-        partial.replace(path)
-    finally:
-        partial.unlink(missing_ok=True)
-    sync_folder(path.parent)
+    replace_file(path, text, is_durable=True)
 
 
 def files(home: Path) -> Iterator[tuple[Process, Path]]:

@@ -33,7 +33,7 @@ from mesh.core.ports import StoredEntry
 from mesh.core.records import Record
 from mesh.core.timing import Timing
 from mesh.storage.bootstrap import export_all, export_log, export_state, table_page
-from mesh.storage.keyfile import sync_folder
+from mesh.storage.fsync import sync_folder
 from mesh.storage.log import Log
 from mesh.storage.packing import pack_gap, rows_since, unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged

@@ -19,6 +19,7 @@ from cli.commands.clone_setup.trial import Trial, ask_agent, run_trial
 from cli.output.diagnostics import Finding, as_text
 from mesh.core.errors import LocalError, MeshError
 from mesh.runs.outcomes import Outcome
+from mesh.storage.replacing import replace_file
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH, InvalidFile, Values, decode, render, split_off_ci
 from mesh.worker.project.setting import as_git
@@ -39,11 +40,7 @@ def write_file(plan: Plan, text: str) -> None:
     path = plan.repository.top / PATH
     try:
         path.parent.mkdir(exist_ok=True)
-        new = path.with_suffix(".new")
-        # The repository may have a link of that name.
-        new.unlink(missing_ok=True)
-        new.write_text(text, encoding="utf-8")
-        new.replace(path)
+        replace_file(path, text)
     except OSError as error:
         raise LocalError(
             f"{path} cannot be written: {error.strerror}",

@@ -10,10 +10,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from mesh.core.errors import Unavailable
-from mesh.storage.fsync import full_fsync
 
 #: A lock older than this is stale. Source: Claude Flow 3.77.
 STALE_S: Final = 30.0
@@ -75,13 +74,3 @@ def _remove_stale(lock: Path) -> None:
                 with suppress(FileExistsError):
                     os.link(stale, lock)
             stale.unlink()
-
-
-def write_atomically(path: Path, document: Any) -> None:
-    """Replace a JSON file atomically, so that readers never see a partial document."""
-    new = path.with_name(f"{path.name}.{os.getpid()}.tmp")
-    with new.open("w", encoding="utf-8") as file:
-        json.dump(document, file, ensure_ascii=False, indent=2)
-        file.flush()
-        full_fsync(file.fileno())
-    new.replace(path)

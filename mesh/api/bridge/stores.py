@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from crdt.classes import define, field, frozen
-from mesh.api.bridge.locking import locked, write_atomically
+from mesh.api.bridge.locking import locked
 from mesh.core.errors import StorageError, Unavailable
+from mesh.storage.replacing import replace_file
 
 #: The name of the agent that holds the tasks reserved for the mesh.
 HOLDER: Final = "mesh"
@@ -297,7 +298,8 @@ class TaskStore:
                 ) from error
             if not change(document.setdefault("tasks", {})):
                 return False
-            write_atomically(self.path, document)
+            text = json.dumps(document, ensure_ascii=False, indent=2)
+            replace_file(self.path, text, is_durable=True)
             return True
 
     def _change_tasks(

@@ -9,6 +9,7 @@ from typing import Any, Protocol, Self
 
 from mesh.api.sdk.documents import Event
 from mesh.core.errors import UsageError
+from mesh.storage.replacing import replace_file
 
 
 class Stream(Protocol):
@@ -96,7 +97,5 @@ class Checkpoint:
         """Write the event stream position to its file, if there is one and it has changed."""
         if self._path is None or self.cursor == self._saved:
             return
-        new = self._path.with_name(f"{self._path.name}.new")
-        new.write_text(f"{self.cursor}\n", encoding="utf-8")
-        new.replace(self._path)
+        replace_file(self._path, f"{self.cursor}\n")
         self._saved = self.cursor

@@ -18,6 +18,7 @@ from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field
 from mesh.node.node import Node
 from mesh.replica.transient import forgotten, is_ephemeral, lasting_members
+from mesh.storage.replacing import replace_file
 from mesh.worknode.gates import lineage
 from mesh.worknode.node_profile import published_workers
 
@@ -163,8 +164,7 @@ class BudgetShares:
         self._unsaved, self._saved_ms = set(), self.node.now().mono_ms
         path = self.node.home.path / _FILE
         with suppress(OSError):
-            path.with_suffix(".new").write_text(json.dumps(self._contacts))
-            path.with_suffix(".new").replace(path)
+            replace_file(path, json.dumps(self._contacts))
 
 
 def _load(node: Node) -> dict[str, _Contact]:

@@ -35,6 +35,7 @@ from mesh.node.node import Node
 from mesh.node.route_problems import route_problems
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
+from mesh.storage.replacing import replace_file
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
@@ -63,8 +64,7 @@ class _Notes:
             self.contacts.has_changed = False
             self.saved_ms = now_ms
             with suppress(OSError):
-                self.path.with_suffix(".new").write_text(_encode(self.contacts))
-                self.path.with_suffix(".new").replace(self.path)
+                replace_file(self.path, _encode(self.contacts))
 
 
 def _encode(contacts: Contacts) -> str:

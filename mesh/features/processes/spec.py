@@ -8,7 +8,6 @@ The file contains the unmasked command and environment, so it is as private as t
 from __future__ import annotations
 
 import json
-import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -19,7 +18,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.sessions import Process, read_process
 from mesh.node.node import Node
-from mesh.storage.fsync import full_fsync
+from mesh.storage.replacing import replace_file
 
 FOLDER: Final = "processes"
 Restart = Literal["always", "on-failure", "never"]
@@ -89,12 +88,7 @@ def write(folder: Path, spec: ProcessSpec, state: State) -> None:
     # Released versions refuse a file with this key, which is right only if it is set.
     plan = {key: value for key, value in asdict(spec).items() if value or key != "is_strict"}
     document = {"plan": plan, "state": {**asdict(state, recurse=False), "process": process}}
-    new = folder / f"{spec.name}.new"
-    with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-        json.dump(document, file)
-        file.flush()
-        full_fsync(file.fileno())
-    new.replace(folder / f"{spec.name}.json")
+    replace_file(folder / f"{spec.name}.json", json.dumps(document), mode=0o600, is_durable=True)
 
 
 def read_all(node: Node) -> list[tuple[ProcessSpec, State]]:

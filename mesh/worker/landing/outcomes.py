@@ -11,6 +11,7 @@ import json
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from mesh.storage.replacing import replace_file
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.worktrees.installed_files import read
 
@@ -35,8 +36,6 @@ def remember(repository: Repository, key: str, *, passed: bool) -> None:
         return
     with suppress(OSError), repository.lock(_FILE):
         known = read(repository.state / _FILE)
-        draft = repository.state / f"{_FILE}.new"
         before = Outcomes(*known.pop(key, ()))
         known[key] = Outcomes(passed or before.has_passed, not passed)
-        draft.write_text(json.dumps(dict(list(known.items())[-_KEPT_MAX:])))
-        draft.replace(repository.state / _FILE)
+        replace_file(repository.state / _FILE, json.dumps(dict(list(known.items())[-_KEPT_MAX:])))

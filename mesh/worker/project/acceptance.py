@@ -12,6 +12,7 @@ from typing import Final
 
 from attrs import asdict, frozen
 
+from mesh.storage.replacing import replace_file
 from mesh.worker.git.clones.project_values import STATE_FILE, read_state
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.remotes.remote import DEFAULT_REMOTE, VIA_MESH
@@ -65,12 +66,7 @@ class Accepted:
     def write(self, common: Path) -> None:
         """Store this durably. The caller holds `LOCK`."""
         git = {SETTINGS[name].git_key.lower(): as_git(value) for name, value in self.values.items()}
-        draft = common / f"{STATE_FILE}.new"
-        with draft.open("w") as file:
-            json.dump({**asdict(self), "git": git}, file)
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(common / STATE_FILE)
+        replace_file(common / STATE_FILE, json.dumps({**asdict(self), "git": git}), is_durable=True)
 
 
 @frozen

@@ -15,11 +15,10 @@ import re
 import shutil
 import stat
 import subprocess
-import tempfile
 import threading
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -29,6 +28,7 @@ from mesh.core import reflog
 from mesh.core.branches import stash_prefix
 from mesh.features.processes.bubblewrap import Mount
 from mesh.observe.masking import COPIED_FILE
+from mesh.storage.replacing import replacing
 from mesh.worker.git.clones.process import GIT, MECHANICAL, Git, GitError, is_commit_id
 from mesh.worker.git.clones.project_values import STATE_FILE
 from mesh.worker.sandbox.layout import Layout
@@ -318,18 +318,10 @@ def _opened(root: Path, name: Path) -> Iterator[BinaryIO | None]:
         os.close(handle)
 
 
-@contextmanager
-def _replacing(target: Path, mode: int = 0o644) -> Iterator[BinaryIO]:
-    """Yield a new file that replaces *target* unless the block raises."""
+def _replacing(target: Path, mode: int = 0o644) -> AbstractContextManager[BinaryIO]:
+    """Begin to replace a file of git's. `git gc` deletes a leftover draft by its name."""
     target.parent.mkdir(parents=True, exist_ok=True)
-    handle, name = tempfile.mkstemp(prefix="tmp_obj_", dir=target.parent)
-    try:
-        with os.fdopen(handle, "wb") as file:
-            os.fchmod(handle, mode)
-            yield file
-        Path(name).replace(target)
-    finally:
-        Path(name).unlink(missing_ok=True)
+    return replacing(target, mode=mode, draft_name=f"tmp_obj_{os.urandom(4).hex()}")
 
 
 def _import_large(file: BinaryIO, target: Path) -> None:

@@ -13,7 +13,6 @@ import json
 import math
 import os
 import re
-import secrets
 import subprocess
 import sys
 import tempfile
@@ -27,6 +26,7 @@ from typing import Final
 from attrs import define, field
 
 from mesh.observe.process_tree import WORKER_MARKER
+from mesh.storage.replacing import replacing
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, parse_document
 
@@ -220,9 +220,5 @@ def _turn(folder: Path) -> Iterator[None]:
 
 def _replace(folder: int, name: str, data: bytes) -> None:
     """Replace a file in the open *folder* at once, without following a link."""
-    new = f".{secrets.token_hex(8)}"
-    with os.fdopen(
-        os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder), "wb"
-    ) as file:
+    with replacing(Path(name), mode=0o600, dir_fd=folder) as file:
         file.write(data)
-    os.replace(new, name, src_dir_fd=folder, dst_dir_fd=folder)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import os
-import secrets
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from mesh.storage.replacing import replacing
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
 
 
@@ -51,7 +51,6 @@ def write(root: Path, files: Mapping[str, str]) -> None:
     for name, text in files.items():
         *folders, last = name.split("/")
         handles = [os.open(root, os.O_RDONLY)]
-        scratch = f".{secrets.token_hex(8)}"
         # A command that has damaged its cache goes without these settings.
         with suppress(OSError):
             for folder in folders:
@@ -59,10 +58,7 @@ def write(root: Path, files: Mapping[str, str]) -> None:
                     os.mkdir(folder, dir_fd=handles[-1])
                 flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
                 handles.append(os.open(folder, flags, dir_fd=handles[-1]))
-            inner = handles[-1]
-            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-            handles.append(os.open(scratch, flags, 0o644, dir_fd=inner))
-            os.write(handles[-1], text.encode())
-            os.replace(scratch, last, src_dir_fd=inner, dst_dir_fd=inner)
+            with replacing(Path(last), mode=0o644, dir_fd=handles[-1]) as file:
+                file.write(text.encode())
         for handle in handles:
             os.close(handle)

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from mesh.storage.replacing import replace_file
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.file import Values
 from mesh.worker.setup.omissions import Reason
@@ -22,9 +23,7 @@ def record(repository: Repository, dropped: Mapping[str, Reason]) -> None:
     if not dropped:
         path.unlink(missing_ok=True)
         return
-    new = path.with_suffix(".new")
-    new.write_text(json.dumps(dict(dropped)))
-    new.replace(path)
+    replace_file(path, json.dumps(dict(dropped)))
 
 
 def recorded(repository: Repository) -> dict[str, Reason]:

@@ -19,6 +19,7 @@ from urllib.parse import quote
 from attrs import define, field
 
 from mesh.core.errors import Unavailable
+from mesh.storage.replacing import replace_file
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import LandingError
@@ -197,8 +198,6 @@ class PushRate:
 
     def _write(self, times: list[float]) -> None:
         try:
-            draft = self._path.with_suffix(".new")
-            draft.write_text(json.dumps(times))
-            draft.replace(self._path)
+            replace_file(self._path, json.dumps(times))
         except OSError as error:
             raise MachineTrouble(f"a push cannot be counted: {error}") from None
