@@ -49,12 +49,15 @@ def _row(setting: Setting) -> str:
     value = ", ".join(f"`{choice}`" for choice in setting.choices) or _KINDS[setting.kind]
     if setting.metavar == "SECONDS":
         value = "seconds"
+    meaning = setting.help
+    if setting.is_bare_only:
+        meaning += " Only a bare command reads the setting."
     cells = (
         "" if setting.change is Change.NEVER else f"`{setting.name}`",
         f"`{setting.flag}`" if setting.flag else "",
         f"`{setting.git_key}`",
         value if setting.default is None else f"{value}; `{literal(setting.default)}` by default",
-        setting.help + " Only a bare command reads the setting." * setting.is_bare_only,
+        meaning,
         _CHANGES[setting.change],
     )
     return f"| {' | '.join(cells)} |\n"

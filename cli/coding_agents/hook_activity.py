@@ -53,7 +53,9 @@ def record_setup(home: Path, agent: str, folder: Path, *, is_set_up: bool) -> No
     """Record that `mesh setup` has configured a coding agent in *folder*, or was undone there."""
     path = home / "hooks" / agent / FOLDERS_FILE
     before = path.read_text().splitlines() if path.exists() else []
-    folders = [line for line in before if line != str(folder)] + [str(folder)] * is_set_up
+    folders = [line for line in before if line != str(folder)]
+    if is_set_up:
+        folders.append(str(folder))
     path.parent.mkdir(parents=True, exist_ok=True)
     if folders:
         path.write_text("\n".join(folders) + "\n")

@@ -58,7 +58,9 @@ def _edited(app: App, text: str) -> Iterator[str]:
             raise UsageError(error.message, hint="check VISUAL or EDITOR") from None
         after, is_guessed = decode_typed(path.read_bytes())
         yield after
-        reason = "the editor did not save UTF-8, so it was read as Windows-1252" * is_guessed
+        reason = ""
+        if is_guessed:
+            reason = "the editor did not save UTF-8, so it was read as Windows-1252"
     finally:
         if reason and path.exists() and path.read_bytes() != given:
             app.note(f"{reason}; what you typed is kept in {path}")

@@ -111,7 +111,10 @@ def setup(
             app, is_alone=not any((agent, runs, unattended, draft, *hooks.values()))
         )
     if agent is not None and runs is None:
-        _refuse_for_hooks(agent, words, "--draft" * draft or "--unattended" * unattended)
+        option = ""
+        if draft or unattended:
+            option = "--draft" if draft else "--unattended"
+        _refuse_for_hooks(agent, words, option)
         return _connect(app, agent, **hooks)
     for name in filter(hooks.__getitem__, ("check", "mcp")):
         raise UsageError(

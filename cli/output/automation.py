@@ -123,6 +123,6 @@ def questions(data: list[dict[str, Any]]) -> str:
             lines.append(f"    → {answer_command(task, question)}")
         if question.get("confirmation"):
             lines.append(f"      {who_may_confirm(question)}")
-    is_general = not all(question.get("confirmation") for question in data)
-    lines += ["answer with: mesh answer TASK TEXT"] * is_general
+    if not all(question.get("confirmation") for question in data):
+        lines.append("answer with: mesh answer TASK TEXT")
     return "\n".join(lines) if data else "no questions"

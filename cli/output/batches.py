@@ -21,7 +21,7 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     counts += (
         f"{batch[name]:,} {name}" for name in ("failed", "retrying", "cancelled") if batch[name]
     )
-    state = " (cancelled)" * batch["is_cancelled"]
+    state = " (cancelled)" if batch["is_cancelled"] else ""
     lines = [f"batch {key} in {truncate(batch['under']['title'], 30)}{state}: {', '.join(counts)}"]
     # Older nodes do not send it.
     latest = batch.get("latest_size")

@@ -94,10 +94,12 @@ def check_node(status: dict[str, Any]) -> Iterator[Finding]:
     if (orphans := status.get("astray") or {"count": 0})["count"]:
         named = ", ".join(f"{one_line(w['title'])} ({w['short']})" for w in orphans["worknodes"])
         more = orphans["count"] - len(orphans["worknodes"])
+        if more > 0:
+            named += f" and {more} more"
         yield Finding(
             "astray",
             False,
-            f"added to a folder that had been archived: {named}{f' and {more} more' * (more > 0)}",
+            f"added to a folder that had been archived: {named}",
             "restore one with mesh move ID --under ITEM, or discard it with mesh archive ID; list "
             "all: mesh list --astray",
         )

@@ -208,7 +208,8 @@ def pruned_line(pruned: Mapping[str, Any]) -> str:
     if pruned["tokens"]:
         parts.append(f"{pruned['tokens']:,} tokens")
     if pruned["cost_usd"]:
-        parts.append("an estimated " * pruned["is_estimated"] + usd(pruned["cost_usd"]))
+        cost = usd(pruned["cost_usd"])
+        parts.append(f"an estimated {cost}" if pruned["is_estimated"] else cost)
     before = pruned["before"]
     what = f"work that was archived, or ended before {before}" if before else "archived work"
     return f"{', '.join(parts)} of {what}"
@@ -298,7 +299,8 @@ def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
 
 
 def _session_lines(session: Mapping[str, Any]) -> list[str]:
-    name = one_line(f"{session['agent']} ({session['role']}{', confined' * session['confined']})")
+    confined = ", confined" if session["confined"] else ""
+    name = one_line(f"{session['agent']} ({session['role']}{confined})")
     if session["command"]:
         return [f"  session   {name}; take it over with:", f"    {one_line(session['command'])}"]
     return [f"  session   {name} in {one_line(session['folder'])}"] if session["folder"] else []

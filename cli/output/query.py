@@ -55,7 +55,8 @@ def report(data: dict[str, Any]) -> str:
     lines += [progress(work)] if "work" in data and work["tasks"] else []
     lines += (line for batch in data.get("batches", ()) for line in batch_lines(batch))
     if unlisted := data.get("batch_count", 0) - len(data.get("batches", ())):
-        lines += ["", f"and {unlisted:,} more batch{'es' * (unlisted > 1)}: mesh report PARENT"]
+        noun = "batches" if unlisted > 1 else "batch"
+        lines += ["", f"and {unlisted:,} more {noun}: mesh report PARENT"]
     lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:
@@ -130,7 +131,9 @@ def _goals(data: dict[str, Any], when: str) -> list[str]:
             done = f"{goal['done']} of {counted(goal['subtasks'], 'subtask')} done"
             return f"open, {done if goal['subtasks'] else 'not planned yet'}"
         unmet = [plain(it["text"]) for it in judged.get("criteria", ()) if it["is_met"] is False]
-        return str(judged["summary"]) + (f"; open: {truncate('; '.join(unmet), 200)}" * bool(unmet))
+        if unmet:
+            return f"{judged['summary']}; open: {truncate('; '.join(unmet), 200)}"
+        return str(judged["summary"])
 
     return _listed(f"goals{when}", [*data.get("goals", ()), *data.get("open_goals", ())], describe)
 

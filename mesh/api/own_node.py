@@ -402,7 +402,8 @@ async def _hand_over(node: Node, timeout_s: float) -> None:
         if trio.current_time() >= deadline_s or not (must_wait or has_keeper):
             break
         await trio.sleep(_POLL_S)
-    what = ", ".join(["its latest writes"] * left["writes"] + left["files"][:3])
+    writes = ["its latest writes"] if left["writes"] else []
+    what = ", ".join(writes + left["files"][:3])
     log_warning(
         f"this node stops before a permanent member has confirmed {what}; "
         f"keep {node.home.path}, and they are sent at its next start"

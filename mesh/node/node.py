@@ -155,7 +155,7 @@ class Node:
             earlier = self._tasks
             self._tasks = Backlog(store, self.now().wall_ms, Enforcement(self.replica))
             if earlier is not None:
-                # Claims that are under way outlast the state on which they began.
+                # Carry the unfinished claims over, or their tasks would be offered again.
                 self._tasks.promised = earlier.promised
                 self._tasks.claiming = earlier.claiming
         return self._tasks

@@ -79,7 +79,9 @@ def _places(brief: Mapping[str, Any]) -> Iterator[tuple[Attachment, str | None]]
     room = COPIED_BYTES_MAX
     taken = set()
     for file in brief.get("attachments", ())[:LISTED_MAX]:
-        folders = [file["on"]] * bool(file["on"]) + ["from-agents"] * file["is_from_agent"]
+        folders = [file["on"]] if file["on"] else []
+        if file["is_from_agent"]:
+            folders.append("from-agents")
         path = "/".join([*folders, name := _name_of(file)])
         if path.casefold() in taken or name == "from-agents":
             path = "/".join([*folders, f"{file['short']}-{name}"])
@@ -97,10 +99,14 @@ def prompt_lines(task: Mapping[str, Any], brief: Mapping[str, Any]) -> list[str]
     for file, path in _places(brief):
         name = f"{folder_of(task['id'])}/{path}" if path else safe_file_name(file["name"])
         notes = [f"id {file['short']}", f"{file['size']:,} bytes"]
-        notes += [f"of the {file['on_kind']} {file['on']}"] * bool(file["on"])
-        is_renamed = path and path.rpartition("/")[2] != _name_of(file)
-        notes += ["a later file has its name"] * bool(is_renamed)
-        notes += ["made by an agent"] * file["is_from_agent"] + ["not copied"] * (not path)
+        if file["on"]:
+            notes.append(f"of the {file['on_kind']} {file['on']}")
+        if path and path.rpartition("/")[2] != _name_of(file):
+            notes.append("a later file has its name")
+        if file["is_from_agent"]:
+            notes.append("made by an agent")
+        if not path:
+            notes.append("not copied")
         lines.append(f"- `{name}` ({', '.join(notes)})")
     if more := brief.get("attachments", ())[LISTED_MAX:]:
         items = dict.fromkeys(f"`mesh file list {it['on'] or task['short']}`" for it in more)

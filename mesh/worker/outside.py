@@ -41,7 +41,8 @@ def choose(top: Path) -> Path | None:
     for parent in map(Path.resolve, (top.parent, Path.home(), Path("/var/tmp"))):  # noqa: S108
         is_enclosed = any(os.path.lexists(above / ".git") for above in (parent, *parent.parents))
         if "/." not in str(parent) and not is_enclosed and os.access(parent, os.W_OK):
-            return parent / f"{name}{f'-{digest}' * (parent != top.parent)}-mesh-worktrees"
+            suffix = "" if parent == top.parent else f"-{digest}"
+            return parent / f"{name}{suffix}-mesh-worktrees"
     return None
 
 

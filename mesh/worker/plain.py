@@ -43,7 +43,8 @@ class Tail:
 
     def lines(self) -> str:
         """Return the text without surrounding space, and with a mark if its beginning is lost."""
-        return f"{'… ' * self._is_cut}{self.text().strip()}"
+        text = self.text().strip()
+        return f"… {text}" if self._is_cut else text
 
 
 @define

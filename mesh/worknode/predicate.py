@@ -244,7 +244,7 @@ class Predicate:
             return lambda view: _contains(get(view), needle) == (sign == "~")
         if sign in _EQUAL and text.lower() in NULL_WORDS:
             # Options such as `--assignee none` quote the word too, so it keeps both meanings.
-            matching: tuple[Json, ...] = (None, "", [], *[text] * is_quoted)
+            matching: tuple[Json, ...] = (None, "", [], text) if is_quoted else (None, "", [])
             return lambda view: (get(view) in matching) == (sign != "!=")
         if field_ref.name == "status" and sign in _EQUAL:
             return lambda view: self._has_status(view, text) == (sign != "!=")

@@ -175,8 +175,9 @@ def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
 
 
 def _flags(record: Worknode, order: EntryOrder | None) -> int:
-    has_claims = any(step.code == OP_CLAIM for step in record.steps)
-    marks = _CREATED * bool(record.creates) | _CLAIMED * has_claims
+    marks = _CREATED if record.creates else 0
+    if any(step.code == OP_CLAIM for step in record.steps):
+        marks |= _CLAIMED
     if order is None or not is_finished(record, order):
         return marks
     return marks | (_OVER_LINKED if has_links(record) else _FINISHED)

@@ -101,7 +101,9 @@ def _by_source_id(replica: Readable, text: str) -> list[WorknodeId]:
     # An import creates each item in its folder, with that id as the key.
     store = replica.store
     bare = text.removeprefix("#")
-    spellings = {bare, bare.casefold(), *((f"#{bare}", f"master {bare}") * bare[:1].isdecimal())}
+    spellings = {bare, bare.casefold()}
+    if bare[:1].isdecimal():
+        spellings |= {f"#{bare}", f"master {bare}"}
     keys = list(map(shared_key, filter(None, spellings)))
     parents = store.origins.parents()
     candidates = (worknode_id(parent, CLASS_SHARED, key) for parent in parents for key in keys)

@@ -116,7 +116,7 @@ class Store:
     maybe_unapproved: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
-    #: That of the latest pruning, and its keys.
+    #: The manifest of the latest pruning, and its keys.
     manifest: Manifest | None = field(default=None, repr=False, eq=False)
     pruned_keys: PrunedKeys = field(factory=PrunedKeys, repr=False, eq=False)
     finder: Finder | None = field(default=None, repr=False, eq=False)

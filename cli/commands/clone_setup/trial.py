@@ -438,9 +438,8 @@ class _Run:
             Fault.MODEL: f"name another model under [models.{name}] in {PATH}",
         }
         known = remedies.get(report.fault) if report.fault else None
-        by_hand = (
-            f"run it by hand: mesh sandbox {f'--agent {name} ' * (name in PROFILES)}-- COMMAND"
-        )
+        option = f"--agent {name} " if name in PROFILES else ""
+        by_hand = f"run it by hand: mesh sandbox {option}-- COMMAND"
         self.add(
             Finding("agent", False, mask(report.text), known or lack or self._refusal() or by_hand)
         )

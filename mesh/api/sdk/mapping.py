@@ -315,7 +315,9 @@ class Batch:
             return False
         total = self._read if self.is_read else self._total
         line = f"{self._ended:,} tasks" if total is None else f"{self._ended:,} of {total:,} tasks"
-        line += " have ended" + f", {self._failed:,} without a result" * bool(self._failed)
+        line += " have ended"
+        if self._failed:
+            line += f", {self._failed:,} without a result"
         _draw("; ".join(filter(None, (line, self._awaited.why))))
         return True
 

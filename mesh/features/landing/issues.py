@@ -19,7 +19,11 @@ from mesh.worknode.text import from_json
 
 
 async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:
-    """Nothing changes unless the labelling is a new one. Two writers create the same task."""
+    """
+    Create or update the task for a labelled issue. Nothing changes for a known labelling.
+
+    The task's id follows from the issue, so two machines create one task.
+    """
     replica = context.node.replica
     key = f"issue {args['key']}".encode()
     parent = resolve(replica, args["under"]) if args["under"] else replica.store.root

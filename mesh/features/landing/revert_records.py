@@ -131,9 +131,16 @@ def reverted(replica: Replica, task: WorknodeId) -> Reverted | None:
     if not found or not landing or not landing["merged"]:
         return None
     reverts = reverts_of(replica, task)
-    earlier = filter(None, (reverts.get(it["commit"]) for it in merges_of(replica, task)[1:]))
-    # Those that were asked for together wait for each other.
-    together = (it for it, _ in earlier if found[1]["commit"] in reverts_of(replica, it))
-    landings = filter(None, (landing_of(replica, it) for it in together))
-    after = [it["commit"] for it in landings if it["merged"]]
-    return {"commit": landing["commit"], "delivered": found[1]["delivered"], "after": after}
+    _, latest = found
+    after = []
+    for merge in merges_of(replica, task)[1:]:
+        if merge["commit"] not in reverts:
+            continue
+        revert, _ = reverts[merge["commit"]]
+        # Reverts that were requested together depend on the revert of the latest landing.
+        if latest["commit"] not in reverts_of(replica, revert):
+            continue
+        revert_landing = landing_of(replica, revert)
+        if revert_landing and revert_landing["merged"]:
+            after.append(revert_landing["commit"])
+    return {"commit": landing["commit"], "delivered": latest["delivered"], "after": after}

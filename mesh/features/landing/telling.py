@@ -103,7 +103,8 @@ def _below(context: Context, parent: WorknodeId, *, is_now: bool) -> list[str]:
     def named(tasks: list[WorknodeId]) -> str:
         names = ", ".join(short_id(replica, task) for task in tasks[:_NAMED_MAX])
         more = f" and {len(tasks) - _NAMED_MAX} more" if tasks[_NAMED_MAX:] else ""
-        return f"Subtask{'s' * (len(tasks) > 1)} {names}{more}"
+        noun = "Subtasks" if len(tasks) > 1 else "Subtask"
+        return f"{noun} {names}{more}"
 
     return [f"{named(tasks)}: {text}" for text, tasks in sorted(by_text.items(), reverse=True)]
 

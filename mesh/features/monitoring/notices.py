@@ -24,6 +24,7 @@ from mesh.features.index.service import lagging_index
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST
 from mesh.features.reporting.causes import (
     SEPARATE,
+    Cause,
     headline,
     incident_waits,
     open_alerts,
@@ -109,7 +110,8 @@ async def needs(context: Context, survey: Survey) -> list[Need]:
             delivery = current_delivery(node.replica, task) if row.parked else None
             # A writer renews the age of a pull request's wait with every record.
             began = delivery.hlc if delivery else wait["since"] or row.ended_ms
-            key = key_of(code, task.hex(), began, wait["message"] * (code == PULL_REQUEST))
+            message = wait["message"] if code == PULL_REQUEST else ""
+            key = key_of(code, task.hex(), began, message)
             dated.append((row.ended_ms, Need(key, task, wait)))
         await slices.next()
     for task, incident in await incident_waits(context):
@@ -232,11 +234,7 @@ def _report_lines(report: Report) -> Iterator[str]:
         yield "needs a person:"
     elif not stale:
         yield "nothing needs a person"
-    causes = (
-        f"{by_machine(headline(c))}{'; ' * bool(c['holds_up'])}{holds_up(c['holds_up'] or 0)}"
-        for c in urgent
-    )
-    yield from _listed(causes)
+    yield from _listed(map(_urgent_cause, urgent))
     if flagged := report["flagged"]:
         yield "flagged:"
         yield from _listed(f"{_named(task)}: {task['flags'][0]['message']}" for task in flagged)
@@ -258,7 +256,14 @@ def _usage(usage: Usage) -> str:
     if (estimate := usage.get("estimated_cost_usd")) is not None:
         return f"{counted(usage['runs'], 'run')}, an estimated ${estimate:,.2f}"
     cost = "" if usage["cost_usd"] is None else f", ${usage['cost_usd']:,.2f}"
-    return counted(usage["runs"], "run") + cost + " or more" * bool(cost and usage["unpriced_runs"])
+    if cost and usage["unpriced_runs"]:
+        cost += " or more"
+    return counted(usage["runs"], "run") + cost
+
+
+def _urgent_cause(cause: Cause) -> str:
+    text = by_machine(headline(cause))
+    return f"{text}; {holds_up(cause['holds_up'])}" if cause["holds_up"] else text
 
 
 def _named(task: WorknodeRef) -> str:

@@ -308,8 +308,9 @@ def warning_of(replica: Replica, spending: Spending) -> str | None:
         return None
     effect = ", so no new task starts there" if spending.is_exhausted else ""
     if spending.is_exhausted and spending.budget.is_hard:
-        rest = ", and machines that are out of reach may spend the rest" * (spending.share < 1)
-        effect = f"{rest}, so its tasks wait"
+        effect = ", so its tasks wait"
+        if spending.share < 1:
+            effect = f", and machines that are out of reach may spend the rest{effect}"
     return f"{_percent(spending)} % of the budget of {_name(replica, spending)} is used{effect}"
 
 

@@ -101,7 +101,9 @@ class Spending:
 
     @property
     def unpriced_runs(self) -> int:
-        return self.used.unpriced_runs - self.budget.is_hard * self.used.estimated_runs
+        if self.budget.is_hard:
+            return self.used.unpriced_runs - self.used.estimated_runs
+        return self.used.unpriced_runs
 
 
 @define

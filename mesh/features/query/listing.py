@@ -391,9 +391,12 @@ def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
     def each(template: str, values: AnyOf) -> list[str]:
         return [template.format(quoted(value)) for value in any_of(values)]
 
+    assignees = each("assignees = {}", query.assignee)
+    if query.unassigned:
+        assignees.append("not assignees")
     alternatives_by_filter = (
         each("priority = {}", query.priority),
-        each("assignees = {}", query.assignee) + ["not assignees"] * query.unassigned,
+        assignees,
         each("labels = {}", query.label),
         each("description ~ {}", query.description),
         each("due <= {}", query.due),

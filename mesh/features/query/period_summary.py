@@ -130,8 +130,10 @@ class _Attempts:
     usage: UsageSum = field(factory=UsageSum)
 
     def add(self, run: RunFacts, usage: UsageSum) -> None:
-        self.done += run.is_done * usage.runs
-        self.failed += run.has_failed * usage.runs
+        if run.is_done:
+            self.done += usage.runs
+        if run.has_failed:
+            self.failed += usage.runs
         self.usage.merge(usage)
 
 
@@ -217,7 +219,8 @@ class _Summary:
         cost = usage.used.cost_micros or 0
         self.amounts["cost", step] += cost
         self.amounts["estimate", step] += cost + (usage.used.estimated_micros or 0)
-        self.amounts["failures", self.period.step_of(run.last_ms)] += run.has_failed * usage.runs
+        if run.has_failed:
+            self.amounts["failures", self.period.step_of(run.last_ms)] += usage.runs
 
     def series(self, name: str) -> list[int]:
         return [self.amounts[name, step] for step in range(self.period.steps)]

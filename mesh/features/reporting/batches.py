@@ -201,7 +201,8 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
         if stage in {Stage.DONE, Stage.FAILED}:
             batch.ends_ms.append(max((run.last_ms for run in runs), default=ended_ms))
             batch.ended_micros += micros or 0
-            batch.failed += [task] * (stage is Stage.FAILED)
+            if stage is Stage.FAILED:
+                batch.failed.append(task)
         elif stage is not Stage.CANCELLED and any(run.has_failed for run in runs):
             batch.retrying.append(task)
         if stage is Stage.DONE and runs:

@@ -104,5 +104,5 @@ def _view(step: Step) -> StepView:
         "attempt": step.attempt,
         "at": iso(milliseconds(step.hlc)),
         "seconds": step.duration_ms / 1_000,
-        "result_preview": step.text[:_PREVIEW_CHARACTERS_MAX] + "…" * is_cut,
+        "result_preview": step.text[:_PREVIEW_CHARACTERS_MAX] + ("…" if is_cut else ""),
     }

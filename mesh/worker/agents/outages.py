@@ -84,9 +84,8 @@ class Outages:
             for passed in start.among[: start.among.index(other)]:
                 # However long this run took to fail, the next one is no try of another.
                 down = self._down[passed]
-                down.retry_at_s = max(
-                    down.retry_at_s, now_s + PAUSE_S_MIN * (not down.has_known_end)
-                )
+                pause_s = 0 if down.has_known_end else PAUSE_S_MIN
+                down.retry_at_s = max(down.retry_at_s, now_s + pause_s)
             released = evolve(report, outcome=Outcome.DEFERRED, fault=None, retry_after_s=0)
             news = f"{choice} is unavailable, so {other} takes over"
             return released, news if outage is None else None

@@ -62,11 +62,13 @@ def who_pays(profile: Profile, folder: Path) -> list[str]:
     variables = {key: value for key, value in os.environ.items() if key not in unset}
     found = read(profile.login, stored_login(profile.login), variables)
     payer = next(found, _Payer("the login in its own settings, if it has one"))
-    lines = [f"{name} uses {payer.name}" + f", and not {_KEY}, which you declined" * bool(unset)]
+    instead = f", and not {_KEY}, which you declined" if unset else ""
+    lines = [f"{name} uses {payer.name}{instead}"]
     if payer.is_stored_subscription:
-        (way, terms), is_copied = _FOR_SCRIPTS[name], confinement.is_confined()
-        copy = "; otherwise each sandbox gets a copy of your login's token" * is_copied
-        lines.append(f"for unattended runs, {way}{copy}. The terms: {terms}")
+        way, terms = _FOR_SCRIPTS[name]
+        if confinement.is_confined():
+            way += "; otherwise each sandbox gets a copy of your login's token"
+        lines.append(f"for unattended runs, {way}. The terms: {terms}")
     return lines
 
 

@@ -59,7 +59,8 @@ def _changes(old: dict[str, str], new: dict[str, str]) -> Iterator[str]:
         added = []
         for entry in now:
             unmatched[entry] -= 1
-            added += [entry] * (unmatched[entry] < 0)
+            if unmatched[entry] < 0:
+                added.append(entry)
         if added:
             yield "\n".join((f"## {title} (update)\n", *added))
     yield from (f"## {title}\n\n(removed)" for title in old if title not in new)

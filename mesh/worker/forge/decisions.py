@@ -9,6 +9,7 @@ from typing import Final
 
 from attrs import field, frozen
 
+from mesh.core.report_texts import counted
 from mesh.core.workers import disputed_key
 from mesh.worker.forge.protocol import (
     Job,
@@ -324,7 +325,7 @@ def _for_rules(seen: Observation) -> Leave | None:
     base = seen.pull.base
     approvals = seen.approvals
     if approvals < rules.approvals:
-        count = f"{rules.approvals} approval{'s' * (rules.approvals > 1)}"
+        count = counted(rules.approvals, "approval")
         return Leave(f"waits for a review: {base} requires {count}")
     # "Behind" hides "blocked". An update would only run CI again, to meet the same rule.
     was_blocked = not approvals and seen.key("blocked") in seen.seen and seen.head_age_s < STUCK_S

@@ -76,4 +76,5 @@ def _place(note: Note) -> str:
     if not note.line:
         return note.path
     lines = f"{note.first_line}-{note.line}" if note.first_line else note.line
-    return f"{note.path}:{lines}{' (before the change)' * note.is_on_old}"
+    side = " (before the change)" if note.is_on_old else ""
+    return f"{note.path}:{lines}{side}"

@@ -244,7 +244,7 @@ class StackProposal(Proposal):
         if self._must_replace(floors):
             self._has_strays = False
             title = text.without_closing(one_line(self.delivery["title"])) or self.delivery["short"]
-            trailer = f"\n{stack.FOLLOWS_TARGET}\n" * self._is_update
+            trailer = f"\n{stack.FOLLOWS_TARGET}\n" if self._is_update else ""
             return self._commit(content, [onto], f"{title}\n{trailer}", like)
         self._has_strays = bool(record and record["has_strays"]) or not self._holds(onto, floors)
         if not self._repository.contains(former, onto):

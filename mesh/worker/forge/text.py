@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from mesh.core.checks import OldCheck, OldTests
+from mesh.core.report_texts import counted
 from mesh.worker.git.branches.task_branch import one_line
 from mesh.worker.inert_text import BREAK, REFERENCE, inert
 from mesh.worker.shell import mask
@@ -96,9 +97,12 @@ def on_old_tests(found: OldTests | None) -> list[str]:
             if reason
             else "No reviewer has seen that.",
         ]
-    passed = ["It also passes with the tests as they were."] * (found["outcome"] == "passed")
-    removed = ["**This removes test files:**", block("\n".join(found["removed"]))]
-    return passed + (removed if found["removed"] else [])
+    remarks = []
+    if found["outcome"] == "passed":
+        remarks.append("It also passes with the tests as they were.")
+    if found["removed"]:
+        remarks += ["**This removes test files:**", block("\n".join(found["removed"]))]
+    return remarks
 
 
 def on_old_check(found: OldCheck | None) -> list[str]:
@@ -114,12 +118,13 @@ def on_old_check(found: OldCheck | None) -> list[str]:
 def sections(brief: PullRequestBrief, check: str | None, remarks: list[str]) -> dict[str, str]:
     """Return what to say of a delivery that has passed *check*, by heading."""
     usage = brief["usage"]
-    cost = [f"{usage['runs']} run{'s' * (usage['runs'] != 1)}", f"{usage['seconds']:,.0f} s"]
+    cost = [counted(usage["runs"], "run"), f"{usage['seconds']:,.0f} s"]
     cost += [f"{usage['tokens']:,} tokens"] if usage["tokens"] else []
     if "estimated_cost_usd" in usage:
         cost.append(f"an estimated ${usage['estimated_cost_usd']:.2f}")
     elif usage["cost_usd"] is not None:
-        cost.append(f"{'at least ' * bool(usage['unpriced_runs'])}${usage['cost_usd']:.2f}")
+        amount = f"${usage['cost_usd']:.2f}"
+        cost.append(f"at least {amount}" if usage["unpriced_runs"] else amount)
     checked = "None was run."
     if check is not None:
         checked = f"Passed on the merge with the target:\n\n{block(check)}"

@@ -285,7 +285,9 @@ class Watcher:
             self._pass_turn(task)
         fields: dict[str, Any] = {"number": pull.number, "url": pull.url, "head": pull.head}
         fields |= {"ci": seen.ci, "review": seen.review, "has_turn": self._turn == task["id"]}
-        keys = [*seen.seen, *action.keys, *[_HAD_CI] * bool(seen.jobs)]
+        keys = [*seen.seen, *action.keys]
+        if seen.jobs:
+            keys.append(_HAD_CI)
         fields["seen"] = list(dict.fromkeys(keys))[-_SEEN_MAX:]
         if isinstance(action, Return):
             self._return(client, task, seen, action, fields)

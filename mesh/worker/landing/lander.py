@@ -335,7 +335,7 @@ class Lander:
             if state["failing"] or state["paused"]:
                 schedule.trouble = Trouble("", Blame.TARGET)
         is_watching = schedule.trouble is not None or bool(self.shell.services)
-        self._watch_at_s = now_s + WATCH_S * is_watching
+        self._watch_at_s = now_s + WATCH_S if is_watching else now_s
         with suppress(MeshError):
             if schedule.trouble is not None:
                 tip = self.remote.fetch(client)

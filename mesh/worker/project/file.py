@@ -121,7 +121,10 @@ def render(values: Values) -> str:
             sections.setdefault(section, []).append(f"{key} = {literal(values[name])}\n")
         elif values[name]:
             sections[name] = []
-    blocks = (f"[{name}]\n" * bool(name) + "".join(lines) for name, lines in sections.items())
+    blocks = []
+    for name, lines in sections.items():
+        heading = f"[{name}]\n" if name else ""
+        blocks.append(heading + "".join(lines))
     return "\n".join(filter(None, blocks))
 
 

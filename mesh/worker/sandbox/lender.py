@@ -96,8 +96,9 @@ class Lender:
 
     def has_replaced(self, lent: Document | None) -> bool:
         """Whether the user has a newer login than *lent*. Waits for a renewal that is under way."""
-        may_come = self._expiry_s() is not None
-        deadline_s = self.clock.now() + _ANSWER_S_MAX * may_come
+        deadline_s = self.clock.now()
+        if self._expiry_s() is not None:
+            deadline_s += _ANSWER_S_MAX
         while (is_same := self._lent() in (lent, None)) and self.clock.now() < deadline_s:
             self.clock.sleep(_POLL_S)
         return not is_same

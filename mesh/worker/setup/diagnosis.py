@@ -49,8 +49,9 @@ def hidden_port(output: str) -> str | None:
     if not _REFUSED.search(output):
         return None
     port = found[1] if (found := _LOCAL_PORT.search(output)) else "PORT"
+    example = f", such as localhost:{port}" if found else ""
     return (
-        f"the sandbox hides this machine's servers{f', such as localhost:{port}' * bool(found)}; "
+        f"the sandbox hides this machine's servers{example}; "
         f"give each run its own with `start` in {PATH}, or let all runs share yours: git config "
         f"--add mesh.allowHost localhost:{port}"
     )

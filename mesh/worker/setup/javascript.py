@@ -97,10 +97,11 @@ def _check(
         _test_script(table(files.document(path), "scripts")) == "test"
         for path in files.matching(r".+/package\.json")
     ):
+        each = "foreach --all " if is_modern else ""
         test = {
             "npm": "npm test --workspaces --if-present",
             "pnpm": "pnpm --recursive --if-present run test",
-            "yarn": f"yarn workspaces {'foreach --all ' * is_modern}run test",
+            "yarn": f"yarn workspaces {each}run test",
         }[manager]
     else:
         return build

@@ -56,7 +56,8 @@ def _uv(files: Files, project: Mapping[str, Any], runner: str | None) -> _Comman
     if extra := _for_tests(table(project, "project", "optional-dependencies")):
         words += ["--extra", extra]
     is_missing = runner == _PYTEST and not _has_pytest(files, "pyproject.toml", "uv.lock")
-    run = f"uv run --no-sync{' --with pytest' * is_missing} {runner}"
+    with_pytest = " --with pytest" if is_missing else ""
+    run = f"uv run --no-sync{with_pytest} {runner}"
     return (shlex.join(words),), (run,) if runner else ()
 
 
@@ -142,5 +143,6 @@ def _runner(files: Files, requirements: list[str]) -> str | None:
     is_flat = all(re.fullmatch(f"{re.escape(folder)}/?test[^/]*", path) for path in tests)
     if is_flat and all("TestCase" in files.text(path) for path in tests[:_SAMPLES_MAX]):
         start = f" -s {shlex.quote(folder)}" if folder else ""
-        return f"python -m unittest discover{start}{' -t .' * (f'{folder}/__init__.py' in files)}"
+        top = " -t ." if f"{folder}/__init__.py" in files else ""
+        return f"python -m unittest discover{start}{top}"
     return f"{_PYTEST} {tests[0]}" if tests in (["test.py"], ["tests.py"]) else _PYTEST

@@ -134,13 +134,11 @@ async def _grant(context: Context, task: WorknodeId) -> None:
     plan = plan_at(replica, task)
     assert plan is not None, "only a task with a plan requests files"
     rules = to_json(read_fields(replica, plan.id).register(NS_PLAN, "rules"))
-    rules["phases"] = [
-        {
-            "name": scope.name,
-            "files": list(dict.fromkeys((*scope.files, *(files * (scope.name == plan.phase))))),
-        }
-        for scope in plan.phases
-    ]
+    rules["phases"] = []
+    for scope in plan.phases:
+        added = files if scope.name == plan.phase else ()
+        names = list(dict.fromkeys((*scope.files, *added)))
+        rules["phases"].append({"name": scope.name, "files": names})
     widened = SetRegister(plan.id, NS_PLAN, "rules", from_json(rules))
     await record_answer(context, task, "The files are granted.", widened)
 

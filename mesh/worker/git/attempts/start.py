@@ -180,7 +180,8 @@ def _on_target(
     if remote.via != VIA_MESH:
         repository.set_reference(f"{CONTINUED}/{branch.name}", earlier)
     if record and head and (rest := since_replaced(remote, record, head, earlier, foreign)):
-        additions += [Addition(rest, one_line(branch.title) or "Earlier work")] * bool(rest.files())
+        if rest.files():
+            additions.append(Addition(rest, one_line(branch.title) or "Earlier work"))
         return Start(branch, head, additions, foreign, earlier)
     recorded = starting_point["change"]
     # An attempt without --land starts from the user's HEAD, and records nothing if it is killed.

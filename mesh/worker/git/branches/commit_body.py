@@ -31,8 +31,9 @@ def publishes_output(repository: Repository) -> bool:
 
 def summary_text(credits_: Credits) -> str:
     summary = mask(credits_["summary"] or "")
-    is_long = len(summary) > SUMMARY_CHARACTERS_MAX
-    return _harmless(summary[:SUMMARY_CHARACTERS_MAX] + "…" * is_long)
+    if len(summary) > SUMMARY_CHARACTERS_MAX:
+        summary = summary[:SUMMARY_CHARACTERS_MAX] + "…"
+    return _harmless(summary)
 
 
 def credit_text(credits_: Credits) -> str:

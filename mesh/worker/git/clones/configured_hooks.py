@@ -48,7 +48,9 @@ def commands(listing: str, event: str) -> list[str]:
     for name, key, value in _entries(listing):
         last[name, key] = value
         if key == "event" and value in {event, ""}:
-            names = [other for other in names if other != name] + [name] * bool(value)
+            names = [other for other in names if other != name]
+            if value:
+                names.append(name)
 
     def is_on(name: str) -> bool:
         return last.get((name, "enabled"), "on").lower() not in {"false", "no", "off", "0", ""}

@@ -19,6 +19,7 @@ from urllib.parse import quote
 from attrs import define, field
 
 from mesh.core.errors import Unavailable
+from mesh.core.report_texts import counted
 from mesh.storage.replacing import replace_file
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.machine import MachineTrouble
@@ -81,8 +82,8 @@ class PushRate:
     @property
     def error(self) -> RateReached:
         return RateReached(
-            f"its push waits, because this clone pushes to {self.via} at most {self.per_minute} "
-            f"time{'s' * (self.per_minute != 1)} a minute",
+            f"its push waits, because this clone pushes to {self.via} at most "
+            f"{counted(self.per_minute, 'time')} a minute",
             hint="if the server allows more, raise --push-rate",
         )
 

@@ -145,7 +145,9 @@ def copy_for_hooks(worktree: Worktree, hooks: Path) -> None:
     """Copy the untracked files that the hooks in the folder *hooks* may need, and `mesh.copy`."""
     repository = worktree.repository
     inside = os.path.relpath(repository.top / hooks, repository.top)
-    named = [*repository.setting("mesh.copy"), *[inside] * (inside != ".")]
+    named = list(repository.setting("mesh.copy"))
+    if inside != ".":
+        named.append(inside)
     learn_secrets(repository, repository.setting("mesh.copy"))
     literal = [f":(literal){name}" for name in named if _is_inside(worktree.folder, name)]
     for name in repository.git.paths("ls-files", "--others", "--", *_HOOK_FILES, *literal):
