@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import anyio
 
-from mesh.api.sdk import failures
+from crdt.classes import frozen
+from mesh.api.embedded import Node
+from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.run import RUNNING
 from mesh.api.sdk.session import Session
+from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
-from mesh.worknode.lifecycle.status import RETRIES_DEFAULT
 from mesh.worknode.stage import Stage
+from mesh.worknode.suspension import ENDLESS_MS
+from mesh.worknode.text import id_text
 
-#: A task is stuck if it has waited this often in a row without beginning a step. A guess.
-IDLE_WAITS_MAX: Final = 20
+#: A task is stuck if it has snoozed this often in a row without beginning a step. A guess.
+IDLE_SNOOZES_MAX: Final = 20
 _POLL_S: Final = 0.01
 
 
@@ -39,74 +44,118 @@ class RehearsalFailed(AssertionError):
         return f"the task {verb} {self.outcome}: {self.reason}"
 
 
+@frozen(kw_only=True)
+class _OpenTask:
+    """
+    A task that has neither ended nor failed.
+
+    Attributes:
+        ready_ms: When its wait ends by itself, by the node's clock; None if it does not.
+        is_deferred: It waits for a retry, or after a `Snooze`.
+        obstacle: What it waits for, in words.
+    """
+
+    stage: Stage | None
+    ready_ms: int | None
+    is_deferred: bool
+    obstacle: str
+
+
 class Attendant:
-    """Attends to *task*, which has no retries of its own, since those would come after a pause."""
+    """Attends to *task*, and to any others in its mesh, such as the children of its maps."""
 
     def __init__(
         self,
+        node: NodeThread,
         session: Session,
         task: Worknode,
         interrupter: Interrupter,
         answer: Callable[[str], str],
     ) -> None:
+        self._node = node
         self._session = session
         self._task = task
         self._interrupter = interrupter
         self._answer = answer
-        self._retries = 0
-        self._idle_waits = 0
-        self._steps_at_last_wait = 0
+        self._idle_snoozes = 0
+        self._steps_at_last_snooze = 0
 
     async def until_done(self) -> Worknode:
         """Return the finished task. Raises RehearsalFailed if it fails or is stuck."""
         while True:
-            shown = await self._between_runs()
-            match shown.stage:
-                case Stage.DONE:
-                    return shown
-                case Stage.FAILED:
-                    await self._retry(shown)
-                case Stage.CANCELLED:
-                    raise RehearsalFailed("failed", "it was cancelled")
-                case Stage.NEEDS_ANSWER:
-                    await self._answer_questions()
-                case Stage.WAITING:
-                    await self._end_wait()
-
-    async def _between_runs(self) -> Worknode:
-        """Show the task while it has no run. A run may go on after it has asked a question."""
-        while True:
             await anyio.sleep(_POLL_S)
-            if not self._is_running():
-                shown = await self._session.show(self._task)
-                if not self._is_running():
-                    return shown
+            tasks = self._node.call(_open_tasks)
+            # A run goes on for a while after it has asked a question, or has ended its claim.
+            running = {run.id for run in RUNNING.copy()}
+            if self._task.id not in tasks and self._task.id not in running:
+                return await self._outcome()
+            resting = {name: it for name, it in tasks.items() if name not in running}
+            asking = [name for name, it in resting.items() if it.stage is Stage.NEEDS_ANSWER]
+            waiting = {name: it for name, it in resting.items() if it.stage is Stage.WAITING}
+            if asking:
+                await self._answer_questions(asking[0])
+            elif waiting and waiting.keys() >= tasks.keys() - {self._task.id}:
+                await self._end_first_wait(waiting)
 
-    def _is_running(self) -> bool:
-        return any(run.id == self._task.id for run in RUNNING.copy())
+    async def _outcome(self) -> Worknode:
+        shown = await self._session.show(self._task)
+        if shown.stage == Stage.DONE:
+            return shown
+        if shown.stage != Stage.FAILED:
+            raise RehearsalFailed("failed", f"it is {shown.stage}")
+        reason = shown["attempts"][-1]["reason"] or ""
+        raise RehearsalFailed("failed", reason) from self._interrupter.last_error
 
-    async def _retry(self, shown: Worknode) -> None:
-        error = self._interrupter.last_error
-        # Without an error, the node or the SDK has refused the handler's result.
-        is_final = error is None or failures.report_of(error).is_final
-        if is_final or self._retries == RETRIES_DEFAULT:
-            raise RehearsalFailed("failed", shown["attempts"][-1]["reason"] or "") from error
-        self._retries += 1
-        await self._session.redrive(self._task)
-
-    async def _answer_questions(self) -> None:
-        questions = await self._session.questions(under=self._task)
-        for question in questions:
+    async def _answer_questions(self, task: str) -> None:
+        for question in await self._session.questions(under=task):
             await self._session.answer(question, self._answer(question["text"]))
 
-    async def _end_wait(self) -> None:
+    async def _end_first_wait(self, waiting: dict[str, _OpenTask]) -> None:
+        """Set the node's clock forward to the next time at which a task becomes ready."""
+        own = waiting.get(self._task.id)
+        times_ms = [it.ready_ms for it in waiting.values() if it.ready_ms is not None]
+        if not times_ms:
+            if own is not None:
+                raise RehearsalFailed("stuck", f"it {own.obstacle}")
+            return
+        if own is not None and own.is_deferred and own.ready_ms == min(times_ms):
+            self._count_snooze()
+        self._node.call(partial(_advance_clock, min(times_ms)))
+        # Without an event, an idle worker would notice the time only at its next poll.
+        await self._session.emit_event("time_skipped")
+
+    def _count_snooze(self) -> None:
         steps = len(self._interrupter.begun)
-        if steps > self._steps_at_last_wait:
-            self._steps_at_last_wait = steps
-            self._idle_waits = 0
-        self._idle_waits += 1
-        if self._idle_waits > IDLE_WAITS_MAX:
+        if steps > self._steps_at_last_snooze:
+            self._steps_at_last_snooze = steps
+            self._idle_snoozes = 0
+        self._idle_snoozes += 1
+        if self._idle_snoozes > IDLE_SNOOZES_MAX:
             raise RehearsalFailed(
-                "stuck", f"it has waited {IDLE_WAITS_MAX} times without a new step"
+                "stuck", f"it has snoozed {IDLE_SNOOZES_MAX} times without a new step"
             )
-        await self._session.ask("defer", node=self._task.id, until="now")
+
+
+async def _open_tasks(node: Node) -> dict[str, _OpenTask]:
+    await node.settled()
+    now_ms = node.now().wall_ms
+    found = {}
+    for task in node.tasks.open():
+        stage = node.tasks.stage(task, now_ms)
+        if stage is Stage.FAILED:
+            continue
+        row = node.tasks.row(task)
+        assert row is not None
+        ready_ms = max(row.retry_ms, row.wakes_ms)
+        obstacle = node.tasks.obstacle(task, now_ms)
+        found[id_text(task)] = _OpenTask(
+            stage=stage,
+            ready_ms=ready_ms if now_ms < ready_ms < ENDLESS_MS else None,
+            is_deferred=row.retry_ms > now_ms,
+            obstacle="" if obstacle is None else obstacle.why,
+        )
+    return found
+
+
+async def _advance_clock(to_ms: int, node: Node) -> None:
+    THREAD_OFFSET.ms += max(0, to_ms - node.now().wall_ms)

@@ -52,6 +52,7 @@ class _Script:
     input: Any
     title: str
     answer: Callable[[str], str]
+    messages: list[Any]
     error: Callable[[], Exception] | None
     workers: Mapping[str, Handler]
     accept_flags: frozenset[str]
@@ -65,6 +66,7 @@ def rehearsals(
     input: Any = None,  # noqa: A002 - as `task.input`
     title: str = "Rehearsal",
     answer: str | Callable[[str], str] = "yes",
+    messages: Iterable[Any] = (),
     error: Exception | type[Exception] | None = None,
     workers: Mapping[str, Handler] | None = None,
     accept_flags: Iterable[str] = (),
@@ -80,13 +82,15 @@ def rehearsals(
             assert payments == [(17, 30)], rehearsal
 
     The points are before each step and before the result. The handler is served with
-    `replay=True`, and really calls its steps' functions, so give it fake providers.
+    `replay=True`, and really calls its steps' functions, so give it fake providers. Sleeps,
+    timeouts and retries take no time.
 
     Args:
         handler: As for `serve`.
         input: The task's input.
         title: The task's title.
         answer: The answer to each question, or a function from a question's text to its answer.
+        messages: What `task.receive` returns, in this order. After the last, each timeout passes.
         error: Add a rehearsal for each step, in which the step raises this once, without its
             function being called.
         workers: The handlers of other swarms, such as those of `task.map`, by the swarm's path.
@@ -99,11 +103,16 @@ def rehearsals(
         check_handler(each, jobs=1)
     if limit is not None and (type(limit) is not int or limit < 1):
         raise UsageError(f"invalid limit: {limit!r:.40}", hint="pass a number above 0")
+    if isinstance(messages, str | bytes | Mapping):
+        raise UsageError(
+            f"invalid messages: {messages!r:.40}", hint="pass a list, even of one message"
+        )
     script = _Script(
         handler=handler,
         input=input,
         title=title,
         answer=partial(_answer_to, answer),
+        messages=list(messages),
         error=None if error is None else _error_factory(error),
         workers=workers or {},
         accept_flags=frozenset([accept_flags] if isinstance(accept_flags, str) else accept_flags),
@@ -208,15 +217,17 @@ class Rehearsal:
         try:
             with _lone_node() as node:
                 async with node.connect("") as session:
-                    return await self._play(session)
+                    return await self._play(node, session)
         except RehearsalFailed as failure:
             failure.add_note(f"In the {self}.")
             raise
 
-    async def _play(self, session: Session) -> Any:
+    async def _play(self, node: NodeThread, session: Session) -> Any:
         script = self._script
         swarm = await session.create("Rehearsals", kind="swarm")
-        task = await session.create(script.title, under=swarm, input=script.input, retries=0)
+        task = await session.create(script.title, under=swarm, input=script.input)
+        for message in script.messages:
+            await session.send(task, message)
         interrupter = Interrupter(task.id, self._point, script.error() if script.error else None)
         session.state.points = interrupter
         self._interrupter = interrupter
@@ -225,7 +236,8 @@ class Rehearsal:
         for path, worker in script.workers.items():
             under = await _swarm_at(session, path)
             loops.append(partial(serve, worker, under=under, jobs=_WORKERS_JOBS))
-        done = await self._attend(Attendant(session, task, interrupter, script.answer), loops)
+        attendant = Attendant(node, session, task, interrupter, script.answer)
+        done = await self._attend(attendant, loops)
         for flag in done.get("flags") or ():
             if flag["code"] not in script.accept_flags:
                 raise RehearsalFailed("flagged", f"{flag['code']}: {flag['message']}")

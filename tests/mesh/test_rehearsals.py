@@ -275,7 +275,7 @@ def test_polling_a_stored_step_is_stuck():
         if task.step("status", lambda: "pending") != "ready":
             raise mesh.Snooze(60)
 
-    with pytest.raises(RehearsalFailed, match="is stuck: it has waited"):
+    with pytest.raises(RehearsalFailed, match="is stuck: it has snoozed"):
         first(handler).run()
 
 
@@ -302,6 +302,70 @@ def test_a_flag_fails_it_unless_it_is_accepted():
     failures = [it for it in outcomes(handler).values() if it != ORDERS]
     assert {it.outcome for it in failures} == {"flagged"}
     assert all(it == ORDERS for it in outcomes(handler, accept_flags=["steps_mixed"]).values())
+
+
+# -- waits ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.full
+def test_sleeps_and_timeouts_pass_and_messages_are_taken_once():
+    def handler(task):
+        while (order := task.receive(timeout="30d")) is not None:
+            task.sleep("365d")
+            task.step(f"pay {order}", record, order)
+
+    assert list(outcomes(handler, messages=ORDERS).values()) == [ORDERS] * 5
+
+
+@pytest.mark.full
+def test_many_sleeps_in_a_row_are_not_stuck():
+    def handler(task):
+        for _ in range(25):
+            task.sleep("1d")
+        return task.confirm("Go on?", timeout="1h")
+
+    assert first(handler).run() is True
+
+
+@pytest.mark.full
+def test_the_shorter_of_two_waits_ends_first():
+    async def handler(task):
+        async def pay_after(order, duration):
+            await task.step(f"wait for {order}", task.sleep, duration)
+            await task.step(f"pay {order}", record, order)
+
+        await asyncio.gather(pay_after("C", "3d"), pay_after("A", "1d"), pay_after("B", "2d"))
+
+    assert list(outcomes(handler, limit=3).values()) == [ORDERS] * 4
+
+
+@pytest.mark.full
+def test_the_children_of_a_map_may_sleep_ask_and_be_retried():
+    def child(task):
+        task.sleep("7d")
+        if task.confirm(f"Pay {task.input}?") and task.attempt < 5:
+            raise ConnectionError
+        return task.input
+
+    rehearsal = first(lambda task: task.map("pay", ORDERS, under="/Pay"), workers={"/Pay": child})
+    assert rehearsal.run() == ORDERS
+
+
+@pytest.mark.full
+def test_a_failed_child_fails_it():
+    workers = {"/Pay": lambda _: 1 / 0}
+    with pytest.raises(RehearsalFailed, match=r"has failed: .*ZeroDivisionError"):
+        first(lambda task: task.map("pay", ["A"], under="/Pay"), workers=workers).run()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("messages", "failure"),
+    [([], "is stuck: it waits for a message"), ([1, 2], "is flagged: unread_message")],
+)
+def test_too_few_or_too_many_messages_fail_it(messages, failure):
+    with pytest.raises(RehearsalFailed, match=failure):
+        first(lambda task: task.receive(), messages=messages).run()
 
 
 # -- options --------------------------------------------------------------------------------------
@@ -349,7 +413,13 @@ def test_a_sample_says_that_it_is_one(monkeypatch):
 
 @pytest.mark.parametrize(
     "options",
-    [{"limit": 0}, {"error": "down"}, {"error": UnicodeDecodeError}, {"timeout": "soon"}],
+    [
+        {"limit": 0},
+        {"error": "down"},
+        {"error": UnicodeDecodeError},
+        {"timeout": "soon"},
+        {"messages": "paid"},
+    ],
     ids=str,
 )
 def test_a_bad_option_is_refused_at_once(options):
