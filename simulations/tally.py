@@ -19,7 +19,6 @@ from typing import Any, Final
 
 import click
 
-from mesh.storage.replacing import replace_file
 from simulations.run import Plan, Result, attempt
 from simulations.scenarios import plan_of
 from simulations.shrink import command_of
@@ -75,7 +74,9 @@ def load(path: Path) -> dict[str, Any]:
 def save(path: Path, tally: dict[str, Any]) -> None:
     """Write the tally to *path* as JSON, atomically."""
     path.parent.mkdir(exist_ok=True)
-    replace_file(path, json.dumps(tally, indent=1, sort_keys=True) + "\n")
+    temporary = path.with_suffix(".new")
+    temporary.write_text(json.dumps(tally, indent=1, sort_keys=True) + "\n", encoding="utf-8")
+    temporary.replace(path)
 
 
 def add(tally: dict[str, Any], source: str, plan: Plan, result: Result, cpu_s: float) -> None:
