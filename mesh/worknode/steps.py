@@ -134,6 +134,11 @@ def has_steps(store: Store, task: WorknodeId) -> bool:
     return store.cell(task, STEPS) is not None
 
 
+def is_step_change(changed_fields: object) -> bool:
+    """Whether an update of a task has only added to its steps."""
+    return changed_fields == (_LOG,)
+
+
 def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> list[list[Write]]:
     """Return the batches that store a step. A long one counts once its last batch has arrived."""
     text = step.text

@@ -42,6 +42,9 @@ _CALLS_MAX: Final = 32
 #: The operations that do not count towards `_CALLS_MAX`. Most wait for peers or files, and would
 #: hold up other calls. `loop_report` ends runs, and so must not be held up itself.
 _UNCOUNTED: Final = frozenset({"sync", "file_get", "artifacts", "loop_report"})
+#: The operation whose connection is kept for its next call, since each step of a task makes one.
+#: It is safe to repeat, so a connection that the node has closed meanwhile loses nothing.
+_FREQUENT: Final = "loop_report"
 
 
 class NotListening(Exception):
@@ -54,18 +57,22 @@ class ConnectionLost(Exception):
 
 class Request:
     """
-    A connection to the node's Unix socket that carries one JSON Lines request.
+    A connection to the node's Unix socket that carries one JSON Lines request at a time.
 
     Opening it raises NotListening if the node is not running.
     """
 
     def __init__(self, path: Path | None, operation: str, arguments: Mapping[str, Any]) -> None:
         self._path = path
-        self._line = json.dumps({"op": operation, "arguments": masked(arguments), "tell": True})
+        self.prepare(operation, arguments)
         # Not anyio's stream, which under asyncio logs an InvalidStateError if a read is cancelled
         # just as its data arrives.
         self._socket: socket.socket
         self._buffer = b""
+
+    def prepare(self, operation: str, arguments: Mapping[str, Any]) -> None:
+        """Set the request that `send` sends."""
+        self._line = json.dumps({"op": operation, "arguments": masked(arguments), "tell": True})
 
     async def __aenter__(self) -> Self:
         await self.open()
@@ -145,8 +152,17 @@ class SocketSession(ConnectedSession):
         self.state = SessionState(self, background, home.path)
         self._home = home
         self._room = anyio.Semaphore(_CALLS_MAX, fast_acquire=True)
+        self._kept: Request | None = None
+        self._has_left = False
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
+        if operation == _FREQUENT:
+            await anyio.lowlevel.checkpoint_if_cancelled()
+            if (kept := self._kept) is not None:
+                kept.prepare(operation, arguments)
+                self._kept = None
+                with suppress(ConnectionLost):
+                    return await self._exchange(kept, operation)
         spec = OPERATIONS.get(operation)
         # A read changes nothing, so it is safe to retry.
         is_read = spec is not None and spec.is_repeatable(arguments)
@@ -155,8 +171,10 @@ class SocketSession(ConnectedSession):
         retry = RetryTimer()
         while True:
             try:
-                async with room, self.request(operation, arguments) as request:
-                    return await _response(request)
+                async with room:
+                    request = self.request(operation, arguments)
+                    await request.open()
+                    return await self._exchange(request, operation)
             except NotListening as error:
                 await retry.wait(error.__cause__)
             except ConnectionLost:
@@ -167,6 +185,24 @@ class SocketSession(ConnectedSession):
                         hint="check whether it took effect before you try again",
                     ) from None
                 await retry.wait()
+
+    async def _exchange(self, request: Request, operation: str) -> Any:
+        """Return the response to an open request, and close or keep its connection."""
+        try:
+            response = await _response(request)
+            if operation == _FREQUENT and self._kept is None and not self._has_left:
+                self._kept = request
+            return response
+        finally:
+            if request is not self._kept:
+                await request.aclose()
+
+    async def leave(self) -> None:
+        self._has_left = True
+        if (kept := self._kept) is not None:
+            self._kept = None
+            await kept.aclose()
+        await super().leave()
 
     async def follow(self, arguments: dict[str, Any]) -> SocketEvents:
         events = SocketEvents(self, {**arguments, "marks": True})

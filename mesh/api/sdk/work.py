@@ -692,7 +692,7 @@ class BlockingTask(ClaimedTask):
             if (text := self._call(steps.begin_in_thread, scope)) is None:
                 with scope.entered():
                     computed = _without_await(call())
-                text = self._call(steps.store_result, scope, computed, returns)
+                text = self._call(steps.store_in_thread, scope, computed, returns)
         finally:
             if not scope.has_ended and not self._run.is_settled and os.getpid() == self._pid:
                 self._call_loop(steps.end_in_thread, scope)

@@ -22,6 +22,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
+from mesh.core.events import Event
 from mesh.core.sessions import is_detected
 from mesh.core.writes import FinishTask, ReleaseTask
 from mesh.features.agents.authority import require_not_revoked
@@ -40,7 +41,7 @@ from mesh.features.tasks.steering.step_questions import about_to_resume
 from mesh.features.tasks.steering.trust import LocalTrust
 from mesh.node.first_sync import CatchingUp, catch_up, is_catching_up, why_claims_wait
 from mesh.node.node import Node
-from mesh.node.subscriptions import Subscription
+from mesh.node.subscriptions import Reset, Subscription
 from mesh.operations import provisional
 from mesh.operations.args import (
     WorkerClaimArgs,
@@ -50,6 +51,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.worknode.pruned import is_stub
+from mesh.worknode.steps import is_step_change
 from mesh.worknode.task_state import TAKEN_OVER
 from mesh.worknode.text import id_bytes
 
@@ -366,7 +368,8 @@ class _Waiter:
                 self._turn.callback(line.release)
                 self._events = self._turn.enter_context(closing(self.context.node.subscribe()))
                 return
-            await anext(self._events)
+            while _is_only_a_step(await anext(self._events)):
+                continue
             self._has_news = True
             if _has_rival(self.context.node):
                 await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
@@ -374,6 +377,11 @@ class _Waiter:
                 await trio.sleep_until(self._rested_s)
             with closing(self.context.node.subscribe()) as latest:
                 self._events.cursor = latest.cursor
+
+
+def _is_only_a_step(event: Event | Reset) -> bool:
+    """A busy task stores many steps, and none of them makes a task ready."""
+    return isinstance(event, Event) and event.type == "node.updated" and is_step_change(event.data)
 
 
 def _has_rival(node: Node) -> bool:
