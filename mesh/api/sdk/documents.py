@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from datetime import date
+from functools import cache
 from typing import Any, TypeAlias
 
 
@@ -61,21 +62,30 @@ Named: TypeAlias = Mapping[str, Any] | str
 
 
 class ConfirmingTask(dict[str, Any]):
-    """A task with the key `confirmation_id`. An answer through it is for that confirmation only."""
+    """The `task` of a listed confirmation. An answer through it is for that confirmation only."""
 
     def __init__(self, task: Mapping[str, Any], question: str | None = None) -> None:
-        super().__init__(task, confirmation_id=question)
+        super().__init__(task)
+        self.question = question
+        _represent_as_dictionary(ConfirmingTask)
 
-    @property
-    def question(self) -> str | None:
-        question: str | None = self["confirmation_id"]
-        return question
+
+@cache
+def _represent_as_dictionary(kind: type) -> None:
+    """Let PyYAML write *kind*. Its safe dumpers refuse a subclass of `dict`."""
+    import yaml  # noqa: PLC0415 - slow to import
+
+    for name in ("SafeDumper", "Dumper", "CSafeDumper", "CDumper"):
+        if dumper := getattr(yaml, name, None):
+            # `add_representer` would copy the table, and so hide what a program later adds to the
+            # dumper's base class.
+            dumper.yaml_representers[kind] = dumper.represent_dict
 
 
 def task_and_question(node: Named) -> tuple[str | None, str | None]:
     """Return the task that an answer to *node* is for, and the question if *node* implies one."""
-    if isinstance(node, Mapping) and "confirmation_id" in node:
-        return name_of(node), node["confirmation_id"]
+    if isinstance(node, ConfirmingTask):
+        return name_of(node), node.question
     if isinstance(node, Mapping) and "text" in node and "task" in node:
         # A node of 0.6.0 or older gives its questions no ids.
         return name_of(node["task"]), node.get("id")

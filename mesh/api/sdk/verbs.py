@@ -234,8 +234,7 @@ class Verbs:
         result: Documents = await self.ask("questions", under=name_of(under))
         for question in result:
             if question.get("confirmation"):
-                # Some serializers, such as `yaml.safe_dump`, refuse a subclass of `dict`.
-                question["task"] = dict(ConfirmingTask(question["task"], question["id"]))
+                question["task"] = ConfirmingTask(question["task"], question["id"])
         return result
 
     async def send(self, node: Named, value: Any, key: str | None = None) -> bool:

@@ -27,15 +27,19 @@ def test_a_confirmation_works_as_a_callback(m, task, approve, replay):
     assert m.result(task) is True
 
 
-def test_a_question_that_has_been_through_yaml_takes_only_its_own_answer(m, node_home, task):
+@pytest.mark.parametrize("dump", [yaml.safe_dump, yaml.dump])
+def test_yaml_writes_the_questions_which_take_only_their_own_answers(m, node_home, task, dump):
     def handler(run):
         return [run.confirm("Refund A?"), run.confirm("Refund B?")]
 
     serve(m, handler, task)
-    (question,) = yaml.safe_load(yaml.safe_dump(m.questions(under=task)))
+    (question,) = m.questions(under=task)
+    (copy,) = yaml.safe_load(dump([question]))
+    assert copy == question
     with mesh.connect(home=node_home, session="ana") as ana:
         ana.answer(question["task"], "yes")
         serve(m, handler, task)
-        with pytest.raises(mesh.Precondition):
-            ana.answer(question["task"], "yes")
+        for stale in (question["task"], copy):
+            with pytest.raises(mesh.Precondition):
+                ana.answer(stale, "yes")
     assert [it["text"] for it in m.questions(under=task)] == ["Refund B?"]
