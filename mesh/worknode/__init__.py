@@ -54,6 +54,7 @@ Claims and runs:
 - `duplicates`: whether two agents worked on a task at the same time.
 - `inputs` and `batches`: a task's input, and the `m.map` to which the task belongs.
 - `steps`: stored steps, and the line that a run continues.
+- `mailbox` and `suspension`: the messages of `m.send`, and what a task's handler waits for.
 - `made_tasks`: the items that a task's runs have created, and will look for again.
 - `task_messages`: the messages of `mesh tell` for a task.
 - `error_fingerprint`: whether two messages describe the same error.

@@ -146,6 +146,8 @@ class Backlog:
     enforcement: GateEnforcement | None = None
     _parked: set[WorknodeId] = field(factory=set, repr=False)
     _goals: set[WorknodeId] = field(factory=set, repr=False)
+    #: Tasks whose suspension has a deadline.
+    _sleeping: set[WorknodeId] = field(factory=set, repr=False)
     #: A heap of the times at which a task's priority may rise, or its suspension ends.
     _rises: list[tuple[int, WorknodeId]] = field(factory=list, repr=False)
     _rows: dict[WorknodeId, Row] = field(factory=dict, repr=False)
@@ -508,6 +510,11 @@ class Backlog:
         self.refresh()
         return sorted(filter(self._is_in_tree, self._goals))
 
+    def sleeping(self) -> Collection[WorknodeId]:
+        """Return the tasks whose handler waits for a time, which may have come. Cost: O(1)."""
+        self.refresh()
+        return self._sleeping
+
     def parked(self, *stages: Stage) -> list[WorknodeId]:
         """Return the tasks that await review, landing or an answer, the most urgent first."""
         self.refresh()
@@ -837,6 +844,8 @@ class Backlog:
         (self._budgeted.add if new and new.has_budget else self._budgeted.discard)(node)
         (self._shared.add if new and new.shared_since_ms else self._shared.discard)(node)
         (self._goals.add if new and new.is_goal and new.is_open else self._goals.discard)(node)
+        is_sleeping = new is not None and 0 < new.wakes_ms < ENDLESS_MS
+        (self._sleeping.add if is_sleeping else self._sleeping.discard)(node)
         if new is None:
             self._rows.pop(node, None)
             self._limited.discard(node)
@@ -866,7 +875,7 @@ class Backlog:
             for at_ms in rises_at(new.since_ms, new.due_ms) - known:
                 if at_ms > self.now_ms:
                     heappush(self._rises, (at_ms, node))
-            if new.suspension is not None and self.now_ms < new.wakes_ms < ENDLESS_MS:
+            if node in self._sleeping and new.wakes_ms > self.now_ms:
                 heappush(self._rises, (new.wakes_ms, node))
 
     def _sort_in_all(self, again: set[WorknodeId]) -> None:

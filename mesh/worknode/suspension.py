@@ -94,7 +94,8 @@ def is_shown(record: Worknode) -> bool:
     if until_ms is None:
         return False
     recorded = _recorded(record)
-    return until_ms in (ENDLESS_MS, isinstance(recorded, dict) and recorded.get("until_ms"))
+    is_recorded = isinstance(recorded, dict) and recorded.get("until_ms") == until_ms
+    return is_recorded or until_ms == ENDLESS_MS
 
 
 def is_endless(key: CellKey, cells: Mapping[CellKey, Cell]) -> bool:

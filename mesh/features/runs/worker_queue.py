@@ -50,6 +50,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage.loop_registry import LoopRegistration
+from mesh.worknode.obstacles import column_of
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.steps import is_step_change
 from mesh.worknode.task_state import TAKEN_OVER
@@ -418,6 +419,11 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     for task in filter(selects, backlog.claimed()):
         row = backlog.row(task)
         if row and row.is_task and row.is_open and not is_lease_expired(context, task):
+            return False
+    # Thousands of tasks may sleep for days, so do not count them at each poll.
+    now_ms = context.node.now().wall_ms
+    for task in filter(selects, tuple(backlog.sleeping())):
+        if column_of(backlog.obstacle(task, now_ms)) == "later":
             return False
     if any(offered(context, evolve(task_filter, includes_later=True))):
         return False
