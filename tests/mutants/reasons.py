@@ -287,6 +287,10 @@ REASONS: Final = {
         "test_handlers_keep",
         "by default, no mix-up or second payment is silent",
     ),
+    "a resumed run takes a message again": (
+        "test_handlers_keep",
+        "AssertionError: no wait ends early, and each message is read once",
+    ),
     "a step whose error is stored is called again": (
         "test_handlers_keep",
         "with replay=True, only a step that was under way repeats",

@@ -2,7 +2,8 @@
 Nights of agents in a mesh that prunes daily, with a day of half a minute.
 
 Two coordinators fan out in each way, and then wait: one stays open, and the other fails. Each goes
-on only after two prunings that would have removed its results.
+on only after two prunings that would have removed its results. Beside them, `orders` wait for
+messages and sleep.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from mesh.features.pruning import service
 from mesh.worknode.text import id_bytes
 from tests.nights.seams import replacing
 from tests.nights.swarm.agents import AgentsNight
+from tests.nights.swarm.orders import TIMEOUTS_S, Orders
 
 KEPT = "an open or failed task keeps what it has created"
 PRUNED = "the daily pruning removes what nothing needs"
@@ -44,7 +46,8 @@ class PrunedNight(AgentsNight):
     def __init__(self, seed, folder, kinds=None):
         super().__init__(seed, folder, kinds)
         self.may_prune = True
-        self.faults_left += len(_NAMES)
+        self.faults_left += len(_NAMES) + len(TIMEOUTS_S)
+        self.orders = Orders(self, _SKILL)
         #: The coordinators that have come to their wait, may go on, and have returned.
         self.waiting, self.released, self.returned = set(), set(), set()
         self.generation = 0
@@ -58,7 +61,7 @@ class PrunedNight(AgentsNight):
 
     async def _create_swarms(self):
         keeper = self.machines[0].host
-        for title in ("Reports", "Lookups"):
+        for title in ("Reports", "Lookups", "Orders"):
             await keeper.do("create", title=title, kind="swarm")
         await super()._create_swarms()
         await keeper.do("prune", older_than=_PERIOD, daily=True, yes=True)
@@ -67,28 +70,33 @@ class PrunedNight(AgentsNight):
             self.clock.nursery.start_soon(self._keep_running, researcher, _research, 0)
         for name in _NAMES:
             self.clock.nursery.start_soon(self._attend, name)
+        for name in TIMEOUTS_S:
+            self.clock.nursery.start_soon(self.orders.attend, name)
 
     # -- the person -----------------------------------------------------------------------------
 
     async def _attend(self, name):
         await self.pause(0, 60)
-        task = await self._create(name, _SKILL, under="/Reports", input=f'"{name}"')
-        await self._until(partial(self._is_waiting, name), FINISHED, f"{name} has not begun")
+        task = await self.create(name, _SKILL, under="/Reports", input=f'"{name}"')
+        await self.until(partial(self._is_waiting, name), FINISHED, f"{name} has not begun")
         await self.pause(10, 20)
-        for number in range(_PRUNINGS):
-            chore = await self._create(f"chore {name} {number}", "tidying")
-            await self._until(partial(self._is_pruned, chore), PRUNED, f"a chore of {name} stays")
+        await self.outlast_prunings(name)
         self.released.add(name)
         self.log("person", f"lets {name} go on, after {self.generation} prunings")
-        await self._until(partial(self._has_finished, name, task), FINISHED, f"{name} has not")
+        await self.until(partial(self._has_finished, name, task), FINISHED, f"{name} has not")
         self.faults_left -= 1
 
-    async def _create(self, title, skill, **arguments):
+    async def outlast_prunings(self, name):
+        for number in range(_PRUNINGS):
+            chore = await self.create(f"chore {name} {number}", "tidying")
+            await self.until(partial(self._is_pruned, chore), PRUNED, f"a chore of {name} stays")
+
+    async def create(self, title, skill, **arguments):
         arguments |= {"title": title, "key": title, "set": [["skills", [skill]]]}
         create = partial(self.machines[0].host.do, "create", **arguments)
-        return (await self._until(create, FINISHED, f"{title} cannot be created"))["id"]
+        return (await self.until(create, FINISHED, f"{title} cannot be created"))["id"]
 
-    async def _until(self, attempt, invariant, detail):
+    async def until(self, attempt, invariant, detail):
         """Return the first true result of *attempt*, which the keeper's restart may interrupt."""
         with trio.move_on_after(_WAIT_S_MAX):
             while True:
@@ -127,6 +135,10 @@ async def _research(night, program, session):
         for under, handler in (("/Reports", _coordinate), ("/Lookups", _look_up)):
             handle = partial(handler, night, program, session)
             nursery.start_soon(partial(session.serve, handle, under=under, skills=[_SKILL], jobs=2))
+        handle = partial(night.orders.handle, program)
+        options = {"under": "/Orders", "skills": [_SKILL], "jobs": 2, "replay": True}
+        nursery.start_soon(partial(session.serve, handle, **options))
+        nursery.start_soon(night.orders.deliver, program, session)
 
 
 async def _look_up(night, program, _, task):

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.nights.swarm import agents, coordinators
+from tests.nights.swarm import agents, coordinators, orders
 from tests.nights.swarm.agents import AgentsNight
 from tests.nights.swarm.coordinators import PrunedNight
 from tests.nights.world import Violation
@@ -30,9 +30,10 @@ def test_agents_resume_at_their_last_step_and_act_once_for_each_yes(seed, tmp_pa
 
 
 @pytest.mark.parametrize("seed", tiered(range(5), quick=0, full=1))
-def test_coordinators_outlast_daily_prunings(seed, tmp_path):
+def test_coordinators_and_waits_outlast_daily_prunings(seed, tmp_path):
     night = PrunedNight(seed, tmp_path).run()
     assert night.returned == {"open", "failed"} and night.generation >= 2
+    assert night.orders.returned == orders.TIMEOUTS_S.keys()
 
 
 @pytest.mark.slow(shares=1)

@@ -31,7 +31,10 @@ NOT_TRIED = {
     *("ui", "token_create", "token_list", "token_revoke"),
 }
 #: Values that are accepted where the generated ones are not.
-_VALUES = {"text": "yes", "rate": "9/1m", "runs": 9, "until": "now", "era": "0", "key": "call"}
+_VALUES = {
+    "text": "yes", "value": '"yes"', "rate": "9/1m", "runs": 9, "until": "now", "era": "0",
+    "key": "call",
+}  # fmt: skip
 
 
 def tried_operations() -> Iterator[Operation]:

@@ -10,7 +10,7 @@ first, count = map(int, sys.argv[1:])
 logging.getLogger("mesh").setLevel(logging.CRITICAL)
 totals = Counter()
 for number in range(first // BATCH, (first + count) // BATCH):
-    worker, endings = run_batch(number)
+    worker, endings = run_batch(number, with_waits=True)
     found = broken(endings, worker)
     totals.update(ending.end for ending in endings)
     totals.update(flagged=sum(bool(ending.flags) for ending in endings))

@@ -2,7 +2,8 @@
 
 import contextvars
 import threading
-from collections import Counter
+import time
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from functools import partial
@@ -18,6 +19,8 @@ from tests.mesh.api.sdk.handlers.draw import ITEMS
 #: The turns of the event loop after which a try is cancelled, unless the provider has answered.
 _TIMEOUT_TURNS = 50
 _STOP_S_MAX = 60
+#: Long enough for a wait to end its run.
+WAIT_S = 0.2
 
 
 class Outage(Exception):
@@ -52,6 +55,14 @@ class Ledger:
         self.actions = Counter()
         #: The draft that a person has read with each question, by its id.
         self.read = {}
+        #: The messages that a node has accepted, and those that each item has got in any run.
+        self.sent = set()
+        self.received = defaultdict(set)
+        #: When each wait was first called, by its name.
+        self.waits_began_s = {}
+        #: The messages that one run has got twice, and the waits that have ended early.
+        self.repeated_messages = []
+        self.early_waits = []
         #: What a call has got that was another's.
         self.mix_ups = []
         self.trace = []
@@ -86,6 +97,7 @@ class Run:
         self._unreturned = Counter()
         self._answered = set()
         self._errors = []
+        self._messages = []
         self._receipts = {}
         ledger.runs.append(self)
 
@@ -171,6 +183,8 @@ class Run:
     async def _work(self, item):
         extra = self.case.extra
         draft = None
+        if self.case.wait in {"sleep", "receive", "timed_receive"}:
+            await self._wait(f"wait for {item}", item)
         if extra in {"own_text", "same_text"}:
             draft = await self._item_step("draft", item)
             text = f"Pay {item}?" if extra == "own_text" else "Pay the next?"
@@ -207,6 +221,8 @@ class Run:
                     break
                 if self.case.control == "retry_and_log":
                     await self._item_step(f"log {number}", item)
+                if self.case.wait == "back_off":
+                    await self._wait(f"back off {number} for {item}", item)
         return None
 
     async def _timed(self, item, pay):
@@ -300,6 +316,28 @@ class Run:
         is_own_yes = not is_confirmed or self.ledger.yeses[draft]
         self._require(is_own_yes or self.is_dead, f"{draft} gets a yes that was not for it")
         return is_confirmed
+
+    async def _wait(self, name, item):
+        await self._point()
+        ledger = self.ledger
+        call = {
+            "receive": (self.task.receive,),
+            "timed_receive": (self.task.receive, WAIT_S),
+        }.get(self.case.wait, (self.task.sleep, WAIT_S))
+        if self.case.names_its_waits:
+            call = (self.task.step, name, *call)
+        began_s = ledger.waits_began_s.setdefault(name, time.time())
+        message = await self._sdk(*call)
+        if self.is_dead:
+            return
+        self._log(f"{name} ends with {message}")
+        if message is None and time.time() < began_s + WAIT_S - 0.01:
+            ledger.early_waits.append(f"{name} ends early")
+        elif message in self._messages:
+            ledger.repeated_messages.append(f"{name} gets {message} again")
+        elif message is not None:
+            self._messages.append(message)
+            ledger.received[item].add(message)
 
     async def _sdk(self, method, *arguments):
         result = method(*arguments)

@@ -19,11 +19,11 @@ WORKERS = [
 _PARTITION_PERIOD = 5
 
 
-def run_batch(number, size=BATCH):
+def run_batch(number, size=BATCH, *, with_waits=False):
     """Return the worker of the batch *number*, and how its tasks have ended."""
     worker = WORKERS[number % len(WORKERS)]
     seeds = range(number * BATCH, number * BATCH + size)
-    cases = [draw(seed, is_plain=worker.is_plain) for seed in seeds]
+    cases = [draw(seed, is_plain=worker.is_plain, with_waits=with_waits) for seed in seeds]
     is_partitioned = number % _PARTITION_PERIOD == _PARTITION_PERIOD - 1
     return worker, run_cases(cases, worker, is_partitioned=is_partitioned)
 

@@ -15,6 +15,8 @@ CONTROLS = (
 #: How the item reaches the step's function. A hidden one is in a global or a browser's page.
 PASSINGS = ("direct", "closure", "self", "hidden")
 EXTRAS = ("none", "own_text", "same_text", "ask_after", "second_step")
+#: What the handler waits for before each item. It backs off after each failed try instead.
+WAITS = ("sleep", "receive", "timed_receive", "back_off")
 #: Which tries of an item's payment fail.
 OUTAGES = (
     {},
@@ -53,6 +55,7 @@ class Case:
     control: str = "plain"
     passing: str = "direct"
     extra: str = "none"
+    wait: str = "none"
     has_own_names: bool = False
     shrinks: bool = False
     report_fails: bool = False
@@ -66,6 +69,11 @@ class Case:
         return (self.has_own_names or self.passing == "direct") and has_own_texts
 
     @property
+    def names_its_waits(self):
+        """Whether each wait is in a step that has its item, as parallel branches require."""
+        return self.has_own_names or self.place == "parallel"
+
+    @property
     def shares_names_in_parallel(self):
         has_same_texts = self.extra in {"same_text", "ask_after"} or self.control == "error_ask"
         return self.place == "parallel" and (has_same_texts or not self.has_own_names)
@@ -76,7 +84,8 @@ class Case:
         return self.shrinks or self.control in {"undo", "collect"}
 
 
-def draw(seed, *, is_plain):
+def draw(seed, *, is_plain, with_waits=False):
+    """Return the case of a seed. Only *with_waits* can it use what a node of 0.8.0 lacks."""
     random = Random(f"{seed} handler")
     # Threads belong to plain code, and only async code can cancel a step.
     places = PLACES if is_plain else PLACES[:4]
@@ -98,4 +107,5 @@ def draw(seed, *, is_plain):
             for _ in range(random.randrange(3))
         ),
         uses_partial=random.random() < 0.5,
+        wait=random.choice(WAITS) if with_waits and random.random() < 0.5 else "none",
     )

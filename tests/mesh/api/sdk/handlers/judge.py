@@ -1,10 +1,13 @@
 """What must hold for a generated handler, by its own ledger."""
 
+from collections import Counter
+
 OWN = "with replay=True, no call gets another's result or yes"
 TOLD = "by default, no mix-up or second payment is silent"
 ONCE = "with replay=True, only a step that was under way repeats"
 YES = "a yes causes one action, or the task is flagged"
 SOUND = "a sound handler finishes, without a flag"
+READ = "no wait ends early, and each message is read once or the task is flagged"
 
 
 def violations(ending, worker):
@@ -27,12 +30,34 @@ def violations(ending, worker):
         yield TOLD, ledger.mix_ups or repeats
     if not is_told and not ledger.mix_ups and (unapproved := _unapproved(ledger)):
         yield YES, unapproved
+    if wrong := _wrong_waits(ending, worker):
+        yield READ, wrong
     if _is_sound(case, worker) and not ending.was_apart:
         is_late_flag = ending.flags == ["discarded_yes"] and _lines_may_compete(ending)
         # A run is flagged if it misses a stored step, such as an undo or that of a paid item.
         misses_steps = worker.replay and (case.shrinks or case.control == "undo")
         if ending.end != "done" or (ending.flags and not is_late_flag and not misses_steps):
             yield SOUND, (ending.end, ending.reason, ending.flags)
+
+
+def _wrong_waits(ending, worker):
+    ledger = ending.ledger
+    case = ledger.case
+    received = Counter(it for messages in ledger.received.values() for it in messages)
+    unread = sorted(ledger.sent - received.keys())
+    wrong = list(ledger.repeated_messages)
+    if ending.end == "done" and unread and not ending.has_unread:
+        wrong.append(f"{unread} are lost")
+    # A wait without a name goes to another item if the handler's order changes.
+    if not _is_sound(case, worker) or (case.may_change_its_order and not case.names_its_waits):
+        return wrong
+    wrong += ledger.early_waits
+    if not _lines_may_compete(ending):
+        wrong += [f"two items get {it}" for it, items in received.items() if items > 1]
+        wrong += [f"{item} gets {it}" for item, it in ledger.received.items() if len(it) > 1]
+        if ending.end == "done" and ending.has_unread and not unread:
+            wrong.append("it is flagged, although it has read all messages")
+    return wrong
 
 
 def _lines_may_compete(ending):
@@ -60,4 +85,7 @@ def _is_sound(case, worker):
     is_repeated = case.control in {"retry", "retry_503", "timeout"} and case.outages != {
         "A": (1, 2, 3)
     }
+    if case.wait == "back_off":
+        # The wait comes between the error and its repeat.
+        is_repeated = False
     return worker.replay or case.control == "plain" or is_repeated or not case.outages

@@ -15,6 +15,7 @@ SHAPES = {
     "fallback": evolve(RETRYING, place="nested", control="other_args", passing="closure"),
     "undo": evolve(RETRYING, control="undo", extra="second_step", has_own_names=True),
     "branches": evolve(RETRYING, place="parallel", extra="own_text", has_own_names=True),
+    "messages": evolve(RETRYING, wait="receive"),
 }
 #: Each invariant, with the batches that put it to the test.
 BATCHES = {
@@ -23,6 +24,7 @@ BATCHES = {
     "once": (judge.ONCE, [2, 0]),
     "yes": (judge.YES, [4, 14]),
     "sound": (judge.SOUND, [0, 2]),
+    "read": (judge.READ, [0, 4]),
 }
 
 
@@ -34,14 +36,14 @@ def assert_sound(endings, worker):
 @pytest.mark.full
 @pytest.mark.parametrize("number", range(len(WORKERS)))
 def test_generated_handlers(number):
-    worker, endings = run_batch(number, size=8)
+    worker, endings = run_batch(number, size=8, with_waits=True)
     assert_sound(endings, worker)
 
 
 @pytest.mark.slow(shares=2)
 def test_new_generated_handlers(campaign):
     for seed in campaign():
-        worker, endings = run_batch(seed)
+        worker, endings = run_batch(seed, with_waits=True)
         assert_sound(endings, worker)
 
 
@@ -65,6 +67,6 @@ def test_handlers_keep(name):
     """Only the named invariant fails this test, so that each must catch its own seeded bug."""
     invariant, numbers = BATCHES[name]
     for number in numbers:
-        worker, endings = run_batch(number, size=25)
+        worker, endings = run_batch(number, size=25, with_waits=invariant == judge.READ)
         found = [it for it in broken(endings, worker) if it[0] == invariant]
         assert not found, described(worker, *found[0])

@@ -1,5 +1,6 @@
 """Runs many generated handlers to their ends, with a person who answers and redrives."""
 
+from collections import Counter
 from contextlib import suppress
 from itertools import count
 
@@ -35,6 +36,8 @@ class Ending:
     result: object
     flags: list
     was_apart: bool
+    #: It has the flag `unread_message`, which is not among `flags`.
+    has_unread: bool = False
 
 
 class Trial:
@@ -56,6 +59,10 @@ class Trial:
         self._late = []
         self._paused = set()
         self._was_apart = False
+        self._sent = Counter()
+        for task, ledger in self._ledgers.items():
+            if ledger.case.wait in {"receive", "timed_receive"}:
+                self._send(self._first, task)
 
     def run(self, *, is_partitioned=False):
         if is_partitioned:
@@ -97,8 +104,22 @@ class Trial:
         for task in person.list(under=self._swarm, kind="task"):
             if task.stage == "failed" and task.id not in self._given_up:
                 self._redrive(person, machine, task.id)
+            if task.stage == "waiting" and self._ledgers[task.id].case.wait == "receive":
+                self._send(machine, task.id)
             is_open |= task.stage != "done" and task.id not in self._given_up
         return is_open
+
+    def _send(self, machine, task):
+        """Deliver a machine's next event twice. Both sides of a partition use the same keys."""
+        ledger = self._ledgers[task]
+        is_new = False
+        while not is_new:
+            self._sent[machine, task] += 1
+            event = f"event {self._sent[machine, task]}"
+            is_new = self._people[machine].send(task, event, key=event)
+        assert not self._people[machine].send(task, event, key=event)
+        ledger.trace.append(f"{event} is sent to {machine}")
+        ledger.sent.add(event)
 
     def _answer(self, person, question):
         ledger = self._ledgers[question["task"]["id"]]
@@ -158,7 +179,7 @@ class Trial:
             ledger.read[question["id"]] = self._latest[machine, task].asked[question["text"]]
 
     def _without_the_dead(self, machine, perform):
-        """Keep the steps and questions of dead runs from the node, as if their process had died."""
+        """Keep the steps, questions and waits of dead runs from the node, as a real death does."""
 
         def passed(report):
             task, facts = report
@@ -172,7 +193,8 @@ class Trial:
         async def filtered(operation, arguments):
             if operation == "loop_report":
                 arguments = {**arguments, "runs": list(map(passed, arguments["runs"]))}
-            if operation == "steps_question" and self._latest[machine, arguments["node"]].is_dead:
+            ends_run = operation in {"steps_question", "steps_suspend"}
+            if ends_run and self._latest[machine, arguments["node"]].is_dead:
                 raise mesh.Fail("killed")
             return await perform(operation, arguments)
 
@@ -183,11 +205,13 @@ class Trial:
         shown = person.show(task)
         is_done = shown.stage == "done"
         end, reason = ("done", "") if is_done else self._given_up[task]
+        flags = [flag["code"] for flag in shown.get("flags") or ()]
         return Ending(
             ledger=self._ledgers[task],
             end=end,
             reason=reason,
             result=person.result(task) if is_done else None,
-            flags=[flag["code"] for flag in shown.get("flags") or ()],
+            flags=[it for it in flags if it != "unread_message"],
+            has_unread="unread_message" in flags,
             was_apart=self._was_apart,
         )
