@@ -57,7 +57,7 @@ class Traffic:
 
     async def turn_of_step(self) -> None:
         """Wait until no question is being sent. `has_asked` then says if one has ended the run."""
-        await self.until(lambda: not self._sending)
+        await self.nothing_being_sent()
         if self.has_asked:
             await self.all_questions_sent()
 
@@ -77,6 +77,9 @@ class Traffic:
         finally:
             self._asking -= 1
             self._notify()
+
+    async def nothing_being_sent(self) -> None:
+        await self.until(lambda: not self._sending)
 
     async def all_questions_sent(self) -> None:
         """Wait until all branches have sent their questions, which the run's end would cancel."""

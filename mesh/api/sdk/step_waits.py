@@ -14,6 +14,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -21,14 +22,14 @@ import anyio
 
 from crdt.classes import define
 from mesh.api.sdk.errors import Unsupported
-from mesh.api.sdk.run import Run
+from mesh.api.sdk.run import RELEASE_S_MAX, Run
 from mesh.api.sdk.step_line import Record
 from mesh.api.sdk.step_questions import wait_s_max
 from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.steps import Steps
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core import step_keys
-from mesh.core.errors import Conflict, UsageError
+from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.core.json_values import value_or_text
 from mesh.core.workers import ClaimState
 
@@ -221,36 +222,54 @@ class Waits:
         traffic = self._steps.traffic
         if run.is_settled:
             raise run.stopped(f"the run of task {run.short} has ended")
+        had_ended = traffic.has_asked
         async with traffic.turn_of_question(scope, 0):
             with run.holding_news():
                 try:
-                    is_suspended = (await self._request_suspension())["is_suspended"]
+                    is_suspended = await self._request_suspension()
                 except Conflict:
                     run.lose()
                     raise run.stopped(
                         f"task {run.short} was stopped: its claim has ended"
                     ) from None
-                if is_suspended and not traffic.has_asked:
-                    run.conclude(ClaimState.RELEASED)
-                    traffic.has_asked = True
+                except anyio.get_cancelled_exc_class():
+                    if not had_ended:
+                        await self._take_suspension_back()
+                    raise
         if is_suspended:
             await traffic.all_questions_sent()
             raise run.stopped(f"task {run.short} waits in task.{scope.kind}")
 
-    async def _request_suspension(self) -> Any:
+    async def _take_suspension_back(self) -> None:
+        """
+        Have the task run again at once, since its handler has cancelled a wait while it was sent.
+
+        The node may have released the claim, or be about to. Repeating the request settles that.
+        """
+        with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+            if await self._request_suspension():
+                await self._request_suspension(is_over=True)
+
+    async def _request_suspension(self, *, is_over: bool = False) -> bool:
+        """Return whether the claim has ended. *is_over* sends a deadline that has passed."""
         line = self._steps.line
         last_run, last_steps = line.end
         deadlines = [it.until_ms for it in self._open if it.until_ms is not None]
-        return await self._run.link.repeated(
+        response = await self._run.link.repeated(
             "steps_suspend",
             node=self._run.id,
             attempt=self._run.number,
             era=line.era,
             last_run=last_run,
             last_steps=last_steps,
-            until_ms=min(deadlines, default=None),
+            until_ms=0 if is_over else min(deadlines, default=None),
             **self._mailbox_arguments(any(it.is_receiving for it in self._open)),
         )
+        is_suspended: bool = response["is_suspended"]
+        if is_suspended and not self._steps.traffic.has_asked:
+            self._run.conclude(ClaimState.RELEASED)
+            self._steps.traffic.has_asked = True
+        return is_suspended
 
 
 def _seconds(duration: object, name: str) -> float:

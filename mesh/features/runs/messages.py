@@ -40,10 +40,13 @@ class Sent(TypedDict):
 
 
 @define
-class _Sending:
-    """Lets one sender at a time check a task's keys and limits."""
+class _Locks:
+    by_task: WeakValueDictionary[WorknodeId, trio.Lock] = field(factory=WeakValueDictionary)
 
-    locks: WeakValueDictionary[WorknodeId, trio.Lock] = field(factory=WeakValueDictionary)
+
+def lock_of(context: Context, task: WorknodeId) -> trio.Lock:
+    """Return the lock under which one call at a time reads a task's messages, and then writes."""
+    return context.services.get(_Locks).by_task.setdefault(task, trio.Lock())
 
 
 async def send(context: Context, args: SendArgs) -> Sent:
@@ -51,7 +54,7 @@ async def send(context: Context, args: SendArgs) -> Sent:
     text = _checked_message(args["value"])
     key = _checked_key(args["key"])
     task = _recipient(context, args["node"])
-    async with context.services.get(_Sending).locks.setdefault(task, trio.Lock()):
+    async with lock_of(context, task):
         await node.settled()
         messages = messages_of(node.replica, task)
         known = messages.get(message_id(key))

@@ -9,6 +9,7 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
 from mesh.core.workers import ClaimState
 from mesh.core.writes import ReleaseTask, Write
+from mesh.features.runs.messages import lock_of
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.args import StepsLookArgs, StepsSuspendArgs
@@ -67,8 +68,14 @@ def _next_message(replica: Replica, task: WorknodeId, taken: str) -> Message | N
 
 async def suspend(context: Context, args: StepsSuspendArgs) -> Suspended:
     """Suspend the caller's task. A run may repeat this, also with the terms of further waits."""
+    task = resolve(context.node.replica, args["node"])
+    # Several waits of one run arrive together, and only the first may release the claim.
+    async with lock_of(context, task):
+        return await _suspend(context, task, args)
+
+
+async def _suspend(context: Context, task: WorknodeId, args: StepsSuspendArgs) -> Suspended:
     node = context.node
-    task = resolve(node.replica, args["node"])
     await node.settled()
     replica = node.replica
     claim = claim_state(context, task, args["attempt"])

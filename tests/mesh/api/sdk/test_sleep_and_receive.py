@@ -446,6 +446,30 @@ def test_the_first_wait_wakes_the_task_and_wins_in_each_run(m, task, wait, run_a
     assert (m.result(task), flags(m, task)) == ([won, "second"], [])
 
 
+@pytest.mark.parametrize("has_arrived", [False, True])
+def test_a_wait_that_is_cancelled_while_it_is_sent_holds_no_task(
+    m, task, run_async, monkeypatch, has_arrived
+):
+    async def slow(waits, **options):
+        if signals[-1].is_set():
+            return await request(waits, **options)
+        if has_arrived:
+            await request(waits)
+        signals[-1].set()
+        return await asyncio.Event().wait()
+
+    async def handler(task):
+        if not signals:
+            signals.append(asyncio.Event())
+        return await first_of(message=task.receive(), other=signals[-1].wait())
+
+    signals = []
+    request = Waits._request_suspension
+    monkeypatch.setattr(Waits, "_request_suspension", slow)
+    run_async(handler)
+    assert m.show(task).stage == "done"
+
+
 def test_parallel_receives_take_messages_in_the_order_of_their_calls(m, task, run_async):
     async def handler(task):
         return await asyncio.gather(*(task.receive() for _ in range(4)))
