@@ -12,4 +12,5 @@ gets the stored replies, and takes the same way.
 | `pydantic_ai`, `langchain`, `openai_agents` | The hooks of one framework, which it imports |
 | `agent_run` | The names of a run's steps, and how they are called |
 | `objects` | The stored form of the objects that tools and structured outputs return |
+| `versions` | The refusal of a framework that is too old |
 """

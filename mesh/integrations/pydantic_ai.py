@@ -14,6 +14,11 @@ from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, Final
 
+from mesh.integrations.versions import require_version
+
+require_version("pydantic-ai-slim")
+
+# ruff: noqa: E402 - an old framework may lack these names
 from pydantic_ai import AgentRunResult, RunContext
 from pydantic_ai.agent import AbstractAgent
 from pydantic_ai.capabilities import AbstractCapability, WrapRunHandler

@@ -15,6 +15,11 @@ offers. Outside a run of `MeshRunner`, those wrappers only pass their calls on.
 | `tools` | Tool calls as steps, and the tools that are refused |
 """
 
+from mesh.integrations.versions import require_version
+
+require_version("openai-agents")
+
+# ruff: noqa: E402 - an old framework may lack the names that the runner imports
 from mesh.integrations.openai_agents.runner import MeshRunner
 
 __all__ = ["MeshRunner"]
