@@ -55,9 +55,14 @@ class _Script:
     messages: list[Any]
     error: Callable[[], Exception] | None
     workers: Mapping[str, Handler]
-    accept_flags: frozenset[str]
+    allow_flags: bool | frozenset[str]
     timeout_s: float
     runner: asyncio.Runner | None = None
+
+    def allows(self, code: str) -> bool:
+        if isinstance(self.allow_flags, bool):
+            return self.allow_flags
+        return code in self.allow_flags
 
 
 def rehearsals(
@@ -69,7 +74,7 @@ def rehearsals(
     messages: Iterable[Any] = (),
     error: Exception | type[Exception] | None = None,
     workers: Mapping[str, Handler] | None = None,
-    accept_flags: Iterable[str] = (),
+    allow_flags: bool | Iterable[str] = False,
     limit: int | None = None,
     timeout: Duration = 60,
 ) -> Iterator[Rehearsal]:
@@ -94,7 +99,8 @@ def rehearsals(
         error: Add a rehearsal for each step, in which the step raises this once, without its
             function being called.
         workers: The handlers of other swarms, such as those of `task.map`, by the swarm's path.
-        accept_flags: The codes of flags that do not fail a rehearsal, such as `steps_mixed`.
+        allow_flags: Whether a flagged task passes, or the codes of the flags that do, such as
+            `steps_mixed`.
         limit: Rehearse at most this many points, evenly spread. By default that is 100, with a
             warning if there are more.
         timeout: After this long, a rehearsal's task counts as stuck.
@@ -115,10 +121,16 @@ def rehearsals(
         messages=list(messages),
         error=None if error is None else _error_factory(error),
         workers=workers or {},
-        accept_flags=frozenset([accept_flags] if isinstance(accept_flags, str) else accept_flags),
+        allow_flags=_allowed_flags(allow_flags),
         timeout_s=seconds_of(timeout, "timeout"),
     )
     return _each_rehearsal(script, limit)
+
+
+def _allowed_flags(given: bool | Iterable[str]) -> bool | frozenset[str]:  # noqa: FBT001
+    if isinstance(given, bool):
+        return given
+    return frozenset([given] if isinstance(given, str) else given)
 
 
 def _each_rehearsal(script: _Script, limit: int | None) -> Iterator[Rehearsal]:
@@ -201,7 +213,7 @@ class Rehearsal:
         Serve the task until it is done, and return its result. An async handler runs under asyncio.
 
         Raises:
-            RehearsalFailed: The task has failed, is stuck, or has a flag that is not accepted.
+            RehearsalFailed: The task has failed, is stuck, or has a flag that is not allowed.
         """
         if not isinstance(task_or_thread(), threading.Thread):
             raise UsageError(
@@ -239,7 +251,7 @@ class Rehearsal:
         attendant = Attendant(node, session, task, interrupter, script.answer)
         done = await self._attend(attendant, loops)
         for flag in done.get("flags") or ():
-            if flag["code"] not in script.accept_flags:
+            if not script.allows(flag["code"]):
                 raise RehearsalFailed("flagged", f"{flag['code']}: {flag['message']}")
         return await session.result(task)
 

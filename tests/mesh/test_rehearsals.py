@@ -301,7 +301,8 @@ def test_a_flag_fails_it_unless_it_is_accepted():
 
     failures = [it for it in outcomes(handler).values() if it != ORDERS]
     assert {it.outcome for it in failures} == {"flagged"}
-    assert all(it == ORDERS for it in outcomes(handler, accept_flags=["steps_mixed"]).values())
+    for allowed in (True, ["steps_mixed"]):
+        assert all(it == ORDERS for it in outcomes(handler, allow_flags=allowed).values())
 
 
 # -- waits ----------------------------------------------------------------------------------------
