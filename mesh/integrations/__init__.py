@@ -11,6 +11,7 @@ gets the stored replies, and takes the same way.
 | --- | --- |
 | `pydantic_ai`, `langchain`, `openai_agents` | The hooks of one framework, which it imports |
 | `agent_run` | The names of a run's steps, and how they are called |
+| `kept_state` | The attributes of `deps` or a context that are stored with the tools' steps |
 | `objects` | The stored form of the objects that tools and structured outputs return |
 | `versions` | The refusal of a framework that is too old |
 """

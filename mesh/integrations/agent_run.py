@@ -16,7 +16,7 @@ names are unique, so the framework may call those steps from any task or thread,
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache
@@ -28,9 +28,10 @@ from crdt.classes import frozen
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import with_causes
-from mesh.api.sdk.step_digests import Uncompared, digests_of
+from mesh.api.sdk.step_digests import Uncompared
 from mesh.api.sdk.steps import SIBLINGS_S_MAX
 from mesh.api.sdk.work import Task
+from mesh.core.errors import UsageError
 
 UNNAMED: Final = "unnamed"
 _TAG_BYTES: Final = 4
@@ -135,18 +136,16 @@ def has_task(agent: str) -> bool:
     return False
 
 
-@contextmanager
-def warning_of_changes(shared: object, tool: str) -> Iterator[None]:
-    """Around a tool call: warn if the data in *shared*, which all tools of the run get, changes."""
-    before, _ = digests_of(None, [shared], {}, salt="")
-    yield
-    after, _ = digests_of(None, [shared], {}, salt="")
-    if after != before:
-        warn_once(
-            f"tool {tool!r}, or one beside it, has changed its agent's {type(shared).__name__}. A "
-            "resumed run skips that tool and lacks the change, so let the tool return the data; "
-            "see: mesh help --page use-a-framework"
-        )
+def stored_results() -> Mapping[str, str]:
+    """Return the JSON of the current task's steps by their keys, once a step has begun."""
+    return async_task()._steps.line.results  # noqa: SLF001 - hidden only from programs
+
+
+def provider_of(provider: object) -> str | None:
+    """Return the option `provider`. Raises UsageError, which `spend` would after the payment."""
+    if provider is not None and not isinstance(provider, str):
+        raise UsageError(f"invalid provider: {provider!r:.60}", hint='pass a name, such as "groq"')
+    return provider
 
 
 @cache

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import copy
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, Final
@@ -38,6 +38,7 @@ from pydantic_ai.durable_exec import (
 from pydantic_ai.messages import ModelResponse
 from pydantic_ai.models import Model
 
+from crdt.classes import frozen
 from mesh.api.sdk.current import current_task
 from mesh.api.sdk.errors import Fail
 from mesh.integrations.agent_run import (
@@ -46,17 +47,26 @@ from mesh.integrations.agent_run import (
     async_task,
     has_task,
     mark_as_providers,
+    provider_of,
     request_name,
     setting,
     tool_name,
     warn_once,
-    warning_of_changes,
 )
+from mesh.integrations.kept_state import KeptState, names_to_keep
 
 __all__ = ["MeshDurability"]
 
-#: The run that the calling code is in, after the name of its agent.
-_RUN: Final[ContextVar[tuple[str, AgentRun] | None]] = ContextVar("mesh agent run", default=None)
+
+@frozen
+class _Run:
+    agent: str
+    steps: AgentRun
+    state: KeptState
+
+
+#: The run that the calling code is in.
+_RUN: Final[ContextVar[_Run | None]] = ContextVar("mesh agent run", default=None)
 
 
 def _unstorable(error: Exception) -> Fail:
@@ -73,6 +83,11 @@ class MeshDurability(BaseDurabilityCapability[Any]):
         agent = Agent("openai:gpt-4o", tools=[refund], capabilities=[MeshDurability()])
 
     Outside a task, the agent runs as it would without this capability.
+
+    Args:
+        keep: The attributes of `deps` whose changes by tools a resumed run gets back.
+        provider: The host whose prices apply, such as `"groq"`, as in `task.spend`.
+        options: `name`, `models` and `event_stream_handler`, as for PydanticAI's other engines.
     """
 
     engine_spec = DurabilityEngineSpec(
@@ -85,6 +100,13 @@ class MeshDurability(BaseDurabilityCapability[Any]):
     )
     _first_thread: threading.Thread | None = None
 
+    def __init__(
+        self, *, keep: Iterable[str] = (), provider: str | None = None, **options: Any
+    ) -> None:
+        super().__init__(**options)
+        self._keep = names_to_keep(keep)
+        self._provider = provider_of(provider)
+
     @property
     def in_durable_context(self) -> bool:
         return current_task() is not None
@@ -96,7 +118,7 @@ class MeshDurability(BaseDurabilityCapability[Any]):
         return super(MeshDurability, named).for_agent(agent)
 
     def get_durable_operation_backend(self) -> _Backend:
-        return _Backend(self.name, self.default_model_id)
+        return _Backend(self.name, self.default_model_id, self._provider)
 
     async def wrap_run(
         self, ctx: RunContext[Any], *, handler: WrapRunHandler
@@ -104,8 +126,9 @@ class MeshDurability(BaseDurabilityCapability[Any]):
         if not has_task(self.name):
             return await handler()
         self._warn_of_shared_client()
-        run = await AgentRun.begin(self.name, ctx.prompt, ctx.deps, ctx.messages)
-        with setting(_RUN, (self.name, run)):
+        state = KeptState.of(ctx.deps, self._keep)
+        steps = await AgentRun.begin(self.name, ctx.prompt, ctx.deps, ctx.messages)
+        with setting(_RUN, _Run(self.name, steps, state)):
             return await super().wrap_run(ctx, handler=handler)
 
     def _warn_of_shared_client(self) -> None:
@@ -127,16 +150,17 @@ class _Parameters:
 
 
 class _Backend(JournalCallableOperationBackend[None]):
-    def __init__(self, agent: str, default_model_id: str | None) -> None:
+    def __init__(self, agent: str, default_model_id: str | None, provider: str | None) -> None:
         config = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
         super().__init__(agent_name=agent, default_model_id=default_model_id, config=config)
         self._agent = agent
+        self._provider = provider
 
     def bind(
         self, operation: DurableOperation[Any, Any, Any]
     ) -> BoundDurableOperation[Any, Any, Any]:
         if isinstance(operation.operation_id, ModelRequestId | ModelCompactMessagesId):
-            operation = replace(operation, handler=_metered(operation.handler))
+            operation = replace(operation, handler=_metered(operation.handler, self._provider))
         return super().bind(replace(operation, cache_identity=_Parameters()))
 
     async def execute(
@@ -151,27 +175,29 @@ class _Backend(JournalCallableOperationBackend[None]):
         (params,) = cache_key
         context = getattr(params, "ctx", None) or getattr(params, "run_context", None)
         operation = name.removeprefix(f"{self._agent}__")
-        run = self._run()
+        run = self._run(context)
         if context is None:
-            return await run.step(operation, body)
+            return await run.steps.step(operation, body)
         request = request_name(context.run_step)
         if isinstance(operation_id, ModelRequestId):
-            return await run.step(request, body)
+            return await run.steps.step(request, body)
         if isinstance(operation_id, ToolsetCallToolId):
-            with warning_of_changes(context.deps, params.name):
-                return await run.tool_step(_tool_name(context, params.name), body)
+            step = _tool_name(context, params.name)
+            return await run.state.tool_step(run.steps, context.run_step, step, params.name, body)
         place = _tool_name(context, context.tool_name) if context.tool_call_id else request
-        return await run.step(f"{place}, {operation}", body)
+        return await run.steps.step(f"{place}, {operation}", body)
 
-    def _run(self) -> AgentRun:
-        match _RUN.get():
-            case (self._agent, AgentRun() as run):
-                return run
+    def _run(self, context: RunContext[Any] | None) -> _Run:
+        if (run := _RUN.get()) is not None and run.agent == self._agent:
+            return run
         # Other capabilities act before `wrap_run` and after it.
-        return AgentRun(self._agent)
+        state = KeptState.of(context.deps if context else None, ())
+        return _Run(self._agent, AgentRun(self._agent), state)
 
 
-def _metered(request: Callable[[Any], Awaitable[Any]]) -> Callable[[Any], Awaitable[Any]]:
+def _metered(
+    request: Callable[[Any], Awaitable[Any]], provider: str | None
+) -> Callable[[Any], Awaitable[Any]]:
     async def metered(params: object) -> Any:
         try:
             result = await request(params)
@@ -179,7 +205,7 @@ def _metered(request: Callable[[Any], Awaitable[Any]]) -> Callable[[Any], Awaita
             mark_as_providers(error)
             raise
         # A stream's result may enclose its response.
-        await async_task().spend(getattr(result, "response", result))
+        await async_task().spend(getattr(result, "response", result), provider=provider)
         return result
 
     return metered

@@ -73,7 +73,7 @@ class _Requests:
         async def request() -> dict[str, Any]:
             response = await self._get_response(*args, **kwargs)
             reply = _reply_of(response, str(getattr(self._model, "model", "")))
-            await async_task().spend(reply)
+            await async_task().spend(reply, provider=turns.provider)
             return reply
 
         response = _response_of(await _step(turns, request))
@@ -145,7 +145,8 @@ async def _streamed(turns: Turns, open_stream: Callable[[], Any]) -> AsyncIterat
     """Yield a request's events as they come, but the last one only when the reply is stored."""
     # A step's function cannot yield, so it runs beside this generator. The queue holds one reply.
     events: asyncio.Queue[Any] = asyncio.Queue()
-    step = asyncio.create_task(_step(turns, partial(_read_stream, open_stream, events.put_nowait)))
+    read = partial(_read_stream, open_stream, events.put_nowait, turns.provider)
+    step = asyncio.create_task(_step(turns, read))
     step.add_done_callback(lambda _: events.put_nowait(None))
     numbers = count()
     is_replayed = True
@@ -166,7 +167,9 @@ async def _streamed(turns: Turns, open_stream: Callable[[], Any]) -> AsyncIterat
     )
 
 
-async def _read_stream(open_stream: Callable[[], Any], pass_on: Callable[[Any], None]) -> Any:
+async def _read_stream(
+    open_stream: Callable[[], Any], pass_on: Callable[[Any], None], provider: str | None
+) -> Any:
     items = []
     reply = None
     ending = "no event"
@@ -182,7 +185,7 @@ async def _read_stream(open_stream: Callable[[], Any], pass_on: Callable[[Any], 
             # Some providers do not repeat the items in the last event.
             reply["output"] = reply.get("output") or items
             if event.type == "response.completed" or reply.get("usage"):
-                await async_task().spend(reply)
+                await async_task().spend(reply, provider=provider)
     if ending != "response.completed":
         raise ModelBehaviorError(f"the model's stream has ended with {ending}")
     return reply

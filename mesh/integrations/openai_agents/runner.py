@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final
@@ -24,7 +24,8 @@ from agents.run import CallModelData, ModelInputData
 from crdt.classes import frozen
 from mesh.api.sdk.current import can_block, current_task
 from mesh.api.sdk.errors import Fail
-from mesh.integrations.agent_run import AgentRun, has_task, setting
+from mesh.integrations.agent_run import AgentRun, has_task, provider_of, setting
+from mesh.integrations.kept_state import KeptState, names_to_keep
 from mesh.integrations.openai_agents.models import wrap_model
 from mesh.integrations.openai_agents.shared_loop import run_in_shared_loop
 from mesh.integrations.openai_agents.tools import check_agent
@@ -40,29 +41,51 @@ class MeshRunner:
 
         result = await MeshRunner.run(agent, task.input)
 
-    The methods take the arguments of the SDK's `Runner`. Outside a task, they only call it.
+    The methods take the arguments of the SDK's `Runner`, and two more. Outside a task, they only
+    call it.
+
+    - `keep` lists the attributes of the context whose changes by tools a resumed run gets back.
+    - `provider` names the host whose prices apply, such as `"groq"`, as in `task.spend`.
     """
 
     @classmethod
-    async def run(cls, starting_agent: Agent[Any], input: Any, **options: Any) -> RunResult:  # noqa: A002 - as in Runner
+    async def run(
+        cls,
+        starting_agent: Agent[Any],
+        input: Any,  # noqa: A002 - as in Runner
+        *,
+        keep: Iterable[str] = (),
+        provider: str | None = None,
+        **options: Any,
+    ) -> RunResult:
+        turns = Turns(names_to_keep(keep), provider_of(provider))
         if not has_task(starting_agent.name):
             return await Runner.run(starting_agent, input, **options)
-        with _prepared(starting_agent, input, options) as (turns, provider):
+        with _prepared(turns, starting_agent, input, options) as models:
             # In the caller's own async task, the step can tell whether runs are parallel.
             given = (_prompt(input), options.get("context"), input)
             turns.run = await AgentRun.begin(starting_agent.name, *given)
-            return await _run(starting_agent, input, options, provider)
+            return await _run(starting_agent, input, options, models)
 
     @classmethod
-    def run_sync(cls, starting_agent: Agent[Any], input: Any, **options: Any) -> RunResult:  # noqa: A002 - likewise
+    def run_sync(
+        cls,
+        starting_agent: Agent[Any],
+        input: Any,  # noqa: A002 - likewise
+        *,
+        keep: Iterable[str] = (),
+        provider: str | None = None,
+        **options: Any,
+    ) -> RunResult:
+        turns = Turns(names_to_keep(keep), provider_of(provider))
         if not has_task(starting_agent.name):
             return Runner.run_sync(starting_agent, input, **options)
         if not can_block(current_task()):
             raise Fail("async code has called MeshRunner.run_sync; await MeshRunner.run")
-        with _prepared(starting_agent, input, options) as (turns, provider):
+        with _prepared(turns, starting_agent, input, options) as models:
             given = (_prompt(input), options.get("context"), input)
             turns.run = AgentRun.begin_blocking(starting_agent.name, *given)
-            return run_in_shared_loop(_run(starting_agent, input, options, provider))
+            return run_in_shared_loop(_run(starting_agent, input, options, models))
 
     @classmethod
     def run_streamed(
@@ -70,14 +93,18 @@ class MeshRunner:
         starting_agent: Agent[Any],
         input: Any,  # noqa: A002 - likewise
         context: Any = None,
+        *,
+        keep: Iterable[str] = (),
+        provider: str | None = None,
         **options: Any,
     ) -> RunResultStreaming:
+        turns = Turns(names_to_keep(keep), provider_of(provider))
         if not has_task(starting_agent.name):
             return Runner.run_streamed(starting_agent, input, context, **options)
-        with _prepared(starting_agent, input, options) as (_, provider):
+        with _prepared(turns, starting_agent, input, options) as models:
             result = Runner.run_streamed(starting_agent, input, context, **options)
         assert result.run_loop_task is not None
-        result.run_loop_task.add_done_callback(lambda _: _close_soon(provider))
+        result.run_loop_task.add_done_callback(lambda _: _close_soon(models))
         return result
 
 
@@ -92,8 +119,8 @@ async def _run(
 
 @contextmanager
 def _prepared(
-    agent: Agent[Any], given: object, options: dict[str, Any]
-) -> Iterator[tuple[Turns, _Provider]]:
+    turns: Turns, agent: Agent[Any], given: object, options: dict[str, Any]
+) -> Iterator[_Provider]:
     """Check a run, and add the hooks to its *options*."""
     if isinstance(given, RunState):
         raise Fail("MeshRunner cannot continue a RunState; pass the input, and the steps resume it")
@@ -109,9 +136,8 @@ def _prepared(
     provider = _Provider(config.model_provider, is_own=is_own)
     hook = _BeforeRequest(config.model, config.call_model_input_filter)
     options["run_config"] = replace(config, model_provider=provider, call_model_input_filter=hook)
-    turns = Turns()
     with setting(PREPARED, turns), setting(ACTIVE, None):
-        yield turns, provider
+        yield provider
 
 
 class _Provider(ModelProvider):
@@ -146,6 +172,8 @@ class _BeforeRequest:
 
     async def __call__(self, request: CallModelData[Any]) -> ModelInputData:
         turns = PREPARED.get()
+        if turns is not None and turns.state is None:
+            turns.state = KeptState.of(request.context, turns.keep)
         if turns is not None and turns.run is None:
             items = request.model_data.input
             given = (_prompt(items), request.context, items)

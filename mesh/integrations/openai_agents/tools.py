@@ -29,13 +29,7 @@ from agents.tool import (
 from agents.tool_context import ToolContext
 
 from mesh.api.sdk.errors import Fail, Snooze
-from mesh.integrations.agent_run import (
-    error_for_handler,
-    setting,
-    tool_name,
-    warn_once,
-    warning_of_changes,
-)
+from mesh.integrations.agent_run import error_for_handler, setting, tool_name, warn_once
 from mesh.integrations.objects import NotStorable, restored, stored
 from mesh.integrations.openai_agents.turns import ACTIVE, PREPARED, Turns
 
@@ -95,24 +89,24 @@ class _Calls:
         if (turns := ACTIVE.get()) is None:
             return await _invoke(self._original, context, arguments)
         assert turns.run is not None
-        call = partial(self._call_in_step, context, arguments)
-        name = tool_name(turns.replies, _position(context, turns.tool_calls), context.tool_name)
+        assert turns.state is not None
+        call = partial(self._call_in_step, context, arguments, turns.provider)
+        tool = context.tool_name
+        name = tool_name(turns.replies, _position(context, turns.tool_calls), tool)
         try:
-            return restored(await turns.run.tool_step(name, call))
+            return restored(await turns.state.tool_step(turns.run, turns.replies, name, tool, call))
         except Fail as error:
             raise _Fail(error.reason, retry=error.retry) from error
         except Snooze as error:
             raise _Snooze(error.seconds, error.note) from error
 
-    async def _call_in_step(self, context: ToolContext[Any], arguments: str) -> Any:
-        inner = Turns()
+    async def _call_in_step(
+        self, context: ToolContext[Any], arguments: str, provider: str | None
+    ) -> Any:
+        inner = Turns(provider=provider)
         requests_before = context.usage.requests
         try:
-            with (
-                setting(PREPARED, inner),
-                setting(ACTIVE, None),
-                warning_of_changes(context.context, context.tool_name),
-            ):
+            with setting(PREPARED, inner), setting(ACTIVE, None):
                 output = await _invoke(self._in_step, context, arguments)
         finally:
             if inner.run is None and context.usage.requests > requests_before:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from crdt.classes import define, field
 from mesh.integrations.agent_run import AgentRun
+from mesh.integrations.kept_state import KeptState
 
 
 @define
@@ -15,12 +16,18 @@ class Turns:
     How far one run has come. A handoff continues the run, and an agent in a tool has its own.
 
     Attributes:
+        keep: The option of that name.
+        provider: The option of that name.
         run: None until the run has begun.
+        state: None until the first request.
         replies: The requests that were answered. A retry keeps the number of the failed request.
         tool_calls: Those of the last reply.
     """
 
+    keep: tuple[str, ...] = ()
+    provider: str | None = None
     run: AgentRun | None = None
+    state: KeptState | None = None
     replies: int = 0
     tool_calls: list[Any] = field(factory=list)
 

@@ -121,26 +121,26 @@ def test_a_tool_that_changes_its_context_gets_a_warning(desk):
     assert "has changed its agent's Summary" in desk.warnings()[0]
 
 
-def test_the_guides_hooks_give_each_run_the_same_context(desk):
-    from agents import handoff
+def test_the_guides_hook_and_keep_give_each_run_the_same_context(desk):
+    from agents import RunContextWrapper, handoff
 
     recipes = {"mesh": mesh}
     text = page("guides/use-a-framework.md").partition("## Get the same prompt")[2]
-    exec("\n".join(re.findall(r"(?ms)^```python\n(.*?)^```", text)), recipes)
+    exec(re.findall(r"(?ms)^```python\n(.*?)^```", text)[0], recipes)
     contexts = []
 
-    def update_seat() -> str:
+    def update_seat(run: RunContextWrapper) -> None:
         """Book a seat."""
         desk.look_ups.append(1)
-        return "7A"
+        run.context.seat = "7A"
 
     clerk = OpenAiAgents(update_seat, desk.async_tools()[1], name="clerk").agent
     triage = OpenAiAgents(handoffs=[handoff(clerk, on_handoff=recipes["on_handoff"])])
     prompt = plan([call("transfer_to_clerk")], [call("update_seat")], [refund_of(1)])
 
     async def handler(task):
-        contexts.append(SimpleNamespace())
-        await triage.run(prompt, context=contexts[-1], hooks=recipes["KeepSeat"]())
+        contexts.append(SimpleNamespace(seat=None))
+        await triage.run(prompt, context=contexts[-1], keep=["seat"])
 
     warn_once.cache_clear()
     desk.finish(handler)
