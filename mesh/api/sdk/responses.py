@@ -90,10 +90,17 @@ def _responses(given: Any) -> list[Any]:
     # The last event of a stream contains its response.
     if _member(given, *_USAGE_NAMES) is None and (inner := _member(given, "response")) is not None:
         return [inner]
-    return [given]
+    return [] if _is_from_cache(given) else [given]
+
+
+def _is_from_cache(message: Any) -> bool:
+    """LangChain's cache keeps the usage of a stored reply, and sets its cost to zero."""
+    return bool(_member(_member(message, "usage_metadata"), "total_cost") == 0)
 
 
 def _is_paid(message: Any) -> bool:
+    if _is_from_cache(message):
+        return False
     return _member(message, "kind") != "request" and _text(message, "type") not in _UNPAID_MESSAGES
 
 
@@ -112,7 +119,7 @@ def _call(response: Any) -> Call:
     # LangChain and PydanticAI keep what the provider has said beside their own fields.
     details = _member(response, "response_metadata", "provider_details")
     model = _text(response, *_MODEL_NAMES) or _text(details, *_MODEL_NAMES)
-    provider = _text(response, "provider_name")
+    provider = _text(response, "provider_name") or _langchains_provider(details)
     usage = _member(response, *_USAGE_NAMES)
     plain = _plain(response if usage is None else usage)
     if isinstance(plain, dict) and (counts := _counts(plain, response)) is not None:
@@ -124,6 +131,12 @@ def _call(response: Any) -> Call:
         doubt = f"the usage of a {kind} has an unknown format"
         return Call(model, provider, {"output_tokens": highest}, doubt)
     return Call(model, provider, dict(UNKNOWN_TOKENS), f"this {kind} has no usage")
+
+
+def _langchains_provider(details: Any) -> str:
+    # The clients of OpenAI and Anthropic give their own names for any host.
+    provider = _text(details, "model_provider")
+    return "" if provider in {"openai", "anthropic"} else provider
 
 
 def _further_calls(response: Any) -> Iterator[Call]:
