@@ -11,6 +11,8 @@ from __future__ import annotations
 import base64
 import dataclasses
 import math
+from collections import deque
+from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -28,20 +30,32 @@ _COLLECTIONS: Final = (tuple, set, frozenset)
 #: The classes that can be made from their own `str()`.
 _TEXTUAL: Final = (float, Decimal, UUID, PurePath, AnyUrl)
 _TIMES: Final = (date, datetime, time, timedelta)
+#: For each class that an integration has added: how to take an object apart, and to make it again.
+_ADDED: Final[dict[type, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {}
 
 
 class NotStorable(Fail):
     """A value has no stored form. Another run would end the same way."""
 
 
+def add_class(kind: type, *, content: Callable[[Any], Any], instance: Callable[[Any], Any]) -> None:
+    """Store the objects of *kind* as their *content*, from which *instance* makes them again."""
+    _ADDED[kind] = (content, instance)
+
+
 def stored(value: Any) -> Any:
     """Return *value* as JSON. Raises NotStorable."""
+    if type(value) in _ADDED:
+        content, _ = _ADDED[type(value)]
+        return _with_class(type(value), stored(content(value)))
     if isinstance(value, Enum):
         return _with_class(type(value), stored(value.value))
     if isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value)):
         return value
     if isinstance(value, list):
         return [stored(member) for member in value]
+    if isinstance(value, BaseModel):
+        return _stored_model(value)
     if not isinstance(value, dict):
         return _with_class(type(value), _content(value))
     if all(type(key) is str and key != _CLASS for key in value):
@@ -53,13 +67,26 @@ def _with_class(kind: type, content: object) -> dict[str, object]:
     return {_CLASS: name_of_class(kind), "value": content}
 
 
+def _stored_model(model: BaseModel) -> dict[str, object]:
+    # A model may iterate over something other than its fields.
+    fields = dict(BaseModel.__iter__(model))
+    data = _with_class(type(model), stored(fields))
+    if unset := sorted(fields.keys() - model.model_fields_set):
+        data["unset"] = unset
+    return data
+
+
+def _is_named_tuple(kind: type) -> bool:
+    return issubclass(kind, tuple) and hasattr(kind, "_fields")
+
+
 def _content(value: Any) -> Any:
     kind = type(value)
-    if isinstance(value, BaseModel):
-        return stored(dict(value))
     if dataclasses.is_dataclass(kind):
         return stored({it.name: getattr(value, it.name) for it in dataclasses.fields(kind)})
-    if kind in _COLLECTIONS:
+    if kind is deque:
+        return [stored(list(value)), value.maxlen]
+    if kind in _COLLECTIONS or _is_named_tuple(kind):
         return stored(list(value))
     if kind is bytes:
         return base64.b64encode(value).decode()
@@ -68,8 +95,8 @@ def _content(value: Any) -> Any:
     if isinstance(value, _TEXTUAL):
         return str(value)
     raise NotStorable(
-        f"a tool or model has returned a {kind.__name__}, which cannot be stored; return JSON "
-        "values, dataclasses or Pydantic models"
+        f"a tool, node or model has returned a {kind.__name__}, which cannot be stored; return "
+        "JSON values, dataclasses or Pydantic models"
     )
 
 
@@ -83,10 +110,20 @@ def restored(data: Any) -> Any:
         return {key: restored(member) for key, member in data.items()}
     if (kind := loaded_class(data[_CLASS])) is None:
         raise _missing(data[_CLASS])
-    return _instance(kind, restored(data["value"]))
+    instance = _instance(kind, restored(data["value"]))
+    if isinstance(instance, BaseModel):
+        instance.model_fields_set.difference_update(data.get("unset", ()))
+    return instance
 
 
 def _instance(kind: Any, content: Any) -> Any:
+    if kind in _ADDED:
+        _, make = _ADDED[kind]
+        return make(content)
+    if kind is deque:
+        return deque(*content)
+    if _is_named_tuple(kind):
+        return tuple.__new__(kind, content)
     if kind in (dict, *_COLLECTIONS) or issubclass(kind, (Enum, *_TEXTUAL)):
         return kind(content)
     if issubclass(kind, BaseModel):
@@ -97,6 +134,10 @@ def _instance(kind: Any, content: Any) -> Any:
         text, fold = content
         value = TypeAdapter(kind).validate_python(text)
         return value.replace(fold=fold) if fold else value
+    return _dataclass(kind, content)
+
+
+def _dataclass(kind: Any, content: Any) -> Any:
     if not hasattr(kind, "__dataclass_fields__"):
         raise _missing(name_of_class(kind))
     instance = object.__new__(kind)
