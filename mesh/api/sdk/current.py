@@ -50,14 +50,17 @@ def current_task() -> Any:
         return handling.task
     if not isinstance(caller, threading.Thread):
         return asynchronous(handling.task)
-    if isinstance(handling.task, BlockingTask) or _is_in_sessions_thread(handling.task):
-        return handling.task
-    return _TwinInThread(handling.task)
+    return handling.task if is_in_sessions_thread(handling.task) else blocking(handling.task)
+
+
+def blocking(task: ClaimedTask) -> BlockingTask:
+    """Return *task* with methods for a thread that is not its session's."""
+    return task if isinstance(task, BlockingTask) else _TwinInThread(task)
 
 
 def asynchronous(task: ClaimedTask) -> Task:
     """Return *task* with methods that the calling event loop can await."""
-    if not _is_in_sessions_thread(task):
+    if not is_in_sessions_thread(task):
         return _TwinInOtherLoop(task)
     return task if isinstance(task, Task) else _TwinInSessionsLoop(task)
 
@@ -69,10 +72,10 @@ def is_any_task_running() -> bool:
 
 def can_block(task: ClaimedTask) -> bool:
     """Whether the calling code can use the methods of *task* without `await`."""
-    return isinstance(task, BlockingTask) and not _is_in_sessions_thread(task)
+    return isinstance(task, BlockingTask) and not is_in_sessions_thread(task)
 
 
-def _is_in_sessions_thread(task: ClaimedTask) -> bool:
+def is_in_sessions_thread(task: ClaimedTask) -> bool:
     return threading.current_thread() is task._loop_thread  # noqa: SLF001 - hidden only from programs
 
 

@@ -85,7 +85,7 @@ class Checks:
             f"task {self._task_short}: {problem}; {remedy}. With replay=True, such a task fails",
         )
 
-    def _raise_flag(self, problem: str) -> None:
+    def raise_flag(self, problem: str) -> None:
         if not self._has_flagged:
             self._has_flagged = True
             self._flag = problem
@@ -98,7 +98,7 @@ class Checks:
     def check_swallowed(self) -> None:
         """Flag the task of a handler that has returned although one of its calls was refused."""
         if self._catchable is not None:
-            self._raise_flag(
+            self.raise_flag(
                 "the handler has caught this refusal and gone on, so some work may be missing: "
                 f"{self._catchable}"
             )
@@ -230,7 +230,7 @@ class Checks:
             )
 
     def _flag_doubtful(self, call: Scope) -> None:
-        self._raise_flag(
+        self.raise_flag(
             f"step {call.name!r} may have got another call's result, since several threads or "
             "tasks use its name"
         )
@@ -265,7 +265,7 @@ class Checks:
         )
 
     def note_missed(self, name: str) -> None:
-        self._raise_flag(
+        self.raise_flag(
             f"a run has gone on without reaching the stored step {name!r}, so it may have done "
             "that work again in another way"
         )
@@ -282,7 +282,7 @@ class Checks:
 
     def note_recovered(self, call: Scope) -> None:
         """Flag the task: *call* has succeeded, but later steps were stored after its error."""
-        self._raise_flag(
+        self.raise_flag(
             f"step {call.name!r} had raised and has now succeeded, so the stored steps after it "
             "may have repeated it, or may be other items'"
         )

@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
@@ -49,6 +49,8 @@ class Scope:
         was_spared: A `spend` inside it has returned although the run was to end, so that the step
             can finish. Its next `spend` raises `Stopped`.
         is_spoilt: `Stopped` was raised inside it, so its return value must not be stored.
+        is_part: It is work that a framework resumes by its own records; see `journal`.
+        find_part: Of a whole run: returns the part that the calling code is in, if any.
     """
 
     parent: Scope | None = None
@@ -72,6 +74,8 @@ class Scope:
     was_spared: bool = False
     is_spoilt: bool = False
     has_ended: bool = False
+    is_part: bool = False
+    find_part: Callable[[], Scope | None] | None = None
     _calls: Counter[tuple[str, str]] = field(factory=Counter)
     _latest: dict[tuple[str, str], Scope] = field(factory=dict)
 
@@ -80,13 +84,10 @@ class Scope:
         with _numbering:
             self._calls[kind, name] += 1
             number = self._calls[kind, name]
-            identity = f"{self.key} {kind} {number} {name}".encode(errors="surrogatepass")
-            label = name if number == 1 else f"{name} ({number})"
-            path = f"{self.name} / {label}" if self.name else label
             scope = Scope(
                 parent=self,
-                key=hashlib.blake2b(identity, digest_size=12).hexdigest(),
-                name=path[:_NAME_CHARACTERS_MAX].encode(errors="replace").decode(),
+                key=self.inner_key(f"{kind} {number} {name}"),
+                name=self.inner_name(name if number == 1 else f"{name} ({number})"),
                 kind=kind,
                 given_name=name,
                 moment=moment_of_call(),
@@ -95,6 +96,26 @@ class Scope:
             )
             self._latest[kind, name] = scope
         return scope
+
+    def part(self, name: str, identity: str) -> Scope:
+        """Return a part, which is known by *identity* alone. Its calls are numbered from 1."""
+        return Scope(
+            parent=self,
+            key=self.inner_key(f"part {identity}"),
+            name=self.inner_name(name),
+            kind="step",
+            given_name=name,
+            moment=moment_of_call(),
+            is_part=True,
+        )
+
+    def inner_key(self, identity: str) -> str:
+        data = f"{self.key} {identity}".encode(errors="surrogatepass")
+        return hashlib.blake2b(data, digest_size=12).hexdigest()
+
+    def inner_name(self, label: str) -> str:
+        path = f"{self.name} / {label}" if self.name else label
+        return path[:_NAME_CHARACTERS_MAX].encode(errors="replace").decode()
 
     def is_caller_in_executor(self) -> bool:
         """Whether the caller is a thread, although this step or one around it is async."""
@@ -119,7 +140,10 @@ class Scope:
     def innermost(self) -> Scope:
         """Return the scope that the calling code is in, if that lies within this one."""
         current = SCOPE.get()
-        return current if current is not None and self in current.lineage() else self
+        if current is None or self not in current.lineage():
+            current = self
+        part = self.find_part() if self.find_part else None
+        return current if part is None or part in current.lineage() else part
 
     @contextmanager
     def entered(self) -> Iterator[None]:

@@ -270,7 +270,7 @@ class ClaimedTask(Worknode):
 
     def _in_callers_step(self, call: Callable[[], Awaitable[_T]]) -> Callable[[], Awaitable[_T]]:
         """Prepare *call* for the event loop, which may not get the calling thread's context."""
-        scope = SCOPE.get()
+        scope = self._run.scope.innermost()
 
         async def in_scope() -> _T:
             CURRENT.set(self._run)

@@ -1,0 +1,182 @@
+"""
+A run's steps, for a framework that resumes from records of its own and works through callbacks.
+
+Such a framework skips its finished work, so that work cannot be known by its number. It is a *part*
+instead: a scope that is known by the framework's own id. While a part runs, it counts as a running
+step, so questions wait for it and rehearsals stop before it. A part has no stored result. The
+framework's *records* take that place, and lie in the line like steps that no call reaches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+import anyio
+
+from mesh.api.sdk.current import asynchronous, blocking, is_in_sessions_thread
+from mesh.api.sdk.errors import Stopped
+from mesh.api.sdk.step_line import Record
+from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.steps import SIBLINGS_S_MAX
+from mesh.api.sdk.work import ClaimedTask
+from mesh.core.errors import MeshError
+
+#: How long a finished part waits for its record. The framework may have queued that record behind
+#: the threads whose questions are waiting for this part. A guess.
+RECORD_S_MAX: Final = 5.0
+_T = TypeVar("_T")
+
+
+class Journal:
+    """
+    One run's parts and records.
+
+    Its coroutines run in the session's event loop, so call them through `perform` or `aperform`.
+    """
+
+    def __init__(self, task: ClaimedTask) -> None:
+        self._task = task
+        self._run = task._run  # noqa: SLF001 - hidden only from programs
+        self._steps = task._steps  # noqa: SLF001
+        #: The responses that are still to be counted, each with its provider.
+        self._responses: list[tuple[object, str]] = []
+
+    # -- in any thread --------------------------------------------------------------------------
+
+    @property
+    def scope(self) -> Scope:
+        """The scope of the whole run."""
+        return self._run.scope
+
+    @property
+    def can_block(self) -> bool:
+        return not is_in_sessions_thread(self._task)
+
+    @property
+    def is_settled(self) -> bool:
+        return self._run.is_settled
+
+    def perform(self, call: Callable[[], Awaitable[_T]]) -> _T:
+        """Make *call*. A stop becomes `Halted`, which a framework's retries do not catch."""
+        return blocking(self._task)._perform(call, at_once=True)  # noqa: SLF001
+
+    async def aperform(self, call: Callable[[], Awaitable[_T]]) -> _T:
+        return await asynchronous(self._task)._halting(call, at_once=True)  # noqa: SLF001
+
+    def call(self, name: str, *args: object) -> Scope:
+        """Number a step with these arguments, for `begin`."""
+        return self._steps.call("step", name, None, args)
+
+    def note_response(self, response: object, provider: str) -> None:
+        """Keep a model's response for the next `report_spending`."""
+        self._responses.append((response, provider))
+
+    # -- a step that encloses parts -------------------------------------------------------------
+
+    async def begin(self, scope: Scope) -> bool:
+        """Begin a step, and return whether it is stored. `end` must follow, even after an error."""
+        is_stored = await self._steps.begin(scope) is not None
+        # Only its parts count as running, since the handler may ask while it reads a stream.
+        self._steps.traffic.end(scope)
+        return is_stored
+
+    async def finish(self, scope: Scope) -> None:
+        await self._steps.store_result(scope, None, None)
+
+    async def end(self, scope: Scope, error: Exception | None) -> None:
+        scope.error = scope.error or error
+        self._steps.end(scope)
+
+    async def step(self, parent: Scope, name: str, value: object) -> Any:
+        """Store *value* as a step in *parent*; return the value that the first run has stored."""
+        with parent.entered():
+            scope = self.call(name)
+        return await self._steps.compute(scope, lambda: value, None)
+
+    async def confirm(self, part: Scope, text: str) -> bool:
+        with part.entered():
+            return await self._task._confirmation(text, None, approver=False)()  # noqa: SLF001
+
+    async def ask(self, part: Scope, text: str) -> str:
+        with part.entered():
+            question = self._task._question(text, again=True, timeout=None, default=None)  # noqa: SLF001
+            return str(await question())
+
+    # -- parts ----------------------------------------------------------------------------------
+
+    async def begin_part(self, part: Scope) -> None:
+        await self._steps.begin(part)
+
+    def check_outcome(self, part: Scope) -> None:
+        """Raise Stopped if *part* has swallowed a stop, since its outcome must not be stored."""
+        if part.is_spoilt or self._run.is_cancelled:
+            self._run.raise_if_stopped()
+
+    def end_part(self, part: Scope) -> None:
+        part.has_ended = True
+        self._steps.traffic.end(part)
+
+    def end_part_soon(self, part: Scope) -> None:
+        """End *part* unless its record does so in time."""
+
+        async def wait() -> None:
+            with anyio.move_on_after(RECORD_S_MAX):
+                await self._steps.traffic.until(lambda: part.has_ended)
+            self.end_part(part)
+
+        self._run.link.background.start(wait)
+
+    async def outlast_siblings(self, part: Scope) -> None:
+        """Wait for the parts beside *part*, which the framework would cancel after its error."""
+        traffic = self._steps.traffic
+
+        def have_ended() -> bool:
+            return not any(it.is_part and it.parent is part.parent for it in traffic.running)
+
+        with anyio.move_on_after(SIBLINGS_S_MAX):
+            await traffic.until(have_ended)
+
+    # -- records --------------------------------------------------------------------------------
+
+    @property
+    def results(self) -> dict[str, str]:
+        """The JSON of the line's steps and records by their keys, once a step has begun."""
+        return self._steps.line.results
+
+    def record(self, key: str, name: str, value: object, part: Scope | None) -> Record:
+        """Return the record of *value*, which *part* has produced. Raises Fail past a limit."""
+        text = self._steps.record_text(name, value)
+        duration_s = anyio.current_time() - part.began_s if part else 0.0
+        return Record(key=key, name=name, text=text, duration_s=duration_s)
+
+    async def store(self, record: Record, part: Scope | None) -> None:
+        """Add *record* to the line at once, and wait until it is on disk."""
+        await self._steps.store_record(record, part)
+
+    async def flag(self, problem: str) -> None:
+        await self._steps.store_flag(problem)
+
+    # -- spending -------------------------------------------------------------------------------
+
+    async def report_spending(self) -> None:
+        """Count the noted responses. Nothing is raised, since they have been paid for."""
+        if not self._responses:
+            return
+        while self._responses:
+            response, provider = self._responses.pop(0)
+            self._run.spent.add_response(response, "", provider)
+        # The next report has these amounts too.
+        with suppress(MeshError):
+            await self._run.report_spending_and_go_on()
+
+    async def allow_request(self, on_refusal: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Raise Stopped if the run may pay for no further request."""
+        await self.report_spending()
+        try:
+            self._run.raise_if_stopped()
+        except Stopped:
+            if on_refusal is not None:
+                await on_refusal()
+            raise
