@@ -10,6 +10,8 @@ gets the stored replies, and takes the same way.
 | Module | Job |
 | --- | --- |
 | `pydantic_ai`, `langchain`, `openai_agents` | The hooks of one framework, which it imports |
+| `langgraph` | Another way, for a framework with checkpoints: it stores those instead |
+| `langchain_callbacks` | The meter of LangChain's models, for `langchain` and `langgraph` |
 | `agent_run` | The names of a run's steps, and how they are called |
 | `kept_state` | The attributes of `deps` or a context that are stored with the tools' steps |
 | `objects` | The stored form of the objects that tools and structured outputs return |

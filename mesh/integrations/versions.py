@@ -14,6 +14,7 @@ from typing import Final
 #: By distribution, the oldest version that was seen to work. The extras ask for the tested ones.
 OLDEST: Final = {
     "langchain": "1.5.3",
+    "langgraph": "1.3.6",
     "openai-agents": "0.30",
     "pydantic-ai-slim": "2.79",
 }

@@ -97,4 +97,4 @@ class Desk:
 
 
 def cost_of(m, swarm):
-    return m.ask("report", node=swarm.id)["usage"]["estimated_cost_usd"]
+    return m.ask("report", node=swarm.id)["usage"].get("estimated_cost_usd", 0)

@@ -16,16 +16,24 @@ from mesh.api.sdk.steps import Steps
 
 def serve(handler, home, swarm, moment, fatal_number):
     store = Steps.store
+    store_record = Steps.store_record
     numbers = itertools.count(1)
 
-    async def store_or_die(*arguments):
+    async def store_or_die(method, *arguments):
         is_fatal = next(numbers) == int(fatal_number)
         if not is_fatal or moment == "after":
-            await store(*arguments)
+            await method(*arguments)
         if is_fatal:
             os.kill(os.getpid(), signal.SIGKILL)
 
-    Steps.store = store_or_die
+    def store_writes_or_die(steps, record, part):
+        """A graph's nodes count as the steps of other agents do."""
+        if part is not None and part.given_name in {"model", "tools"}:
+            return store_or_die(store_record, steps, record, part)
+        return store_record(steps, record, part)
+
+    Steps.store = lambda *arguments: store_or_die(store, *arguments)
+    Steps.store_record = store_writes_or_die
     with mesh.connect(home=home) as m:
         (task,) = m.list(under=swarm, kind="task")
         while m.show(task).stage not in {"done", "failed"}:

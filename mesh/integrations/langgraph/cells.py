@@ -1,0 +1,96 @@
+"""
+JSON values that share their beginnings, so that a growing conversation is stored once.
+
+A short value stands for itself. A long list, dictionary or text is a chain of *cells*. Each cell
+holds one member, and is named by the digest of that member and of the cell before it. So a list
+that has grown needs cells only for its new members, wherever the shorter list has been seen before:
+in the previous checkpoint, in a node's writes or in a subgraph.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+from itertools import chain
+from typing import Any, Final, TypeAlias
+
+#: A short value inside a list of one member, or the name of a long value's last cell.
+Packed: TypeAlias = list[Any] | str
+#: New cells as they are stored: the name of the cell before them, and then their members.
+Chain: TypeAlias = list[Any]
+
+#: The longest JSON that is repeated instead of being named. A guess.
+_SHORT_CHARACTERS_MAX: Final = 100
+#: A text that grows stores its last piece again. A guess.
+_PIECE_CHARACTERS: Final = 1_000
+#: What comes before the first cell of a chain.
+_LIST: Final = "list"
+_DICTIONARY: Final = "dictionary"
+_TEXT: Final = "text"
+
+
+class Cells:
+    """The cells of one conversation."""
+
+    def __init__(self) -> None:
+        #: For each cell's name, the name before it and its member.
+        self._cells: dict[str, tuple[str, Packed]] = {}
+        #: The long values that have been packed, by the digest of their JSON.
+        self._packed: dict[str, str] = {}
+
+    def pack(self, value: Any, new: list[Chain]) -> Packed:
+        """Return what stands for *value*, and append the cells that were lacking to *new*."""
+        text = json.dumps(value)
+        if len(text) <= _SHORT_CHARACTERS_MAX or not isinstance(value, list | dict | str):
+            return [value]
+        digest = _digest(text)
+        if digest not in self._packed:
+            self._packed[digest] = self._link(*self._members(value, new), new)
+        return self._packed[digest]
+
+    def _members(self, value: Any, new: list[Chain]) -> tuple[str, list[Packed]]:
+        if isinstance(value, str):
+            starts = range(0, len(value), _PIECE_CHARACTERS)
+            return _TEXT, [[value[start : start + _PIECE_CHARACTERS]] for start in starts]
+        if isinstance(value, dict):
+            return _DICTIONARY, [self.pack(it, new) for it in chain.from_iterable(value.items())]
+        return _LIST, [self.pack(it, new) for it in value]
+
+    def _link(self, name: str, members: list[Packed], new: list[Chain]) -> str:
+        """Return the name of the last cell of *members*, which follow the cell *name*."""
+        lacking: Chain = []
+        for member in members:
+            following = _digest(name + json.dumps(member))
+            if following not in self._cells:
+                self._cells[following] = (name, member)
+                lacking += [member] if lacking else [name, member]
+            name = following
+        if lacking:
+            new.append(lacking)
+        return name
+
+    def add(self, stored: list[Chain]) -> None:
+        """Add the cells that `pack` has listed in an earlier run."""
+        for name, *members in stored:
+            self._link(name, members, [])
+
+    def unpack(self, packed: Packed) -> Any:
+        """Return the value that *packed* stands for. Raises KeyError if a cell is lacking."""
+        if not isinstance(packed, str):
+            return packed[0]
+        name = packed
+        members = []
+        while name not in {_LIST, _DICTIONARY, _TEXT}:
+            name, member = self._cells[name]
+            members.append(self.unpack(member))
+        members.reverse()
+        if name == _TEXT:
+            return "".join(members)
+        if name == _DICTIONARY:
+            return dict(zip(members[::2], members[1::2], strict=True))
+        return members
+
+
+def _digest(text: str) -> str:
+    return base64.b64encode(hashlib.blake2b(text.encode(), digest_size=12).digest()).decode()

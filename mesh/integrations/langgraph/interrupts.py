@@ -1,0 +1,111 @@
+"""The questions to a person for which a graph's `interrupt` stands, and the value that it gets."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+from langgraph.errors import is_invalid_resume
+from langgraph.types import Interrupt
+
+from crdt.classes import frozen
+from mesh.api.sdk.errors import Fail
+from mesh.api.sdk.journal import Journal
+from mesh.api.sdk.step_scopes import Scope
+from mesh.integrations.objects import add_class
+
+_REFUSALS: Final = frozenset({"no", "n", "false"})
+_DECLINED: Final = "A person has declined this call."
+
+
+class Refusal(str):
+    """The answer "no". It is false, since graphs commonly act `if interrupt("Approve?")`."""
+
+    __slots__ = ()
+
+    def __bool__(self) -> bool:
+        return False
+
+
+add_class(Refusal, content=str.__str__, instance=Refusal)
+
+
+@frozen
+class Interview:
+    """The questions of one interrupt, which lie in *part*."""
+
+    journal: Journal
+    part: Scope
+
+    async def answer(self, interrupt: Interrupt) -> Any:
+        schema = interrupt.response_schema if isinstance(interrupt.response_schema, dict) else {}
+        match interrupt.value:
+            case {"action_requests": [*actions], "review_configs": [*reviews]}:
+                allowed = {it["action_name"]: it["allowed_decisions"] for it in reviews}
+                return {
+                    "decisions": [await self._decide(it, allowed[it["name"]]) for it in actions]
+                }
+            case {"type": "tool_approval", "name": _, "args": _} as action:
+                return await self._decide(action, _decisions_in(schema))
+        if schema.get("type") == "boolean":
+            return await self.journal.confirm(self.part, _text(interrupt.value))
+        return await self._in_words(_text(interrupt.value), schema)
+
+    async def _decide(self, action: Any, allowed: list[str]) -> dict[str, str]:
+        """Return a decision for `HumanInTheLoopMiddleware`."""
+        call = f"{action['name']} with {_json(action['args'])}"
+        # The middleware's own description only repeats the call.
+        description = action.get("description", "")
+        is_default = description.endswith(f"Tool: {action['name']}\nArgs: {action['args']}")
+        preface = f"{description}\n" if description and not is_default else ""
+        if "approve" not in allowed and "respond" in allowed:
+            reply = await self.journal.ask(self.part, f"{preface}Answer the call of {call}")
+            return {"type": "respond", "message": reply}
+        if "approve" in allowed:
+            if await self.journal.confirm(self.part, f"{preface}Call {call}?"):
+                return {"type": "approve"}
+            if "reject" in allowed:
+                return {"type": "reject"}
+            if "respond" in allowed:
+                return {"type": "respond", "message": _DECLINED}
+        raise Fail(
+            f"the call of {action['name']} is not approved, and its allowed_decisions are only "
+            f"{', '.join(allowed)}; allow approve and reject"
+        )
+
+    async def _in_words(self, text: str, schema: dict[str, Any]) -> Any:
+        is_json_wanted = bool(schema) and schema.get("type") != "string"
+        if is_json_wanted:
+            text = f"{text}\nAnswer in JSON of this schema: {_json(schema)}"
+        answer = await self.journal.ask(self.part, text)
+        if is_json_wanted or (not schema and answer.lstrip().startswith(("{", "["))):
+            with suppress(ValueError):
+                return json.loads(answer)
+        return Refusal(answer) if answer.strip(" \n.!").lower() in _REFUSALS else answer
+
+
+@contextmanager
+def ignoring_invalid_answer() -> Iterator[None]:
+    """An interrupt whose answer does not fit its schema stays open, and so is asked again."""
+    try:
+        yield
+    except ValueError as error:
+        if not is_invalid_resume(error):
+            raise
+
+
+def _decisions_in(schema: dict[str, Any]) -> list[str]:
+    """Return the decisions that the schema of a single call's approval allows."""
+    if "discriminator" in schema:
+        return list(schema["discriminator"]["mapping"])
+    return [schema["properties"]["type"]["const"]]
+
+
+def _text(value: object) -> str:
+    return value if isinstance(value, str) and value.strip() else _json(value)
+
+
+def _json(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False, default=str)

@@ -1,0 +1,195 @@
+"""
+Each execution of a node, which LangGraph calls a graph task, as a part of the current task's run.
+
+A graph task has the same id in each run, since that id follows from a stored checkpoint. Its
+namespace ends with the id, and is in the config that LangGraph passes on to all code in the node.
+LangChain's callbacks say when a node begins and ends, also in a subgraph that a tool calls.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final
+from uuid import UUID
+
+from langchain_core.runnables.config import var_child_runnable_config
+from langgraph.errors import GraphBubbleUp
+
+from crdt.classes import define, field, frozen
+from mesh.api.sdk.handler_context import HANDLING
+from mesh.api.sdk.journal import Journal
+from mesh.api.sdk.step_scopes import Scope
+from mesh.integrations.langchain_callbacks import Account, Listener, Meter, Work, callback
+
+#: The key in a config's metadata under which a run of a graph has the key of its step.
+GRAPH_KEY: Final = "mesh_graph"
+_NAMESPACE: Final = "langgraph_checkpoint_ns"
+
+
+@define(eq=False)
+class Graph:
+    """
+    What the nodes of one run of a graph share.
+
+    Attributes:
+        namespaces: Those of the subgraphs whose checkpoints are stored.
+        parts: The parts whose writes have not been stored, by the ids of their graph tasks.
+    """
+
+    scope: Scope
+    account: Account
+    namespaces: set[str] = field(factory=set)
+    parts: dict[str, Scope] = field(factory=dict)
+
+
+@frozen(eq=False)
+class Node:
+    """
+    A running graph task.
+
+    Attributes:
+        is_stored: Its graph has checkpoints. Otherwise its id is new in each run, and `scope` is
+            that of the code which has called its graph.
+    """
+
+    graph: Graph
+    namespace: str
+    scope: Scope
+    is_stored: bool
+
+    @property
+    def task_id(self) -> str:
+        return self.namespace.rpartition(":")[2]
+
+
+class Nodes:
+    """The graphs and nodes that are running for one run of a task."""
+
+    def __init__(self, journal: Journal) -> None:
+        self.journal = journal
+        self.graphs: dict[str, Graph] = {}
+        self._by_namespace: dict[str, Node] = {}
+        self._by_chain: dict[UUID, Node] = {}
+
+    def __call__(self) -> Scope | None:
+        node = self.current()
+        return None if node is None else node.scope
+
+    def current(self) -> Node | None:
+        """Return the node that the calling code is in."""
+        return self._by_namespace.get(callers_namespace() or "")
+
+    def begin(self, chain: UUID, name: str | None, metadata: Mapping[str, Any]) -> Work | None:
+        namespace = metadata.get(_NAMESPACE, "")
+        outer = self.current()
+        graph = outer.graph if outer else self.graphs.get(metadata.get(GRAPH_KEY, ""))
+        # The chains inside a node inherit its metadata.
+        is_node = name == metadata.get("langgraph_node") and namespace not in self._by_namespace
+        if graph is None or not namespace or not is_node:
+            return None
+        is_stored = outer is None or _is_stored(outer, namespace, metadata)
+        scope = graph.scope if outer is None else self.journal.scope.innermost()
+        if is_stored:
+            scope = scope.part(str(name), namespace)
+        node = Node(graph, namespace, scope, is_stored)
+        self._by_namespace[namespace] = node
+        self._by_chain[chain] = node
+        if not is_stored:
+            return None
+        graph.parts[node.task_id] = scope
+        return Work(self.journal, partial(self._begin, chain, node))
+
+    async def _begin(self, chain: UUID, node: Node) -> None:
+        try:
+            await self.journal.begin_part(node.scope)
+        except BaseException as error:
+            # LangChain reports no end of a chain whose start has raised.
+            self._forget(chain)
+            await self._fail(node, error)
+            raise
+
+    def end(self, chain: UUID, error: BaseException | None) -> Work | None:
+        node = self._forget(chain)
+        if node is None or not node.is_stored or self.journal.is_settled:
+            return None
+        ending = partial(self._finish, node) if error is None else partial(self._fail, node, error)
+        return Work(self.journal, ending)
+
+    def _forget(self, chain: UUID) -> Node | None:
+        if (node := self._by_chain.pop(chain, None)) is not None:
+            self._by_namespace.pop(node.namespace, None)
+        return node
+
+    async def _finish(self, node: Node) -> None:
+        self.journal.end_part_soon(node.scope)
+        await self.journal.report_spending()
+        self.journal.check_outcome(node.scope)
+
+    async def _fail(self, node: Node, error: BaseException) -> None:
+        node.graph.parts.pop(node.task_id, None)
+        self.journal.end_part(node.scope)
+        await self.journal.report_spending()
+        if not isinstance(error, GraphBubbleUp | asyncio.CancelledError | GeneratorExit):
+            await self.journal.outlast_siblings(node.scope)
+
+
+def _is_stored(outer: Node, namespace: str, metadata: Mapping[str, Any]) -> bool:
+    is_functional_task = metadata["langgraph_path"][-1] is True
+    if is_functional_task:
+        return outer.is_stored
+    return namespace.rpartition("|")[0] in outer.graph.namespaces
+
+
+def callers_namespace() -> str | None:
+    """Return the namespace of the graph task that the calling code is in, durable or not."""
+    config = var_child_runnable_config.get() or {}
+    namespace: str | None = (config.get("metadata") or {}).get(_NAMESPACE)
+    return namespace
+
+
+def _callers_nodes() -> Nodes | None:
+    handling = HANDLING.get()
+    found = None if handling is None else Journal(handling.task).scope.find_part
+    return found if isinstance(found, Nodes) else None
+
+
+def current_node() -> Node | None:
+    """Return the node of a durable graph that the calling code is in."""
+    nodes = _callers_nodes()
+    return None if nodes is None else nodes.current()
+
+
+class _NodeListener(Listener):
+    ignore_llm = ignore_chat_model = ignore_agent = ignore_retriever = True
+
+    @property
+    def ignore_chain(self) -> bool:
+        return _callers_nodes() is None
+
+    def _start(self, *_: Any, run_id: UUID, **details: Any) -> Work | None:
+        if (nodes := _callers_nodes()) is None:
+            return None
+        return nodes.begin(run_id, details.get("name"), details.get("metadata") or {})
+
+    def _end(self, *_: Any, run_id: UUID, **__: Any) -> Work | None:
+        nodes = _callers_nodes()
+        return None if nodes is None else nodes.end(run_id, None)
+
+    def _error(self, error: BaseException, *, run_id: UUID, **_: Any) -> Work | None:
+        nodes = _callers_nodes()
+        return None if nodes is None else nodes.end(run_id, error)
+
+    on_chain_start: Any = callback(_start)
+    on_chain_end: Any = callback(_end)
+    on_chain_error: Any = callback(_error)
+
+
+def _callers_account() -> Account | None:
+    node = current_node()
+    return None if node is None else node.graph.account
+
+
+_NodeListener().listen()
+Meter(_callers_account).listen()
