@@ -304,6 +304,10 @@ class World:
                 return
             host.start()
             host.add_peer(by.address)
+            if by.number in self.network.conditions.private:
+                # A real ticket also names the inviter's peers, such as its hub.
+                for address in by.hints:
+                    host.add_peer(address)
             then(host)
 
         def granted(grant: bytes) -> None:

@@ -221,7 +221,7 @@ def _views(beats: Beats, membership: Membership) -> Views:
         random=membership.random,
         beat_ms=beats.beat_ms,
         selection_feature=FEATURE_BEATS,
-        rare_dials=RareDials(beats.relayed_ms),
+        rare_dials=RareDials(beats.relayed_ms, membership.member_of),
     )
 
 

@@ -225,6 +225,14 @@ class Membership:
             return None
         return target.node or None
 
+    def member_of(self, target: Target) -> NodeKey:
+        """Return a target's peer. For a bare address, that is a peer which has it too, if any."""
+        if target.node:
+            return target.node
+        peers = (it for it in self.targets.values() if it.node)
+        owners = (it.node for it in peers if not it.addresses.keys().isdisjoint(target.addresses))
+        return next(owners, target.node)
+
     def is_outbound(self, link: int) -> bool:
         """Whether this node has dialled *link*."""
         return link in self._links and self._links[link].outbound

@@ -7,6 +7,7 @@ the network has changed, and the others are dialled too.
 
 A member counts as undialable only if it was heard well after one dial had failed, and a later dial
 failed too. A member that is dead or beyond a partition is not heard, and keeps the usual backoff.
+The same holds for an address that came without a key, as in a ticket, once a member has named it.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ class RareDials:
 
     #: Returns when a member was last heard, in monotonic ms; None unless its heartbeats arrive.
     heard_ms: Callable[[NodeKey, Now], int | None]
+    #: Returns the member that a target stands for; empty if that is not known.
+    member_of: Callable[[Target], NodeKey]
     _dialled_ms: int = 0
     _interval_ms: int = REDIAL_MS_MAX
 
@@ -39,7 +42,7 @@ class RareDials:
         usual = []
         rare = []
         for target in due:
-            target.note_heard(self.heard_ms(target.node, now))
+            target.note_heard(self.heard_ms(self.member_of(target), now))
             is_pinned = target.pinned_until_ms > now.mono_ms
             if target.is_undialable and not target.round and not is_pinned:
                 rare.append(target)

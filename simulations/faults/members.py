@@ -39,6 +39,8 @@ class Join:
         late = sum(host.name.startswith("late") for host in world.hosts)
         if late >= LATE_MAX or not all(map(has_recovered_log, world.honest)):
             return
+        # Around a hub, a member that chose no links would keep dialling all the others.
+        has_hub = bool(world.network.conditions.private)
         for host in running(world, strike.hosts):
             if not host.is_honest:
                 # Peers may refuse this inviter, which would isolate the new member.
@@ -47,7 +49,7 @@ class Join:
                 f"late{strike.at_us}",
                 by=host,
                 region=host.region,
-                is_open=len(world.hosts) < ALL_PAIRS_MAX,
+                is_open=has_hub or len(world.hosts) < ALL_PAIRS_MAX,
                 then=lambda _: world.watch.fault_injected(strike.kind),
             )
 

@@ -90,3 +90,19 @@ def test_one_successful_dial_brings_back_all_links():
     star.world.network.conditions.private = frozenset()
     star.run(UNDIALABLE_MS_MAX / 1000 + REDIAL_S)
     assert star.link_counts() == [5] * 6
+
+
+def test_an_address_from_a_ticket_is_dialled_rarely_once_its_member_is_linked():
+    star = Star(World(1, beat_ms=BEAT_MS))
+    star.world.watch.add(star)
+    star.world.network.conditions.private = frozenset({0})
+    star.world.spawn(2, edges=[], is_open=True)
+    inviter, joiner = star.world.hosts
+    joiner.put(Found(inviter.address, "ticket"))
+    star.run(1)
+    inviter.add_peer(joiner.address)
+    star.run(120)
+    star.dials.clear()
+    star.run(3 * UNDIALABLE_MS_MAX / 1000)
+    assert star.link_counts() == [1, 1]
+    assert 1 <= star.dials["n0"] <= 3

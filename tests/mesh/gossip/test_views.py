@@ -81,7 +81,7 @@ def lone_views() -> Views:
         random=random,
         beat_ms=15_000,
         selection_feature=1,
-        rare_dials=RareDials(lambda *_: None),
+        rare_dials=RareDials(lambda *_: None, lambda target: target.node),
     )
 
 
