@@ -21,7 +21,7 @@ from mesh.features.index.subtrees import key_ranges
 from mesh.features.landing import changed_checks
 from mesh.features.landing.corrections import missed_corrections, missed_rejections
 from mesh.features.landing.left_out import left_out_of
-from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.features.reporting.outcomes import Flag, outcome_of, step_flags
 from mesh.features.reporting.unread_messages import left_unread
 from mesh.features.tasks.claiming.stray_handlers import empty_stray_results
 from mesh.features.tasks.goals.rival_plans import built_twice
@@ -195,7 +195,9 @@ def _events(replica: Replica, task: WorknodeId) -> list[int]:
     missed += empty_stray_results(replica, task)
     missed += withdrawals.missed_archivings(store, task)
     missed += withdrawals.missed_cancellations(store, task)
-    if history.completion is None or not (missed or history.landing):
+    if history.completion is None:
+        return []
+    if not (missed or history.landing or any(step_flags(replica, task))):
         return []
     return [history.completion.hlc, *missed]
 

@@ -176,13 +176,13 @@ def _decision_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
         yield {"code": "despite_rejection", "message": f"{verb} despite a person's rejection"}
     if "reopening" in overridden:
         yield {"code": "despite_reopening", "message": f"{verb} without knowing of a reopening"}
-    yield from _step_flags(replica, task_id)
+    yield from step_flags(replica, task_id)
     if subtasks := built_twice(replica.store, task_id):
         names = ", ".join(short_id(replica, task) for task in subtasks)
         yield {"code": "built_twice", "message": f"built twice, by rival breakdowns: {names}"}
 
 
-def _step_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
+def step_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
     if not has_steps(replica.store, task_id):
         return
     for text in late_answers(replica, task_id):
