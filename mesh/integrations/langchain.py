@@ -13,36 +13,46 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final, TypedDict
 
+from mesh.integrations.versions import require_version
+
+require_version("langchain")
+
+# ruff: noqa: E402 - an old framework may lack these names
 from langchain.agents.middleware import AgentMiddleware, ModelRequest, ModelResponse
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, RemoveMessage
-from langchain_core.outputs import LLMResult
 from langchain_core.tracers.context import register_configure_hook
 from langgraph.config import get_config
 from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt.tool_node import ToolCallRequest
+from langgraph.types import Command
 
-from crdt.classes import define, field
+from crdt.classes import define
 from mesh.api.sdk.current import can_block, current_task
 from mesh.api.sdk.errors import Fail
+from mesh.api.sdk.journal import Journal
 from mesh.integrations.agent_run import (
     UNNAMED,
     AgentRun,
-    async_task,
     error_for_handler,
     has_task,
     mark_as_providers,
+    provider_of,
     request_name,
     setting,
     tool_name,
     warn_once,
 )
+from mesh.integrations.langchain_callbacks import Account, Meter
 from mesh.integrations.objects import restored, stored
 
 __all__ = ["MeshMiddleware"]
 
 #: The key of a reply's stamp in its `response_metadata`.
 _STAMP: Final = "mesh_step"
+_USE_DURABLE: Final = (
+    "use durable(agent) from mesh.integrations.langgraph in place of MeshMiddleware"
+)
 
 
 class _Stamp(TypedDict):
@@ -59,11 +69,19 @@ class MeshMiddleware(AgentMiddleware[Any, Any, Any]):
         agent = create_agent("openai:gpt-4o", tools=[refund], middleware=[MeshMiddleware()])
 
     List it first, so that its steps enclose what other middleware does around a call. Outside a
-    task, the agent runs as it would without it.
+    task, or in a durable graph, the agent runs as it would without it. *provider*, such as
+    `"groq"`, names the host whose prices apply.
     """
 
+    #: A subclass need not call `__init__`.
+    _provider = ""
+
+    def __init__(self, *, provider: str | None = None) -> None:
+        super().__init__()
+        self._provider = provider_of(provider) or ""
+
     def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[Any], Any]) -> Any:
-        if not has_task(_agent_name()):
+        if not has_task(_agent_name()) or _is_in_durable_graph():
             return handler(request)
         _require_blocking_task()
         messages = request.state["messages"]
@@ -71,36 +89,58 @@ class MeshMiddleware(AgentMiddleware[Any, Any, Any]):
         if stamp is None:
             stamp = _first_stamp(AgentRun.begin_blocking(_agent_name(), *_inputs(request)))
         name = request_name(stamp["request"])
-        data = AgentRun(stamp["run"]).step_blocking(name, lambda: _call_blocking(handler, request))
+        data = AgentRun(stamp["run"]).step_blocking(
+            name, lambda: self._call_blocking(handler, request)
+        )
         return _stamped(restored(data), stamp, messages)
 
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[Any], Awaitable[Any]]
     ) -> Any:
-        if not has_task(_agent_name()):
+        if not has_task(_agent_name()) or _is_in_durable_graph():
             return await handler(request)
         messages = request.state["messages"]
         stamp = _next_stamp(messages)
         if stamp is None:
             stamp = _first_stamp(await AgentRun.begin(_agent_name(), *_inputs(request)))
         name = request_name(stamp["request"])
-        data = await AgentRun(stamp["run"]).step(name, lambda: _call(handler, request))
+        data = await AgentRun(stamp["run"]).step(name, lambda: self._call(handler, request))
         return _stamped(restored(data), stamp, messages)
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[Any], Any]) -> Any:
-        if current_task() is None:
+        if current_task() is None or _is_in_durable_graph():
             return handler(request)
         _require_blocking_task()
         run, name = _step_of(request)
-        return restored(run.step_blocking(name, lambda: _call_blocking(handler, request)))
+        return restored(run.step_blocking(name, lambda: self._call_blocking(handler, request)))
 
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[Any], Awaitable[Any]]
     ) -> Any:
-        if current_task() is None:
+        if current_task() is None or _is_in_durable_graph():
             return await handler(request)
         run, name = _step_of(request)
-        return restored(await run.tool_step(name, lambda: _call(handler, request)))
+        return restored(await run.tool_step(name, lambda: self._call(handler, request)))
+
+    async def _call(self, handler: Callable[[Any], Awaitable[Any]], request: object) -> Any:
+        events = _events_of(request, self._provider)
+        journal = events.account.journal
+        try:
+            with _observed(events):
+                return _stored_outcome(await handler(request), events)
+        finally:
+            # The meter could not report a response while async code was blocking the event loop.
+            if journal.has_responses:
+                await journal.aperform(journal.report_spending)
+
+    def _call_blocking(self, handler: Callable[[Any], Any], request: object) -> Any:
+        events = _events_of(request, self._provider)
+        with _observed(events):
+            return _stored_outcome(handler(request), events)
+
+
+def _is_in_durable_graph() -> bool:
+    return Journal(current_task()).is_caller_in_part()
 
 
 def _agent_name() -> str:
@@ -202,35 +242,59 @@ class _Events:
     What has happened in one step, which middleware further in may hide from the step's result.
 
     Attributes:
-        responses: All that were paid for, also by a retry, a selector of tools or a tool.
+        account: Gets all responses, also those of a retry, a selector of tools or a tool.
+        tool: The name of the step's tool; empty for a model request.
+        namespace: That of the graph task in which the step lies.
+        writes_before: How many writes that graph task had made when the step began.
         error: One that must reach the handler, although middleware has made a message of it.
     """
 
-    responses: list[object] = field(factory=list)
+    account: Account
+    tool: str
+    namespace: str | None
+    writes_before: int
     error: BaseException | None = None
 
 
 _EVENTS: Final[ContextVar[_Events | None]] = ContextVar("mesh agent events", default=None)
 
 
-async def _call(handler: Callable[[Any], Awaitable[Any]], request: object) -> Any:
-    events = _Events()
-    try:
-        with _observed(events):
-            return stored(await handler(request))
-    finally:
-        if events.responses:
-            await async_task().spend(events.responses)
+def _events_of(request: object, provider: str) -> _Events:
+    tool = ""
+    flag = ""
+    if isinstance(request, ToolCallRequest):
+        tool = request.tool_call["name"]
+        flag = (
+            f"a stop has cut off the tool {tool!r} at one of its model requests, so that tool "
+            f"runs again and may repeat its effects; {_USE_DURABLE}"
+        )
+    account = Account(Journal(current_task()), provider, flag)
+    namespace = get_config().get("metadata", {}).get("langgraph_checkpoint_ns")
+    return _Events(account, tool, namespace, _count_of_writes())
 
 
-def _call_blocking(handler: Callable[[Any], Any], request: object) -> Any:
-    events = _Events()
-    try:
-        with _observed(events):
-            return stored(handler(request))
-    finally:
-        if events.responses:
-            current_task().spend(events.responses)
+def _count_of_writes() -> int:
+    """Return how often the caller's graph task has written to the state, as far as that shows."""
+    send = get_config().get("configurable", {}).get("__pregel_send")
+    return len(getattr(send, "__self__", ()))
+
+
+def _stored_outcome(outcome: object, events: _Events) -> Any:
+    """Return a step's result. Warn of a change to the state that a resumed run would get wrong."""
+    subject = f"tool {events.tool!r}" if events.tool else "middleware"
+    if _count_of_writes() > events.writes_before:
+        warn_once(
+            f"{subject} has written to its agent's state beside its result, so a resumed run lacks "
+            f"that change; {_USE_DURABLE}"
+        )
+    update = outcome.update if isinstance(outcome, Command) else None
+    has_checkpointer = bool(get_config().get("configurable", {}).get("__pregel_checkpointer"))
+    if has_checkpointer and isinstance(update, dict) and update.keys() - {"messages"}:
+        warn_once(
+            f"{subject} updates the state of an agent with a checkpointer, so a resumed run may "
+            f"apply that update twice; {_USE_DURABLE}"
+        )
+    return stored(outcome)
 
 
 @contextmanager
@@ -241,7 +305,7 @@ def _observed(events: _Events) -> Iterator[None]:
     except GraphInterrupt:
         raise Fail(
             "a tool has called LangGraph's interrupt(), which a step cannot store; call "
-            "mesh.current_task().confirm(…) or .ask(…) instead"
+            f"mesh.current_task().confirm(…) or .ask(…) instead, or {_USE_DURABLE}"
         ) from None
     if events.error is not None:
         raise events.error
@@ -255,19 +319,34 @@ class _Listener(BaseCallbackHandler):
     def on_chat_model_start(
         self, *_: Any, metadata: dict[str, Any] | None = None, **__: Any
     ) -> None:
-        node = (metadata or {}).get("langgraph_node", "")
-        is_middlewares_node = ".before_" in node or ".after_" in node
-        if is_middlewares_node and _EVENTS.get() is None and current_task() is not None:
+        metadata = metadata or {}
+        node = metadata.get("langgraph_node", "")
+        events = _EVENTS.get()
+        if events is None:
+            if (".before_" in node or ".after_" in node) and _is_in_task_without_durable():
+                warn_once(
+                    f"{node} calls a model outside the steps of MeshMiddleware, so that call is "
+                    f"not counted, and each resumed run repeats it; {_USE_DURABLE}"
+                )
+        elif events.tool and metadata.get("langgraph_checkpoint_ns") not in {
+            None,
+            events.namespace,
+        }:
             warn_once(
-                f"{node} calls a model outside the steps of MeshMiddleware, so that call is not "
-                "counted, and each resumed run repeats it"
+                f"tool {events.tool!r} runs a sub-agent whose requests and tools are not stored, "
+                f"so an interrupted sub-agent repeats them; {_USE_DURABLE}"
             )
 
-    def on_llm_end(self, response: LLMResult, **_: Any) -> None:
+    def on_chain_error(self, error: BaseException, **_: Any) -> None:
+        is_outside_steps = _EVENTS.get() is None
+        if isinstance(error, GraphInterrupt) and is_outside_steps and _is_in_task_without_durable():
+            warn_once(
+                "a graph has paused at an interrupt, about which no person is asked, and the task "
+                f"is done if its handler returns; {_USE_DURABLE}"
+            )
+
+    def on_llm_end(self, *_: Any, **__: Any) -> None:
         if (events := _EVENTS.get()) is not None:
-            # Each of a request's alternatives reports the usage of the whole request.
-            firsts = (alternatives[0] for alternatives in response.generations if alternatives)
-            events.responses += (getattr(first, "message", first) for first in firsts)
             events.error = None
 
     def on_llm_error(self, error: BaseException, **_: Any) -> None:
@@ -284,5 +363,16 @@ class _Listener(BaseCallbackHandler):
             events.error = error_for_handler(error)
 
 
+def _is_in_task_without_durable() -> bool:
+    task = current_task()
+    return task is not None and Journal(task).scope.find_part is None
+
+
+def _callers_account() -> Account | None:
+    events = _EVENTS.get()
+    return None if events is None else events.account
+
+
+Meter(_callers_account).listen()
 _LISTENER: Final = _Listener()
 register_configure_hook(ContextVar("mesh listener", default=_LISTENER), inheritable=True)

@@ -65,12 +65,12 @@ class Account(NamedTuple):
 
     Attributes:
         provider: Whose prices apply; empty if the response is to say so.
-        on_refusal: Is called before a stop refuses a request.
+        flag: Why the task needs a flag if a stop refuses a request; empty if nothing is lost.
     """
 
     journal: Journal
     provider: str
-    on_refusal: Callable[[], Awaitable[None]] | None = None
+    flag: str = ""
 
 
 class Meter(Listener):
@@ -92,7 +92,7 @@ class Meter(Listener):
     def _before_request(self, *_: Any, **__: Any) -> Work | None:
         if (account := self._callers_account()) is None:
             return None
-        return Work(account.journal, partial(account.journal.allow_request, account.on_refusal))
+        return Work(account.journal, partial(account.journal.allow_request, account.flag))
 
     def _after_response(self, response: LLMResult, **_: Any) -> Work | None:
         account = self._callers_account()

@@ -16,7 +16,6 @@ from typing import Any, Final, TypeVar
 import anyio
 
 from mesh.api.sdk.current import asynchronous, blocking, is_in_sessions_thread
-from mesh.api.sdk.errors import Stopped
 from mesh.api.sdk.step_line import Record
 from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.steps import SIBLINGS_S_MAX
@@ -57,6 +56,13 @@ class Journal:
     @property
     def is_settled(self) -> bool:
         return self._run.is_settled
+
+    @property
+    def has_responses(self) -> bool:
+        return bool(self._responses)
+
+    def is_caller_in_part(self) -> bool:
+        return any(it.is_part for it in self.scope.innermost().lineage())
 
     def perform(self, call: Callable[[], Awaitable[_T]]) -> _T:
         """Make *call*. A stop becomes `Halted`, which a framework's retries do not catch."""
@@ -155,9 +161,6 @@ class Journal:
         """Add *record* to the line at once, and wait until it is on disk."""
         await self._steps.store_record(record, part)
 
-    async def flag(self, problem: str) -> None:
-        await self._steps.store_flag(problem)
-
     # -- spending -------------------------------------------------------------------------------
 
     async def report_spending(self) -> None:
@@ -171,12 +174,13 @@ class Journal:
         with suppress(MeshError):
             await self._run.report_spending_and_go_on()
 
-    async def allow_request(self, on_refusal: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Raise Stopped if the run may pay for no further request."""
+    async def allow_request(self, flag: str = "") -> None:
+        """
+        Raise Stopped if the run may pay for no further request.
+
+        If a budget or the brake is the cause, and *flag* is given, flag the task with that text.
+        """
         await self.report_spending()
-        try:
-            self._run.raise_if_stopped()
-        except Stopped:
-            if on_refusal is not None:
-                await on_refusal()
-            raise
+        if flag and self._run.attempt.stop_reason:
+            await self._steps.store_flag(flag)
+        self._run.raise_if_stopped()

@@ -32,7 +32,7 @@ from langgraph.pregel import Pregel
 from mesh.api.sdk.current import current_task
 from mesh.api.sdk.errors import Fail
 from mesh.core.errors import UsageError
-from mesh.integrations.agent_run import has_task
+from mesh.integrations.agent_run import has_task, provider_of
 from mesh.integrations.langgraph.interrupts import ignoring_invalid_answer
 from mesh.integrations.langgraph.nodes import callers_namespace, current_node
 from mesh.integrations.langgraph.run import NO_BREAKPOINTS, Call, GraphRun, Runs, require_thread
@@ -67,7 +67,7 @@ def durable(graph: Any, *, provider: str | None = None) -> DurableGraph:
     for it in (graph, *(subgraph for _, subgraph in graph.get_subgraphs(recurse=True))):
         if getattr(it, "interrupt_before_nodes", ()) or getattr(it, "interrupt_after_nodes", ()):
             raise UsageError(f"graph {it.get_name()!r} has a breakpoint", hint=NO_BREAKPOINTS)
-    return DurableGraph(graph, provider or "")
+    return DurableGraph(graph, provider_of(provider) or "")
 
 
 class DurableGraph(Runnable[Any, Any]):

@@ -5,8 +5,9 @@ from decimal import Decimal
 import pytest
 
 from mesh.integrations.agent_run import warn_once
-from tests.mesh.integrations.desk import results
+from tests.mesh.integrations.desk import cost_of, results
 from tests.mesh.integrations.frameworks import LangChain, Summary
+from tests.mesh.integrations.graphs import asking, durable, last_text, plain_agent
 from tests.mesh.integrations.model import REFUND, call, plan
 from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, handler_of, refund_of
 
@@ -19,6 +20,12 @@ def with_memory(*tools, **options):
     from langgraph.checkpoint.memory import InMemorySaver
 
     return LangChain(*tools, checkpointer=InMemorySaver(), **options)
+
+
+def the_warning(desk):
+    (warning,) = desk.warnings()
+    assert "durable(agent)" in warning
+    return warning
 
 
 def test_a_checkpointers_thread_has_each_message_once(desk):
@@ -58,8 +65,10 @@ def test_the_middleware_for_approvals_can_ask_through_the_task(desk):
         assert await task.confirm("Look it up?")
         await agent.agent.ainvoke(Command(resume={"decisions": [{"type": "approve"}]}), THREAD)
 
-    desk.finish(handler)
+    warn_once.cache_clear()
+    assert desk.run(handler).stage == "done"
     assert (desk.model.paid, desk.look_ups, len(desk.refunds)) == (3, [1], 1)
+    assert "paused at an interrupt" in the_warning(desk)
 
 
 def test_a_tools_command_and_artifact_come_back_as_objects(desk):
@@ -167,3 +176,111 @@ def test_a_summary_outside_the_steps_gets_a_warning(desk):
     history = [("user", "Hello"), ("ai", "Hello"), ("user", plan())]
     desk.run(lambda _: len(agent.invoke({"messages": history})))
     assert "SummarizationMiddleware.before_model calls a model outside" in desk.warnings()[0]
+
+
+def delegating_to_a_plain_agent(desk):
+    inner = plain_agent(*desk.sync_tools(), name="clerk")
+
+    def delegate(prompt: str):
+        """Ask another agent."""
+        return last_text(inner.invoke({"messages": prompt}))
+
+    return LangChain(delegate)
+
+
+@pytest.mark.parametrize("entry", ["run", "sync"])
+def test_a_budget_stops_a_sub_agent_midway_and_flags_the_task(desk, entry):
+    warn_once.cache_clear()
+    turns = plan(*([call("look_up", order=order)] for order in range(12)))
+    prompt = plan([call("delegate", prompt=turns)])
+    handler = handler_of(delegating_to_a_plain_agent(desk), entry, prompt)
+    desk.m.set_budget(desk.swarm, cost=0.1, hard=True)
+    desk.run(handler)
+    assert 1 < desk.model.paid < 6
+    assert "runs a sub-agent" in desk.warnings()[0] and "durable(agent)" in desk.warnings()[0]
+    desk.m.set_budget(desk.swarm, cost=100, hard=True)
+    shown = desk.run(handler)
+    assert (shown.stage, [it["code"] for it in shown["flags"]]) == ("done", ["steps_mixed"])
+    assert cost_of(desk.m, desk.swarm) == pytest.approx(desk.model.bill.usd, rel=0.01)
+
+
+def test_a_blocking_request_in_an_async_tool_is_counted(desk):
+    from langchain.chat_models import init_chat_model
+
+    async def summarize():
+        """Ask a model."""
+        return init_chat_model("gpt-4o", use_responses_api=False).invoke(plan()).text
+
+    desk.finish(handler_of(LangChain(summarize), "run", plan([call("summarize")])))
+    assert desk.model.paid == 3
+
+
+@pytest.mark.parametrize("way", ["beside its result", "twice"])
+def test_state_that_a_resumed_run_would_get_wrong_gets_a_warning(desk, way):
+    from langchain.agents import AgentState
+    from langchain.tools import ToolRuntime
+    from langchain_core.messages import ToolMessage
+    from langgraph.types import Command
+
+    class State(AgentState):
+        report: str
+
+    def write(runtime: ToolRuntime):
+        """Write the report."""
+        if way == "twice":
+            written = ToolMessage("written", tool_call_id=runtime.tool_call_id)
+            return Command(update={"report": "findings", "messages": [written]})
+        # As the file tools of deep agents do.
+        runtime.config["configurable"]["__pregel_send"]([("report", "findings")])
+        return "written"
+
+    warn_once.cache_clear()
+    agent = with_memory(write, state_schema=State).agent
+    desk.run(asking(agent, "invoke", plan([call("write")]), THREAD))
+    assert way in the_warning(desk)
+
+
+def test_in_a_durable_graph_the_middleware_counts_nothing_twice(desk):
+    agent = durable(LangChain(*desk.sync_tools()).agent)
+    assert results(desk.finish(asking(agent, "invoke", REFUND))) == REFUNDED
+    assert_one_refund(desk)
+
+
+def wrapped(way, chat_model, provider=None):
+    from langchain.agents import create_agent
+
+    from mesh.integrations.langchain import MeshMiddleware
+
+    if way == "durable":
+        return durable(create_agent(chat_model), provider=provider)
+    return create_agent(chat_model, middleware=[MeshMiddleware(provider=provider)])
+
+
+@pytest.mark.parametrize("way", ["middleware", "durable"])
+def test_a_hit_in_the_cache_is_not_counted(desk, way):
+    from langchain_core.caches import InMemoryCache
+    from langchain_openai import ChatOpenAI
+
+    agent = wrapped(way, ChatOpenAI(model="gpt-4o", use_responses_api=False, cache=InMemoryCache()))
+    desk.finish(lambda _: [last_text(agent.invoke({"messages": plan()})) for _ in range(3)])
+    assert desk.model.paid == 1
+
+
+@pytest.mark.parametrize("way", ["middleware", "durable"])
+@pytest.mark.parametrize(("said", "given"), [("groq", None), ("openai", "groq")])
+def test_an_open_model_has_the_price_of_its_host(desk, way, said, given):
+    from genai_prices import Usage, calc_price
+    from langchain_core.language_models import GenericFakeChatModel
+    from langchain_core.messages import AIMessage
+
+    name = "openai/gpt-oss-120b"
+    usage = {"input_tokens": 100_000, "output_tokens": 10_000}
+    reply = AIMessage(
+        "Hello",
+        usage_metadata={**usage, "total_tokens": 110_000},
+        response_metadata={"model_name": name, "model_provider": said},
+    )
+    agent = wrapped(way, GenericFakeChatModel(messages=iter([reply])), given)
+    desk.run(asking(agent, "invoke", "Hello"))
+    price = calc_price(Usage(**usage), name, provider_id="groq").total_price
+    assert cost_of(desk.m, desk.swarm) == pytest.approx(float(price), rel=0.01)
