@@ -74,3 +74,19 @@ def test_a_failure_that_the_handler_has_chosen_is_ignored():
     chosen = mesh.Fail("too large")
     chosen.__cause__ = error(status_code=429)
     assert source_of(chosen) is None
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        lambda code: error(code=code, type="tokens"),
+        lambda code: ValueError(f"{code}: Not now"),
+        lambda code: Exception(f"The stream has ended. code={code}; message=Not now."),
+        lambda code: Exception(f"status=failed; error=ResponseError(code='{code}')"),
+    ],
+    ids=["openai", "LangChain", "an event in the Agents SDK", "a response in the Agents SDK"],
+)
+def test_an_error_in_openais_stream_is_known_by_its_code(shape):
+    codes = ("rate_limit_exceeded", "server_error", "invalid_prompt")
+    sources = [source_of(shape(code)) for code in codes]
+    assert sources == [Source.RATE_LIMIT, Source.OUTAGE, Source.UNKNOWN]
