@@ -129,12 +129,23 @@ class Spending:
             warnings.warn(zero_cost_warning(model), stacklevel=1)
         prompt_tokens = given.get("input_tokens", 0) + given.get("cached_tokens", 0)
         tariff = Tariff.of(_full_name(model, provider), prompt_tokens)
+        if "cost" not in given and (fee := _request_fee_usd(tariff.model)):
+            given["surcharge"] = given.get("surcharge", 0) + fee
         totals = self._parts.setdefault((tariff, "cost" in given), {})
         totals.update({name: totals.get(name, 0) + amount for name, amount in given.items()})
 
 
 def _full_name(model: str, provider: str) -> str:
     return f"{provider}/{model}" if provider and model else model
+
+
+def _request_fee_usd(full_name: str) -> float:
+    # Only hosts that must be named have such a fee, and loading the price table takes a second.
+    if "/" not in full_name:
+        return 0.0
+    from mesh.features.agents.prices import request_fee_usd  # noqa: PLC0415 - slow to import
+
+    return request_fee_usd(full_name)
 
 
 def _surcharge(call: Call) -> dict[str, float]:

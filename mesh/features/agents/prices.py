@@ -141,6 +141,17 @@ def surcharge_usd(
     return None
 
 
+@lru_cache(_TARIFFS_MAX)
+def request_fee_usd(model: str) -> float:
+    """Return what a request to *model* costs apart from its tokens, as at Perplexity."""
+    from genai_prices import Usage, calc_price  # noqa: PLC0415 - it loads pydantic
+
+    for provider, name in _names(model):
+        with suppress(LookupError, ValueError):
+            return float(calc_price(Usage(), name, provider_id=provider).total_price)
+    return 0.0
+
+
 async def estimate_micros(
     usage: Reported, priced_tokens: int | None, spent: Sequence[tuple[str, Any]] = ()
 ) -> int | None:
