@@ -16,7 +16,7 @@ names are unique, so the framework may call those steps from any task or thread,
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache
@@ -29,7 +29,7 @@ from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import with_causes
 from mesh.api.sdk.step_digests import Uncompared
-from mesh.api.sdk.steps import SIBLINGS_S_MAX
+from mesh.api.sdk.steps import SIBLINGS_S_MAX, Steps
 from mesh.api.sdk.work import Task
 from mesh.core.errors import UsageError
 
@@ -136,9 +136,8 @@ def has_task(agent: str) -> bool:
     return False
 
 
-def stored_results() -> Mapping[str, str]:
-    """Return the JSON of the current task's steps by their keys, once a step has begun."""
-    return async_task()._steps.line.results  # noqa: SLF001 - hidden only from programs
+def current_steps() -> Steps:
+    return async_task()._steps  # noqa: SLF001 - hidden only from programs
 
 
 def provider_of(provider: object) -> str | None:

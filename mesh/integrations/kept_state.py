@@ -28,7 +28,7 @@ from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.step_digests import digests_of
 from mesh.api.sdk.values import fields_of
 from mesh.core.errors import UsageError
-from mesh.integrations.agent_run import AgentRun, setting, stored_results, warn_once
+from mesh.integrations.agent_run import AgentRun, current_steps, setting, warn_once
 from mesh.integrations.objects import NotStorable, restored, stored
 
 _KEPT: Final = "$kept"
@@ -133,7 +133,7 @@ class KeptState:
             del self._baselines[call]
 
     def _record(self, reply: str, baseline: dict[str, str]) -> _Record:
-        order = [len(stored_results()), next(self._count)]
+        order = [len(current_steps().line.results), next(self._count)]
         values = {}
         for name in self.names:
             if (text := self._text_of(name)) != baseline[name]:
@@ -183,7 +183,7 @@ class KeptState:
     def _stored_records(self) -> defaultdict[str, list[_Record]]:
         """What earlier runs have stored, by reply."""
         records = defaultdict(list)
-        for text in list(stored_results().values()):
+        for text in list(current_steps().line.results.values()):
             if f'"{_KEPT}"' in text and _has_record(outcome := json.loads(text)):
                 records[outcome[_KEPT]["reply"]].append(outcome[_KEPT])
         return records

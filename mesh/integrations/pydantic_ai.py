@@ -35,10 +35,10 @@ from pydantic_ai.durable_exec import (
     RoleBasedOperationConfig,
     ToolsetCallToolId,
 )
-from pydantic_ai.messages import ModelResponse
+from pydantic_ai.messages import ModelResponse, ToolCallPart
 from pydantic_ai.models import Model
 
-from crdt.classes import frozen
+from crdt.classes import field, frozen
 from mesh.api.sdk.current import current_task
 from mesh.api.sdk.errors import Fail
 from mesh.integrations.agent_run import (
@@ -54,6 +54,7 @@ from mesh.integrations.agent_run import (
     warn_once,
 )
 from mesh.integrations.kept_state import KeptState, names_to_keep
+from mesh.integrations.rejected_calls import OrderedCalls
 
 __all__ = ["MeshDurability"]
 
@@ -63,6 +64,7 @@ class _Run:
     agent: str
     steps: AgentRun
     state: KeptState
+    calls: OrderedCalls = field(factory=OrderedCalls)
 
 
 #: The run that the calling code is in.
@@ -178,12 +180,14 @@ class _Backend(JournalCallableOperationBackend[None]):
         run = self._run(context)
         if context is None:
             return await run.steps.step(operation, body)
-        request = request_name(context.run_step)
         if isinstance(operation_id, ModelRequestId):
-            return await run.steps.step(request, body)
+            run.calls.note_reply(context.run_step - 1, [it.tool_name for it in _calls(context)])
+            offered = [it.name for it in params.model_request_parameters.function_tools]
+            return await run.calls.request_step(run.steps, context.run_step, offered, body)
         if isinstance(operation_id, ToolsetCallToolId):
             step = _tool_name(context, params.name)
             return await run.state.tool_step(run.steps, context.run_step, step, params.name, body)
+        request = request_name(context.run_step)
         place = _tool_name(context, context.tool_name) if context.tool_call_id else request
         return await run.steps.step(f"{place}, {operation}", body)
 
@@ -211,10 +215,15 @@ def _metered(
     return metered
 
 
-def _tool_name(context: RunContext[Any], tool: str) -> str:
+def _calls(context: RunContext[Any]) -> list[ToolCallPart]:
+    """Return the tool calls of the last reply."""
     replies = [it for it in context.messages if isinstance(it, ModelResponse)]
+    return replies[-1].tool_calls if replies else []
+
+
+def _tool_name(context: RunContext[Any], tool: str) -> str:
     # PydanticAI sees to it that the calls of one reply have distinct ids.
-    ids = [call.tool_call_id for call in replies[-1].tool_calls] if replies else []
+    ids = [call.tool_call_id for call in _calls(context)]
     if context.tool_call_id in ids:
         return tool_name(context.run_step, ids.index(context.tool_call_id) + 1, tool)
     # Another tool has made this call, with an id that may be random. So it is known by its order.

@@ -264,6 +264,15 @@ class Checks:
             )
         )
 
+    def refuse_rejected(self, name: str) -> NoReturn:
+        self.refuse(
+            Fail(
+                f"the resumed agent has rejected the stored call {name!r}, as for a new parameter "
+                "or a guardrail, so its model could order that effect again"
+                + _way_out("let the tool accept that call, as by a default for the parameter")
+            )
+        )
+
     def note_missed(self, name: str) -> None:
         self.raise_flag(
             f"a run has gone on without reaching the stored step {name!r}, so it may have done "

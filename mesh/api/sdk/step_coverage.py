@@ -84,11 +84,15 @@ class Coverage:
 
     def check_finished(self, scope: Scope) -> None:
         """Flag the task if a step or the run ends without calling a step stored inside it."""
+        for name in self.missed_in(scope):
+            self._checks.note_missed(name)
+
+    def missed_in(self, scope: Scope) -> list[str]:
+        """Return the names of the steps stored inside *scope* that this run has not called."""
         if not self._checks.policy.replay:
-            return
-        for key, name in self._line.members.get(scope.key or RUN_KEY, {}).items():
-            if self._is_missed(key):
-                self._checks.note_missed(name)
+            return []
+        members = self._line.members.get(scope.key or RUN_KEY, {})
+        return [name for key, name in members.items() if self._is_missed(key)]
 
     def _is_missed(self, key: str) -> bool:
         """

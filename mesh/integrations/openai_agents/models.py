@@ -28,7 +28,7 @@ from openai.types.responses import (
     ResponseTextDeltaEvent,
 )
 
-from mesh.integrations.agent_run import async_task, mark_as_providers, request_name, setting
+from mesh.integrations.agent_run import async_task, mark_as_providers, setting
 from mesh.integrations.openai_agents.tools import wrap_tools
 from mesh.integrations.openai_agents.turns import ACTIVE, Turns
 
@@ -68,7 +68,8 @@ class _Requests:
     async def get_response(self, *args: Any, **kwargs: Any) -> Any:
         if (turns := ACTIVE.get()) is None:
             return await self._get_response(*args, **kwargs)
-        wrap_tools(_SIGNATURE.bind(*args, **kwargs).arguments["tools"])
+        tools = _SIGNATURE.bind(*args, **kwargs).arguments["tools"]
+        wrap_tools(tools)
 
         async def request() -> dict[str, Any]:
             response = await self._get_response(*args, **kwargs)
@@ -76,7 +77,7 @@ class _Requests:
             await async_task().spend(reply, provider=turns.provider)
             return reply
 
-        response = _response_of(await _step(turns, request))
+        response = _response_of(await _step(turns, tools, request))
         turns.note_reply(response.output)
         return response
 
@@ -84,20 +85,24 @@ class _Requests:
         if (turns := ACTIVE.get()) is None:
             return self._stream_response(*args, **kwargs)
         call = _SIGNATURE.bind(*args, **kwargs)
-        wrap_tools(call.arguments["tools"])
+        tools = call.arguments["tools"]
+        wrap_tools(tools)
         settings = call.arguments["model_settings"]
         if settings.include_usage is None:
             # By default, the SDK asks only OpenAI's own servers for a stream's usage.
             call.arguments["model_settings"] = replace(settings, include_usage=True)
-        return _streamed(turns, partial(self._stream_response, *call.args, **call.kwargs))
+        return _streamed(turns, tools, partial(self._stream_response, *call.args, **call.kwargs))
 
 
-async def _step(turns: Turns, request: Callable[[], Awaitable[dict[str, Any]]]) -> Any:
+async def _step(
+    turns: Turns, tools: list[Any], request: Callable[[], Awaitable[dict[str, Any]]]
+) -> Any:
     assert turns.run is not None
+    offered = [tool.name for tool in tools]
     try:
         # One model may pass its request on to another, which is wrapped too.
         with setting(ACTIVE, None):
-            return await turns.run.step(request_name(turns.replies + 1), request)
+            return await turns.ordered.request_step(turns.run, turns.replies + 1, offered, request)
     except Exception as error:
         mark_as_providers(error)
         raise
@@ -141,12 +146,14 @@ def _response_of(reply: dict[str, Any]) -> ModelResponse:
 # -- streams --------------------------------------------------------------------------------------
 
 
-async def _streamed(turns: Turns, open_stream: Callable[[], Any]) -> AsyncIterator[Any]:
+async def _streamed(
+    turns: Turns, tools: list[Any], open_stream: Callable[[], Any]
+) -> AsyncIterator[Any]:
     """Yield a request's events as they come, but the last one only when the reply is stored."""
     # A step's function cannot yield, so it runs beside this generator. The queue holds one reply.
     events: asyncio.Queue[Any] = asyncio.Queue()
     read = partial(_read_stream, open_stream, events.put_nowait, turns.provider)
-    step = asyncio.create_task(_step(turns, read))
+    step = asyncio.create_task(_step(turns, tools, read))
     step.add_done_callback(lambda _: events.put_nowait(None))
     numbers = count()
     is_replayed = True

@@ -17,6 +17,7 @@ from agents import (
     CustomTool,
     FunctionTool,
     LocalShellTool,
+    ModelBehaviorError,
     ShellTool,
     ToolOriginType,
 )
@@ -32,6 +33,7 @@ from mesh.api.sdk.errors import Fail, Snooze
 from mesh.integrations.agent_run import error_for_handler, setting, tool_name, warn_once
 from mesh.integrations.objects import NotStorable, restored, stored
 from mesh.integrations.openai_agents.turns import ACTIVE, PREPARED, Turns
+from mesh.integrations.rejected_calls import check_rejection_in_step
 
 #: The tools that the SDK runs on this machine by other ways than a function's.
 _OTHER_LOCAL_TOOLS: Final = (ApplyPatchTool, ComputerTool, CustomTool, LocalShellTool)
@@ -128,6 +130,9 @@ class _Calls:
         """Return the model's message for *error*. After None, the SDK raises the error."""
         if isinstance(error, openai.APIError) or error_for_handler(error) is not None:
             return None
+        if isinstance(error, ModelBehaviorError):
+            # The SDK checks a call's arguments only now.
+            check_rejection_in_step()
         return await maybe_invoke_function_tool_failure_error_function(
             function_tool=self._original, context=context, error=error
         )

@@ -8,6 +8,7 @@ from typing import Any, Final
 from crdt.classes import define, field
 from mesh.integrations.agent_run import AgentRun
 from mesh.integrations.kept_state import KeptState
+from mesh.integrations.rejected_calls import OrderedCalls
 
 
 @define
@@ -30,10 +31,12 @@ class Turns:
     state: KeptState | None = None
     replies: int = 0
     tool_calls: list[Any] = field(factory=list)
+    ordered: OrderedCalls = field(factory=OrderedCalls)
 
     def note_reply(self, output: list[Any]) -> None:
         self.replies += 1
         self.tool_calls = [item for item in output if item.type == "function_call"]
+        self.ordered.note_reply(self.replies, [call.name for call in self.tool_calls])
 
 
 #: Where a run that has the runner's hooks keeps its progress.

@@ -1,0 +1,64 @@
+"""
+The check before a resumed agent's next request.
+
+A framework checks a tool call before it reaches the call's step. If a resumed run rejects a stored
+call, as for a parameter that a deployment has added, the model hears that the call has failed, and
+orders its effect again. So with `replay=True` the task fails before the model is asked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import Any
+
+from mesh.api.sdk.step_scopes import SCOPE, Scope
+from mesh.integrations.agent_run import AgentRun, current_steps, request_name, tool_name
+
+
+class OrderedCalls:
+    """The tool calls that one run's replies have ordered."""
+
+    def __init__(self) -> None:
+        #: The tool of each call that has not been checked, by the call's request and position.
+        self._unchecked: dict[tuple[int, int], str] = {}
+        self._offered: set[str] = set()
+
+    def note_reply(self, request: int, tools: Iterable[str]) -> None:
+        for position, tool in enumerate(tools, start=1):
+            self._unchecked[request, position] = tool
+
+    async def request_step(
+        self, run: AgentRun, request: int, tools: Iterable[str], work: Callable[[], Awaitable[Any]]
+    ) -> Any:
+        """Call *work* as the step of a request, which offers *tools* to the model."""
+        self._offered.update(tools)
+        return await run.step(request_name(request), partial(self._request, run, work))
+
+    async def _request(self, run: AgentRun, work: Callable[[], Awaitable[Any]]) -> Any:
+        steps = current_steps()
+        around = _running_step().parent
+        assert around is not None
+        missed = steps.missed_in(around)
+        for (request, position), tool in self._unchecked.items():
+            # A wrapper may have renamed the tool, so its step is known by the position alone.
+            place = f"{run.label}: {tool_name(request, position, '')}"
+            for name in missed:
+                if place in name and tool in self._offered:
+                    steps.checks.refuse_rejected(name)
+        self._unchecked.clear()
+        return await work()
+
+
+def check_rejection_in_step() -> None:
+    """Refuse a rejection inside a tool's step, if an earlier run has stored steps in that call."""
+    steps = current_steps()
+    step = _running_step()
+    if steps.missed_in(step):
+        steps.checks.refuse_rejected(step.name)
+
+
+def _running_step() -> Scope:
+    step = SCOPE.get()
+    assert step is not None
+    return step
