@@ -37,6 +37,8 @@ _ABSENT: Final = object()
 _READINGS_MAX: Final = 20
 #: The state of the run whose tool the calling code is in.
 _ENCLOSING: Final[ContextVar[KeptState | None]] = ContextVar("mesh kept state", default=None)
+#: The tool calls that the calling code is in.
+_CALLS: Final[ContextVar[tuple[object, ...]]] = ContextVar("mesh tool calls", default=())
 
 
 class _Value(TypedDict):
@@ -128,7 +130,8 @@ class KeptState:
         call = object()
         self._baselines[call] = {name: self._text_of(name) for name in self.names}
         try:
-            yield self._baselines[call]
+            with setting(_CALLS, (*_CALLS.get(), call)):
+                yield self._baselines[call]
         finally:
             del self._baselines[call]
 
@@ -139,10 +142,18 @@ class KeptState:
             if (text := self._text_of(name)) != baseline[name]:
                 values[name] = json.loads(text)
                 self._orders[name] = order
-                # A call beside this one may yet put the earlier value back, which is a change.
-                for other in list(self._baselines.values()):
-                    other[name] = text
+                self._tell_calls_beside(name, text)
         return {"reply": reply, "order": order, "values": values}
+
+    def _tell_calls_beside(self, name: str, text: str) -> None:
+        """
+        Make a stored value the baseline of the other calls, which may put the earlier one back.
+
+        The calls around this one must store the value too, since a later run may skip their inside.
+        """
+        for call, baseline in list(self._baselines.items()):
+            if call not in _CALLS.get():
+                baseline[name] = text
 
     def _text_of(self, name: str) -> str:
         """Return an attribute's `_Value` as JSON. Raises Fail."""

@@ -233,22 +233,22 @@ def test_keys_of_a_dictionary_come_back_without_changing_a_replaced_object(kind,
     assert (resumed, default, type(resumed["counts"])) == (first, ["window"], Counter)
 
 
-def test_sub_agent_with_the_same_object_keeps_the_same_attributes(kind, desk):
-    clerk = kind(discount, ask, name="clerk")
+def test_sub_agent_with_the_same_object_keeps_the_same_attributes(kind, model):
+    clerk = kind(discount, name="clerk")
 
     async def delegate(cart):
         cart.total -= 1
-        return await clerk.run(in_turn(discount, ask), cart)
+        return await clerk.run(in_turn(discount), cart)
 
     agent = kind(delegate, keep=["total"])
 
     async def handler(task):
         cart = Cart()
         await agent.run(in_turn(delegate), cart)
-        await task.confirm("Charge?")
         return int(cart.total)
 
-    assert (desk.finish(handler), desk.model.paid) == (59, 5)
+    for rehearsal in rehearsals(handler):
+        assert rehearsal.run() == 59, rehearsal
 
 
 def test_change_of_another_attribute_gets_a_warning_that_names_keep(kind, desk):
