@@ -9,6 +9,7 @@ framework's *records* take that place, and lie in the line like steps that no ca
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
@@ -91,8 +92,11 @@ class Journal:
     async def finish(self, scope: Scope) -> None:
         await self._steps.store_result(scope, None, None)
 
-    async def end(self, scope: Scope, error: Exception | None) -> None:
-        scope.error = scope.error or error
+    async def end(self, scope: Scope, error: BaseException | None) -> None:
+        """End a step. Like any step's, its *error* or cancellation may be stored."""
+        is_outcome = isinstance(error, Exception | asyncio.CancelledError)
+        if is_outcome and scope.began_s:
+            scope.error = error
         self._steps.end(scope)
 
     async def step(self, parent: Scope, name: str, value: object) -> Any:
@@ -119,6 +123,11 @@ class Journal:
         """Raise Stopped if *part* has swallowed a stop, since its outcome must not be stored."""
         if part.is_spoilt or self._run.is_cancelled:
             self._run.raise_if_stopped()
+
+    def check_rejection(self, part: Scope) -> None:
+        """Refuse the rejection of a tool call, if an earlier run has stored steps in that call."""
+        if self._steps.missed_in(part):
+            self._steps.checks.refuse_rejected(part.name)
 
     def end_part(self, part: Scope) -> None:
         part.has_ended = True

@@ -8,6 +8,7 @@ checkpoint. So values have the stored form of `objects` instead.
 from __future__ import annotations
 
 import json
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple, Protocol, Self
@@ -28,12 +29,21 @@ from crdt.classes import frozen
 from mesh.api.sdk.errors import Fail, Stopped
 from mesh.api.sdk.helpers import masked
 from mesh.integrations.langgraph.cells import Cells, Chain, Packed
-from mesh.integrations.objects import add_class, restored, stored
+from mesh.integrations.objects import NotStorable, add_class, restored, stored
 
 add_class(
     Send,
     content=lambda send: [send.node, send.arg, send.timeout],
     instance=lambda content: Send(content[0], content[1], timeout=content[2]),
+)
+add_class(Counter, content=dict, instance=Counter)
+add_class(OrderedDict, content=dict, instance=OrderedDict)
+#: A stored name must not choose any other function.
+_FACTORIES: Final = {it.__name__: it for it in (list, set, dict, int, float, str)}
+add_class(
+    defaultdict,
+    content=lambda it: [getattr(it.default_factory, "__name__", ""), dict(it)],
+    instance=lambda content: defaultdict(_FACTORIES.get(content[0]), content[1]),
 )
 
 
@@ -334,7 +344,8 @@ class Saver(BaseCheckpointSaver[int]):
             "emptied": {name: it for name, it in new_versions.items() if name not in values},
         }
         rest = {name: it for name, it in checkpoint.items() if name != "channel_values"}
-        return Change(head, _stored([rest, metadata, *(values[name] for name in changed)]))
+        named = [("checkpoint", rest), ("metadata", metadata)]
+        return Change(head, _stored([*named, *((name, values[name]) for name in changed)]))
 
     def _writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, path: str
@@ -347,7 +358,7 @@ class Saver(BaseCheckpointSaver[int]):
             "place": self._place(config),
         }
         # Like LangGraph's checkpointers, this one keeps only the text of an error.
-        values = [repr(it) if isinstance(it, BaseException) else it for _, it in writes]
+        values = [(name, repr(it) if isinstance(it, BaseException) else it) for name, it in writes]
         return Change(head, _stored(values), task_id)
 
 
@@ -361,6 +372,13 @@ def _are_kept(writes: Sequence[tuple[str, Any]]) -> bool:
     return is_own and "__error_source_node__" in written
 
 
-def _stored(values: Sequence[Any]) -> Any:
+def _stored(channels: Sequence[tuple[str, Any]]) -> Any:
+    """Return the stored form of each channel's value."""
+    values = []
+    for channel, value in channels:
+        try:
+            values.append(stored(value))
+        except NotStorable as error:
+            raise NotStorable(f"in {channel!r} of the graph's state, {error}") from None
     # Secrets must be hidden before a text is cut into cells.
-    return json.loads(masked({"data": json.dumps(stored(values), ensure_ascii=False)})["data"])
+    return json.loads(masked({"data": json.dumps(values, ensure_ascii=False)})["data"])

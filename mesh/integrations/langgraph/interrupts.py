@@ -17,6 +17,9 @@ from mesh.api.sdk.step_scopes import Scope
 from mesh.integrations.objects import add_class
 
 _REFUSALS: Final = frozenset({"no", "n", "false"})
+#: A question has at most 64 KiB. Each argument is cut first, so that a long one hides no other.
+_QUESTION_CHARACTERS_MAX: Final = 15_000
+_ARGUMENT_CHARACTERS_MAX: Final = 4_000
 _DECLINED: Final = "A person has declined this call."
 
 
@@ -50,21 +53,28 @@ class Interview:
             case {"type": "tool_approval", "name": _, "args": _} as action:
                 return await self._decide(action, _decisions_in(schema))
         if schema.get("type") == "boolean":
-            return await self.journal.confirm(self.part, _text(interrupt.value))
+            return await self._confirm(_text(interrupt.value))
         return await self._in_words(_text(interrupt.value), schema)
+
+    async def _confirm(self, text: str) -> bool:
+        return await self.journal.confirm(self.part, _cut(text, _QUESTION_CHARACTERS_MAX))
+
+    async def _ask(self, text: str) -> str:
+        return await self.journal.ask(self.part, _cut(text, _QUESTION_CHARACTERS_MAX))
 
     async def _decide(self, action: Any, allowed: list[str]) -> dict[str, str]:
         """Return a decision for `HumanInTheLoopMiddleware`."""
-        call = f"{action['name']} with {_json(action['args'])}"
+        arguments = {name: _argument(value) for name, value in action["args"].items()}
+        call = f"{action['name']} with {_json(arguments)}"
         # The middleware's own description only repeats the call.
         description = action.get("description", "")
         is_default = description.endswith(f"Tool: {action['name']}\nArgs: {action['args']}")
         preface = f"{description}\n" if description and not is_default else ""
         if "approve" not in allowed and "respond" in allowed:
-            reply = await self.journal.ask(self.part, f"{preface}Answer the call of {call}")
+            reply = await self._ask(f"{preface}Answer the call of {call}")
             return {"type": "respond", "message": reply}
         if "approve" in allowed:
-            if await self.journal.confirm(self.part, f"{preface}Call {call}?"):
+            if await self._confirm(f"{preface}Call {call}?"):
                 return {"type": "approve"}
             if "reject" in allowed:
                 return {"type": "reject"}
@@ -79,7 +89,7 @@ class Interview:
         is_json_wanted = bool(schema) and schema.get("type") != "string"
         if is_json_wanted:
             text = f"{text}\nAnswer in JSON of this schema: {_json(schema)}"
-        answer = await self.journal.ask(self.part, text)
+        answer = await self._ask(text)
         if is_json_wanted or (not schema and answer.lstrip().startswith(("{", "["))):
             with suppress(ValueError):
                 return json.loads(answer)
@@ -101,6 +111,16 @@ def _decisions_in(schema: dict[str, Any]) -> list[str]:
     if "discriminator" in schema:
         return list(schema["discriminator"]["mapping"])
     return [schema["properties"]["type"]["const"]]
+
+
+def _argument(value: object) -> object:
+    text = _text(value)
+    return value if len(text) <= _ARGUMENT_CHARACTERS_MAX else _cut(text, _ARGUMENT_CHARACTERS_MAX)
+
+
+def _cut(text: str, characters_max: int) -> str:
+    omitted = len(text) - characters_max
+    return text if omitted <= 0 else f"{text[:characters_max]}… ({omitted:,} characters not shown)"
 
 
 def _text(value: object) -> str:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
+from langchain_core.messages import ToolMessage
 from langchain_core.runnables.config import var_child_runnable_config
 from langgraph.errors import GraphBubbleUp
 
@@ -22,6 +23,7 @@ from mesh.api.sdk.handler_context import HANDLING
 from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.step_scopes import Scope
 from mesh.integrations.langchain_callbacks import Account, Listener, Meter, Work, callback
+from mesh.integrations.langgraph.streams import messages_in
 
 #: The key in a config's metadata under which a run of a graph has the key of its step.
 GRAPH_KEY: Final = "mesh_graph"
@@ -110,22 +112,26 @@ class Nodes:
             await self._fail(node, error)
             raise
 
-    def end(self, chain: UUID, error: BaseException | None) -> Work | None:
+    def end(self, chain: UUID, outcome: object) -> Work | None:
+        """*outcome* is what the chain has returned or raised."""
         node = self._forget(chain)
         if node is None or not node.is_stored or self.journal.is_settled:
             return None
-        ending = partial(self._finish, node) if error is None else partial(self._fail, node, error)
-        return Work(self.journal, ending)
+        if isinstance(outcome, BaseException):
+            return Work(self.journal, partial(self._fail, node, outcome))
+        return Work(self.journal, partial(self._finish, node, outcome))
 
     def _forget(self, chain: UUID) -> Node | None:
         if (node := self._by_chain.pop(chain, None)) is not None:
             self._by_namespace.pop(node.namespace, None)
         return node
 
-    async def _finish(self, node: Node) -> None:
+    async def _finish(self, node: Node, output: object) -> None:
         self.journal.end_part_soon(node.scope)
         await self.journal.report_spending()
         self.journal.check_outcome(node.scope)
+        if any(isinstance(it, ToolMessage) and it.status == "error" for it in messages_in(output)):
+            self.journal.check_rejection(node.scope)
 
     async def _fail(self, node: Node, error: BaseException) -> None:
         node.graph.parts.pop(node.task_id, None)
@@ -173,9 +179,9 @@ class _NodeListener(Listener):
             return None
         return nodes.begin(run_id, details.get("name"), details.get("metadata") or {})
 
-    def _end(self, *_: Any, run_id: UUID, **__: Any) -> Work | None:
+    def _end(self, output: object, *, run_id: UUID, **_: Any) -> Work | None:
         nodes = _callers_nodes()
-        return None if nodes is None else nodes.end(run_id, None)
+        return None if nodes is None else nodes.end(run_id, output)
 
     def _error(self, error: BaseException, *, run_id: UUID, **_: Any) -> Work | None:
         nodes = _callers_nodes()

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from langchain_core.messages import BaseMessage
 from langchain_core.runnables import RunnableConfig
-from langgraph.types import Command, Interrupt
+from langgraph.types import Command, Interrupt, Send
 
 from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.journal import Journal
@@ -41,6 +41,9 @@ NO_BREAKPOINTS: Final = (
 )
 #: Threads may start their first graphs at the same instant.
 _creating: Final = threading.Lock()
+#: LangGraph's channels that say which nodes run next.
+_EDGE_PREFIX: Final = "branch:to:"
+_SENDS: Final = "__pregel_tasks"
 #: How the result of a step `thread` begins.
 _LINK_START: Final = '{"graph": '
 
@@ -190,7 +193,22 @@ class GraphRun:
     async def resume(self) -> None:
         """Answer the interrupts of an earlier run, whose nodes would otherwise run once more."""
         if self.has_begun:
+            self._require_pending_nodes()
             await self._answer(self.graph.get_state(self.config).interrupts)
+
+    def _require_pending_nodes(self) -> None:
+        """LangGraph drops the work of a node that a deployment has removed, and ends normally."""
+        last = self.graph.checkpointer.get_tuple(self.config)
+        if self._is_stored or last is None:
+            return
+        written = [(channel, value) for _, channel, value in last.pending_writes]
+        for channel, value in [*last.checkpoint["channel_values"].items(), *written]:
+            for node in _nodes_started_by(channel, value):
+                if node not in self.graph.nodes:
+                    raise Fail(
+                        f"the stored graph goes on at the node {node!r}, which this program's "
+                        "graph lacks; restore that node, and run: mesh redrive TASK"
+                    )
 
     async def has_ended(self) -> bool:
         """After LangGraph has returned: store the end of the run, or answer its interrupts."""
@@ -218,7 +236,7 @@ class GraphRun:
         self._runs.graphs.pop(self.scope.key, None)
         for part in list(self._nodes.parts.values()):
             self.journal.end_part(part)
-        await self.journal.end(self.scope, error if isinstance(error, Exception) else None)
+        await self.journal.end(self.scope, error)
 
     # -- the checkpointer's log -----------------------------------------------------------------
 
@@ -272,6 +290,15 @@ def require_thread(journal: Journal) -> None:
             "async code has called invoke or stream on a graph, which would block the event loop; "
             "await ainvoke or astream"
         )
+
+
+def _nodes_started_by(channel: str, value: object) -> list[str]:
+    if channel.startswith(_EDGE_PREFIX):
+        return [channel.removeprefix(_EDGE_PREFIX)]
+    if channel != _SENDS:
+        return []
+    sends = value if isinstance(value, list) else [value]
+    return [it.node for it in sends if isinstance(it, Send)]
 
 
 def _record_key(run_key: str, number: int) -> str:

@@ -45,17 +45,18 @@ def _events(history: Sequence[StateSnapshot]) -> Iterator[tuple[str, Any]]:
         if not is_last and state.values != values:
             yield "values", state.values
         values = state.values
-        seen.update(it.id for it in _messages(values))
+        seen.update(it.id for it in messages_in(values))
         for task in state.tasks:
             place = {"langgraph_node": task.name, "langgraph_step": metadata.get("step", 0) + 1}
-            for message in _messages(task.result):
+            for message in messages_in(task.result):
                 if message.id is None or message.id not in seen:
                     yield "messages", (message, place)
             if not is_last:
                 yield "updates", {task.name: task.result or None}
 
 
-def _messages(values: object) -> Iterator[BaseMessage]:
+def messages_in(values: object) -> Iterator[BaseMessage]:
+    """Yield the messages of a state or of a node's update."""
     for value in values.values() if isinstance(values, dict) else [values]:
         members = value if isinstance(value, list) else [value]
         yield from (it for it in members if isinstance(it, BaseMessage))

@@ -4,6 +4,8 @@ import asyncio
 import operator
 import threading
 import uuid
+from collections import Counter, OrderedDict, defaultdict, deque
+from dataclasses import make_dataclass
 from typing import Annotated
 
 import pytest
@@ -24,6 +26,7 @@ from tests.mesh.integrations.graphs import (
 )
 from tests.mesh.integrations.model import REFUND, call, plan
 from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, refund_of
+from tests.released.mixed import mixed_mesh
 
 pytestmark = pytest.mark.slow
 
@@ -193,6 +196,110 @@ def test_the_tasks_of_the_functional_api_are_told_apart(desk, entry):
     assert ledger == [1, 3]
 
 
+def test_collections_come_back_with_their_behaviour(desk):
+    values = [Counter("aab"), OrderedDict(b=1, a=2), defaultdict(list, a=[1]), deque([1], maxlen=2)]
+    graph = chain(
+        lambda _: {"notes": values},
+        confirming("Go on?"),
+        lambda state: {"notes": [repr(state["notes"][:-1])]},
+    )
+    handler = handler_of(durable(graph), "invoke", {}, lambda state: state["notes"][-1])
+    assert desk.finish(handler) == repr(values)
+
+
+@entries
+def test_a_subgraph_with_a_memory_of_its_own_asks_in_each_call(desk, entry):
+    from langgraph.types import interrupt
+
+    inner = chain(lambda _: {"notes": [interrupt("Seat?")]}, checkpointer=True)
+
+    def node(state):
+        return {"notes": [inner.invoke({})["notes"]]}
+
+    graph = durable(chain(node))
+
+    def handler(task):
+        thread = {"configurable": {"thread_id": "1"}}
+        call = handler_of(graph, entry, {}, config=thread)
+        return [asyncio.run(call(task)) if entry == "ainvoke" else call(task) for _ in range(2)][-1]
+
+    answers = iter(["1A", "2B"])
+    assert desk.finish(handler, says=lambda _: next(answers)) == [["1A"], ["1A", "2B"]]
+
+
+def test_a_handoff_to_a_node_of_the_parent_is_resumed(desk):
+    from langchain.tools import ToolRuntime
+    from langchain_core.messages import ToolMessage
+    from langgraph.graph import START, MessagesState, StateGraph
+    from langgraph.types import Command
+
+    def transfer(runtime: ToolRuntime):
+        """Hand over to the clerk."""
+        done = ToolMessage("transferred", tool_call_id=runtime.tool_call_id)
+        update = {"messages": [runtime.state["messages"][-1], done]}
+        return Command(goto="clerk", graph=Command.PARENT, update=update)
+
+    graph = StateGraph(MessagesState).add_edge(START, "support")
+    graph.add_node("support", plain_agent(transfer))
+    graph.add_node("clerk", plain_agent(*desk.sync_tools(), name="clerk"))
+    handler = asking(durable(graph.compile()), "invoke", plan([call("transfer")], [refund_of(1)]))
+    assert (results(desk.finish(handler)), desk.model.paid) == (["transferred", "refunded"], 3)
+
+
+@entries
+def test_a_nodes_retry_keeps_its_steps_and_its_error_handler_is_resumed(desk, entry):
+    from langgraph.graph import START, StateGraph
+    from langgraph.types import RetryPolicy
+
+    ledger = []
+
+    def node(state):
+        mesh.current_task().step("pay", ledger.append, "paid")
+        ledger.append("tried")
+        raise ConnectionError
+
+    policy = RetryPolicy(max_attempts=2, initial_interval=0, jitter=False)
+    graph = StateGraph(Notes).add_edge(START, "node")
+    graph.add_node(node, retry_policy=policy, error_handler=confirming("Undo?"))
+    assert desk.finish(handler_of(durable(graph.compile()), entry, {})) == [True]
+    assert ledger == ["paid", "tried", "tried"]
+
+
+def test_a_run_that_has_timed_out_does_not_go_on_after_a_resume(desk):
+    ledger = []
+    timeouts = []
+
+    async def hanging(state):
+        ledger.append("begun")
+        timeouts[-1].reschedule(0)
+        await asyncio.Event().wait()
+
+    graph = durable(chain(hanging))
+
+    async def handler(task):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(1 if ledger else None) as timeout:
+                timeouts.append(timeout)
+                await graph.ainvoke({})
+        return await task.confirm("Give up?")
+
+    assert (desk.finish(handler), ledger) == (True, ["begun"])
+
+
+def test_a_cancellation_ends_a_node_that_hangs(desk):
+    async def hanging(state):
+        await asyncio.to_thread(desk.m.cancel, desk.task)
+        await asyncio.Event().wait()
+
+    assert desk.run(handler_of(durable(chain(hanging)), "ainvoke", {})).stage == "cancelled"
+
+
+def test_a_node_may_sleep(desk):
+    ledger = []
+    graph = chain(noting(ledger, "a"), lambda _: mesh.current_task().sleep(1), noting(ledger, "b"))
+    assert desk.finish(handler_of(durable(graph), "invoke", {})) == ledger == ["a", "b"]
+
+
 # -- parallel nodes -------------------------------------------------------------------------------
 
 
@@ -249,6 +356,36 @@ def test_each_call_that_needs_approval_is_a_confirmation(desk, entry, mode):
     desk.finish(asking(graph, entry, prompt), says=lambda text: "yes" if "17" in text else "no")
     assert sorted(desk.questions) == [f'Call look_up with {{"order": {n}}}?' for n in (17, 18)]
     assert (desk.look_ups, desk.model.paid) == ([17], 2)
+
+
+@entries
+def test_parallel_subgraphs_each_get_their_own_answers(desk, entry):
+    from langgraph.types import interrupt
+
+    ledger = []
+
+    def asking_twice(name):
+        def node(state):
+            return {"notes": [interrupt(f"{name} 1"), interrupt(f"{name} 2")]}
+
+        return chain(noting(ledger, name), node)
+
+    graph = durable(fan(asking_twice("a"), asking_twice("b")))
+    result = desk.finish(handler_of(graph, entry, {}), says=str.upper)
+    assert result == ["a", "A 1", "A 2", "b", "B 1", "B 2"]
+    assert (sorted(ledger), sorted(desk.questions)) == (["a", "b"], ["a 1", "a 2", "b 1", "b 2"])
+
+
+def test_a_call_with_long_arguments_can_be_approved(desk):
+    from langchain.agents.middleware import HumanInTheLoopMiddleware
+
+    def publish(text: str):
+        """Publish a text."""
+        desk.refunds.append(len(text))
+
+    graph = agent(publish, middleware=[HumanInTheLoopMiddleware({"publish": True})])
+    desk.finish(asking(graph, "invoke", plan([call("publish", text="é" * 100_000)])))
+    assert desk.refunds == [100_000] and "96,000 characters not shown" in desk.questions[0]
 
 
 def test_a_no_in_words_is_false_also_after_a_resume(desk):
@@ -464,7 +601,32 @@ def test_a_durable_graph_in_an_ordinary_one_is_refused(desk):
 def test_a_value_that_cannot_be_stored_fails_the_task_before_the_next_node(desk, entry):
     ledger = []
     graph = durable(chain(lambda _: {"notes": [threading.Lock()]}, noting(ledger, "b")))
-    assert "cannot be stored" in desk.failure(handler_of(graph, entry, {})) and not ledger
+    reason = desk.failure(handler_of(graph, entry, {}))
+    assert "in 'notes'" in reason and "cannot be stored" in reason and not ledger
+
+
+def test_a_removed_node_fails_the_task_until_it_is_restored(desk):
+    ledger = []
+    first = noting(ledger, "a")
+    graphs = [chain(first, confirming("Pay?")), chain(first), chain(first, confirming("Pay?"))]
+
+    def handler(task):
+        return durable(graphs.pop(0)).invoke({})["notes"]
+
+    assert "the node 'node 2'" in desk.failure(handler)
+    assert (desk.finish(handler), ledger, desk.questions) == (["a", True], ["a"], ["Pay?"])
+
+
+def test_a_finished_graph_whose_class_is_gone_names_that_class(desk, monkeypatch):
+    monkeypatch.setitem(globals(), "Seat", make_dataclass("Seat", ["row"]))
+    graph = durable(chain(lambda _: {"notes": [globals()["Seat"](7)]}))
+
+    def handler(task):
+        graph.invoke({})
+        monkeypatch.setattr("mesh.integrations.objects.loaded_class", lambda _: None)
+        task.confirm("Close?")
+
+    assert "Seat, which this program has not loaded" in desk.failure(handler)
 
 
 def test_outside_a_task_the_graph_runs_as_it_is(desk):
@@ -489,6 +651,15 @@ def test_no_rehearsal_repeats_a_request_or_a_tool(desk, entry):
         outcome = (sorted(desk.look_ups), len(desk.refunds), desk.model.paid - paid_before)
         assert outcome == ([17, 18], 1, 5), rehearsal
     assert count > 20
+
+
+def test_a_graph_resumes_on_a_node_of_the_last_release(model, caplog, tmp_path):
+    pytest.importorskip("langgraph")
+    with mixed_mesh(tmp_path) as (_, old), mesh.connect(home=old.home) as m:
+        desk = Desk(m, model, caplog, replay=True)
+        desk.run(asking(agent(*desk.sync_tools()), "invoke", REFUND))
+        assert results(m.result(desk.task)) == REFUNDED
+    assert_one_refund(desk)
 
 
 def test_ten_times_the_turns_store_at_most_fifteen_times_as_much(desk):
