@@ -20,7 +20,7 @@ require_version("langchain")
 # ruff: noqa: E402 - an old framework may lack these names
 from langchain.agents.middleware import AgentMiddleware, ModelRequest, ModelResponse
 from langchain_core.callbacks import BaseCallbackHandler
-from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, RemoveMessage
+from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, RemoveMessage, ToolMessage
 from langchain_core.tracers.context import register_configure_hook
 from langgraph.config import get_config
 from langgraph.errors import GraphInterrupt
@@ -45,6 +45,7 @@ from mesh.integrations.agent_run import (
 )
 from mesh.integrations.langchain_callbacks import Account, Meter
 from mesh.integrations.objects import restored, stored
+from mesh.integrations.rejected_calls import OrderedCalls, check_rejection_in_step
 
 __all__ = ["MeshMiddleware"]
 
@@ -123,6 +124,7 @@ class MeshMiddleware(AgentMiddleware[Any, Any, Any]):
         return restored(await run.tool_step(name, lambda: self._call(handler, request)))
 
     async def _call(self, handler: Callable[[Any], Awaitable[Any]], request: object) -> Any:
+        _check_earlier_calls(request)
         events = _events_of(request, self._provider)
         journal = events.account.journal
         try:
@@ -134,6 +136,7 @@ class MeshMiddleware(AgentMiddleware[Any, Any, Any]):
                 await journal.aperform(journal.report_spending)
 
     def _call_blocking(self, handler: Callable[[Any], Any], request: object) -> Any:
+        _check_earlier_calls(request)
         events = _events_of(request, self._provider)
         with _observed(events):
             return _stored_outcome(handler(request), events)
@@ -259,6 +262,22 @@ class _Events:
 _EVENTS: Final[ContextVar[_Events | None]] = ContextVar("mesh agent events", default=None)
 
 
+def _check_earlier_calls(request: object) -> None:
+    """Refuse a model request if other middleware has rejected a stored call of this run."""
+    if not isinstance(request, ModelRequest):
+        return
+    messages = request.state["messages"]
+    if (next_stamp := _next_stamp(messages)) is None:
+        return
+    ordered = OrderedCalls()
+    ordered.note_offered(getattr(tool, "name", "") for tool in request.tools)
+    for reply in messages:
+        stamp = _stamp_of(reply)
+        if isinstance(reply, AIMessage) and stamp and stamp["run"] == next_stamp["run"]:
+            ordered.note_reply(stamp["request"], [call["name"] for call in reply.tool_calls])
+    ordered.check(AgentRun(next_stamp["run"]))
+
+
 def _events_of(request: object, provider: str) -> _Events:
     tool = ""
     flag = ""
@@ -281,6 +300,9 @@ def _count_of_writes() -> int:
 
 def _stored_outcome(outcome: object, events: _Events) -> Any:
     """Return a step's result. Warn of a change to the state that a resumed run would get wrong."""
+    if isinstance(outcome, ToolMessage) and outcome.status == "error":
+        # LangChain checks a call's arguments only inside the step.
+        check_rejection_in_step()
     subject = f"tool {events.tool!r}" if events.tool else "middleware"
     if _count_of_writes() > events.writes_before:
         warn_once(

@@ -32,14 +32,25 @@ class OrderedCalls:
         self, run: AgentRun, request: int, tools: Iterable[str], work: Callable[[], Awaitable[Any]]
     ) -> Any:
         """Call *work* as the step of a request, which offers *tools* to the model."""
-        self._offered.update(tools)
+        self.note_offered(tools)
         return await run.step(request_name(request), partial(self._request, run, work))
 
+    def note_offered(self, tools: Iterable[str]) -> None:
+        self._offered.update(tools)
+
     async def _request(self, run: AgentRun, work: Callable[[], Awaitable[Any]]) -> Any:
+        self.check(run)
+        return await work()
+
+    def check(self, run: AgentRun) -> None:
+        """In the step of an unstored request: refuse it if a stored call was not reached."""
         steps = current_steps()
         around = _running_step().parent
         assert around is not None
         missed = steps.missed_in(around)
+        if any(f"{run.label}: {request_name(1)}" in name for name in missed):
+            # The run goes on from a checkpointer's state, which has the results of its calls.
+            return
         for (request, position), tool in self._unchecked.items():
             # A wrapper may have renamed the tool, so its step is known by the position alone.
             place = f"{run.label}: {tool_name(request, position, '')}"
@@ -47,7 +58,6 @@ class OrderedCalls:
                 if place in name and tool in self._offered:
                     steps.checks.refuse_rejected(name)
         self._unchecked.clear()
-        return await work()
 
 
 def check_rejection_in_step() -> None:

@@ -4,6 +4,7 @@ from decimal import Decimal
 
 import pytest
 
+import mesh
 from mesh.integrations.agent_run import warn_once
 from tests.mesh.integrations.desk import cost_of, results
 from tests.mesh.integrations.frameworks import LangChain, Summary
@@ -284,3 +285,42 @@ def test_an_open_model_has_the_price_of_its_host(desk, way, said, given):
     desk.run(asking(agent, "invoke", "Hello"))
     price = calc_price(Usage(**usage), name, provider_id="groq").total_price
     assert cost_of(desk.m, desk.swarm) == pytest.approx(float(price), rel=0.01)
+
+
+@pytest.mark.parametrize("entry", ["run", "sync"])
+def test_a_new_guardrail_fails_the_task_before_the_model_orders_the_call_again(desk, entry):
+    from langchain.agents.middleware import ToolCallLimitMiddleware
+
+    desk.replay = True
+    desk.model.refusals = {2: 500}
+    prompt = plan([call("look_up", order=1)])
+    guardrail = ToolCallLimitMiddleware(tool_name="look_up", run_limit=0)
+    assert "500" in desk.failure(handler_of(LangChain(*desk.sync_tools()), entry, prompt))
+    guarded = LangChain(*desk.sync_tools(), after=[guardrail])
+    assert "has rejected the stored call" in desk.failure(handler_of(guarded, entry, prompt))
+    desk.finish(handler_of(LangChain(*desk.sync_tools()), entry, prompt))
+    assert (desk.look_ups, desk.model.paid) == ([1], 2)
+
+
+@pytest.mark.parametrize("way", ["middleware", "durable"])
+def test_a_new_parameter_of_an_unfinished_call_does_not_repeat_its_steps(desk, way):
+    def pay(order: int):
+        """Pay for an order."""
+        mesh.current_task().step("pay", desk.refunds.append, order)
+        if desk.model.paid == 1 and not desk.look_ups:
+            desk.look_ups.append("failed")
+            raise ConnectionError
+
+    def pay_with_reason(order: int, reason: str):
+        """Pay for an order."""
+
+    def handler_with(tool):
+        agent = durable(plain_agent(tool)) if way == "durable" else LangChain(tool).agent
+        return asking(agent, "invoke", plan([call("pay", order=17)]))
+
+    desk.replay = True
+    pay_with_reason.__name__ = "pay"
+    assert "ConnectionError" in desk.failure(handler_with(pay))
+    assert "has rejected the stored call" in desk.failure(handler_with(pay_with_reason))
+    desk.finish(handler_with(pay))
+    assert (desk.refunds, desk.model.paid) == ([17], 2)
