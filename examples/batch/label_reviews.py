@@ -1,0 +1,58 @@
+"""
+Label each review of a CSV file: `python label_reviews.py reviews.csv labels.csv`.
+
+Results are stored in the folder `home`. A second run calls the model only for the rows that are new
+or edited, and a run that was interrupted goes on where it stopped.
+"""
+
+import asyncio
+import csv
+import sys
+from pathlib import Path
+
+import mesh
+
+
+async def ask_model(text: str) -> str:
+    """Stand in for a paid call."""
+    print(f"calling the model for {text!r}")
+    await asyncio.sleep(0.2)
+    return "bad" if "broke" in text.lower() else "good"
+
+
+async def label(task: mesh.Task) -> str:
+    text = task.input["text"]
+    if not text:
+        raise mesh.Fail("the review is empty")  # Unlike other exceptions, this causes no retry.
+    return await ask_model(text)
+
+
+async def labelled(rows: list[dict[str, str]]) -> list[dict[str, str]]:
+    """Return the rows in their order, each with its mood or the stage in which it has ended."""
+    moods = {}
+    async with mesh.init(home="home") as m:
+        swarm = await m.create("Reviews", kind="swarm", key="reviews")
+        serving = asyncio.create_task(m.serve(label, under=swarm, jobs=4))
+        async for done in m.map(rows, under=swarm, key="reviews", by_input=True):
+            moods[done.index] = done.result if done.stage == "done" else done.stage
+        serving.cancel()
+    return [{**row, "mood": moods[index]} for index, row in enumerate(rows)]
+
+
+def main(source: Path, target: Path) -> None:
+    with source.open(newline="", encoding="utf-8-sig") as file:
+        reader = csv.DictReader(file)
+        rows = list(reader)
+        columns = [*(reader.fieldnames or ()), "mood"]
+    results = asyncio.run(labelled(rows))
+    with target.open("w", newline="", encoding="utf-8") as file:
+        writer = csv.DictWriter(file, columns)
+        writer.writeheader()
+        writer.writerows(results)
+    print(f"wrote {len(results)} rows to {target}")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit("usage: python label_reviews.py SOURCE.csv TARGET.csv")
+    main(Path(sys.argv[1]), Path(sys.argv[2]))

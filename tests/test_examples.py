@@ -1,0 +1,66 @@
+"""The programs in `examples/` do what their docstrings say."""
+
+import csv
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.cli.machine import ROOT
+
+pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
+#: Runs a program like `python PROGRAM`, but keeps its node off the network.
+ON_LOOPBACK = """
+import functools, runpy, sys, mesh
+mesh.init = functools.partial(mesh.init, listen=[("127.0.0.1", 0)], mdns=False)
+sys.argv.pop(0)
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
+
+
+@pytest.fixture
+def python(request, tmp_path):
+    """Copy the example that the test is named after, and return what runs Python in the copy."""
+    name = request.node.name.split("_")[1]
+    shutil.copytree(ROOT / "examples" / name, tmp_path, dirs_exist_ok=True)
+
+    def run(*arguments):
+        command = [sys.executable, *arguments]
+        ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        assert ended.returncode == 0, ended.stdout + ended.stderr
+        return ended.stdout
+
+    return run
+
+
+def test_batch_pays_only_for_an_edited_row(python, tmp_path):
+    def label():
+        output = python("-c", ON_LOOPBACK, "label_reviews.py", "reviews.csv", "labels.csv")
+        rows = csv.DictReader((tmp_path / "labels.csv").read_text().splitlines())
+        return output.count("calling the model"), [row["mood"] for row in rows]
+
+    assert label() == (5, ["good", "bad", "failed", "good", "good", "bad"])
+    source = tmp_path / "reviews.csv"
+    source.write_text(source.read_text().replace("3,\n", "3,It broke too\n"))
+    assert label() == (1, ["good", "bad", "bad", "good", "good", "bad"])
+
+
+def test_refund_waits_for_a_yes_and_pays_once(python):
+    asked = python("-c", ON_LOOPBACK, "refunds.py")
+    assert "assessing" in asked
+    assert "refunded" not in asked
+    python("-m", "cli", *asked.partition("to approve: mesh ")[2].split())
+    assert python("-c", ON_LOOPBACK, "refunds.py") == "refunded $30\nrefunded\n"
+    assert python("-c", ON_LOOPBACK, "refunds.py") == "refunded\n"
+
+
+def test_refund_passes_its_rehearsals(python):
+    assert "2 passed" in python("-m", "pytest", "-q", "-p", "no:cacheprovider")
+
+
+def test_regions_both_work_and_finish_the_batch(python):
+    output = python("partition.py")
+    assert "120 summaries from" in output
+    assert re.search(r"Europe: [1-9]\d*; in America: [1-9]", output), output
