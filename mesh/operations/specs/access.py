@@ -220,7 +220,7 @@ _ROLE: Final = Operation(
             value="A,B,…",
             help=(
                 "The role's permissions, from: read, comment, write, create, claim (work "
-                "on tasks), execute (run tools), approve, delegate, revoke, plan (set "
+                "on tasks), execute (not checked), approve, delegate, revoke, plan (set "
                 "rules for tasks), admin, archive, own (edit items that it created)."
             ),
         ),
