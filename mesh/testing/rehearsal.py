@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import anyio
 
@@ -24,14 +24,13 @@ from mesh.api.sdk.serving import check_handler
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.step_branches import task_or_thread
 from mesh.api.sdk.values import Duration, seconds_of
+from mesh.api.sdk.work import Handler
 from mesh.core.errors import UsageError
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import init_mesh
 from mesh.testing.attendant import Attendant, RehearsalFailed
 from mesh.testing.points import Interrupter, Point
-
-Handler: TypeAlias = Callable[[Any], Any]
 
 #: The default of `limit`: about half a minute for a handler whose steps take no time.
 POINTS_MAX: Final = 100

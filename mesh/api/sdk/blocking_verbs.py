@@ -16,6 +16,7 @@ from typing import Any, TypeAlias
 from mesh.api.sdk.documents import (
     ConfirmingTask,
     Named,
+    Question,
     Worknode,
     as_json,
     assigned,
@@ -32,6 +33,7 @@ from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 # Inside `Verbs`, the method `list` hides the built-in type, so annotations use these aliases.
 Worknodes: TypeAlias = list[Worknode]
 Documents: TypeAlias = list[dict[str, Any]]
+Questions: TypeAlias = list[Question]
 Fields: TypeAlias = Mapping[str, Any]
 
 
@@ -233,9 +235,9 @@ class BlockingVerbs:
                 hint="read the open ones again: m.questions()",
             ) from error
 
-    def questions(self, *, under: Named | None = None) -> Documents:
+    def questions(self, *, under: Named | None = None) -> Questions:
         """List the open questions, each with its `id`, `task` and `text`."""
-        result: Documents = self.ask("questions", under=name_of(under))
+        result: Questions = self.ask("questions", under=name_of(under))
         for question in result:
             if question.get("confirmation"):
                 question["task"] = ConfirmingTask(question["task"], question["id"])

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from datetime import date
 from functools import cache
-from typing import Any, TypeAlias
+from typing import Any, NotRequired, TypeAlias, TypedDict
 
 
 class Worknode(dict[str, Any]):
@@ -59,6 +59,20 @@ class Worknode(dict[str, Any]):
 
 #: A reference to a Worknode: the object itself, its id, an id prefix or its path.
 Named: TypeAlias = Mapping[str, Any] | str
+
+
+class Question(TypedDict):
+    """An open question, as `questions()` lists it. A node of 0.6.0 or older gives it no `id`."""
+
+    id: str
+    task: dict[str, Any]
+    text: str
+    by: str
+    at: str
+    confirmation: NotRequired[bool]
+    approver: NotRequired[bool]
+    approvers: NotRequired[list[str]]
+    deadline: NotRequired[str]
 
 
 class ConfirmingTask(dict[str, Any]):

@@ -14,7 +14,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sized
-from typing import Any, Final, NamedTuple, Self
+from typing import Any, Final, Literal, NamedTuple, Self
 
 import anyio
 
@@ -62,7 +62,7 @@ class Outcome:
     index: int
     input: Any
     id: str
-    stage: str
+    stage: Literal["done", "failed", "cancelled"]
     _end: Mapping[str, Any] = field(repr=False)
 
     @property
@@ -306,9 +306,7 @@ class Batch:
             self._open_characters -= len(sent.text)
             self._ended += 1
             self._failed += end["stage"] != "done"
-            self.outcomes.append(
-                Outcome(sent.position, sent.value, end["id"], str(end["stage"]), end)
-            )
+            self.outcomes.append(Outcome(sent.position, sent.value, end["id"], end["stage"], end))
 
     def _show_progress(self) -> bool:
         if time.monotonic() < self._began_s + _QUIET_S or not _is_terminal():

@@ -12,6 +12,7 @@ from typing import Any, TypeAlias
 from mesh.api.sdk.documents import (
     ConfirmingTask,
     Named,
+    Question,
     Worknode,
     as_json,
     assigned,
@@ -28,6 +29,7 @@ from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 # Inside `Verbs`, the method `list` hides the built-in type, so annotations use these aliases.
 Worknodes: TypeAlias = list[Worknode]
 Documents: TypeAlias = list[dict[str, Any]]
+Questions: TypeAlias = list[Question]
 Fields: TypeAlias = Mapping[str, Any]
 
 
@@ -229,9 +231,9 @@ class Verbs:
                 hint="read the open ones again: m.questions()",
             ) from error
 
-    async def questions(self, *, under: Named | None = None) -> Documents:
+    async def questions(self, *, under: Named | None = None) -> Questions:
         """List the open questions, each with its `id`, `task` and `text`."""
-        result: Documents = await self.ask("questions", under=name_of(under))
+        result: Questions = await self.ask("questions", under=name_of(under))
         for question in result:
             if question.get("confirmation"):
                 question["task"] = ConfirmingTask(question["task"], question["id"])

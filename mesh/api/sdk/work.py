@@ -20,7 +20,7 @@ from decimal import Decimal
 from functools import partial
 from numbers import Integral, Real
 from types import TracebackType
-from typing import Any, Final, NoReturn, Protocol, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeAlias, TypeVar, overload
 
 import anyio
 
@@ -32,7 +32,6 @@ from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.mapping import check_inputs, task_options
 from mesh.api.sdk.queues import Wanted
 from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
-from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.step_branches import enter_handler
 from mesh.api.sdk.step_checks import StepPolicy
 from mesh.api.sdk.step_maps import Maps
@@ -44,6 +43,9 @@ from mesh.api.sdk.steps import Steps, check_name
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core.errors import Conflict, MeshError, UsageError
 
+if TYPE_CHECKING:
+    from mesh.api.sdk.session import Session
+
 __all__ = ["BlockingTask", "ClaimedTask", "Fail", "Snooze", "Task", "Work"]
 
 #: The least time between two best-effort progress reports; nodes gossip them no more often.
@@ -51,12 +53,6 @@ REPORT_S: Final = 1.0
 _T = TypeVar("_T")
 _Task = TypeVar("_Task", bound="ClaimedTask")
 _log: Final = logging.getLogger("mesh")
-
-
-class Claimant(Protocol):
-    """What a task needs from the session that has claimed it."""
-
-    state: SessionState
 
 
 class ClaimedTask(Worknode):
@@ -68,11 +64,11 @@ class ClaimedTask(Worknode):
     )  # fmt: skip
 
     def __init__(
-        self, found: dict[str, Any], session: Claimant, policy: StepPolicy | None = None
+        self, found: dict[str, Any], session: Session, policy: StepPolicy | None = None
     ) -> None:
         super().__init__(found)
-        #: The whole `Session`. Its type is left open, since `session` imports this module.
-        self.session: Any = session
+        #: The async session, also in a synchronous handler, which cannot await its calls.
+        self.session = session
         #: A string, or any value with a JSON form.
         self.result: Any = None
         self.reported_s = -math.inf
@@ -553,7 +549,7 @@ class BlockingTask(ClaimedTask):
     def __init__(
         self,
         view: dict[str, Any],
-        session: Claimant,
+        session: Session,
         run: Callable[..., Any],
         policy: StepPolicy | None = None,
     ) -> None:
@@ -754,7 +750,7 @@ class Work:
 
     def __init__(
         self,
-        session: Claimant,
+        session: Session,
         filters: dict[str, Any],
         *,
         until_empty: bool,
@@ -795,3 +791,7 @@ class Work:
             return await task._prepare(Origin.WORK, loop, claim.input)  # noqa: SLF001 - hidden only from programs
         self._loop = None
         return None
+
+
+#: What `serve` calls for each task.
+Handler: TypeAlias = Callable[[Task], Awaitable[object]] | Callable[[BlockingTask], object]
