@@ -243,12 +243,17 @@ def _stored_at_rest(value: object) -> Any:
     return stored(value)
 
 
+def _fields(value: object) -> Mapping[str, Any] | None:
+    # A model may iterate over something other than its fields.
+    return dict(BaseModel.__iter__(value)) if isinstance(value, BaseModel) else fields_of(value)
+
+
 def _attributes(value: object) -> Mapping[str, Any]:
-    return fields_of(value) or getattr(value, "__dict__", {})
+    return _fields(value) or getattr(value, "__dict__", {})
 
 
 def _can_be_filled(value: object) -> bool:
-    return isinstance(value, list | dict | set) or fields_of(value) is not None
+    return isinstance(value, list | dict | set) or _fields(value) is not None
 
 
 def _fill(target: Any, source: Any) -> bool:
@@ -260,7 +265,7 @@ def _fill(target: Any, source: Any) -> bool:
     elif isinstance(target, dict | set):
         target.clear()
         target.update(source)
-    elif (fields := fields_of(source)) is not None:
+    elif (fields := _fields(source)) is not None:
         for name, member in fields.items():
             if getattr(target, name, _ABSENT) != member:
                 _set_field(target, name, member)

@@ -29,6 +29,11 @@ class Address(pydantic.BaseModel):
     phone: str | None = None
 
 
+class Rows(pydantic.RootModel[list[int]]):
+    def __iter__(self):
+        return iter(self.root)
+
+
 @dataclasses.dataclass
 class Cart:
     total: Decimal = Decimal(100)
@@ -214,15 +219,17 @@ def test_keys_of_a_dictionary_come_back_without_changing_a_replaced_object(kind,
         shared["wishes"] = ["aisle"]
         shared["address"].city = "Lyon"
         shared["counts"]["bags"] += 2
+        shared["rows"].root.append(2)
         shared["new"] = (1, 2)
         del shared["coupon"]
         return {"$kept": "a result", "result": "that looks like a record"}
 
-    agent = kind(change, ask, keep=["wishes", "address", "counts", "new", "coupon"])
+    agent = kind(change, ask, keep=["wishes", "address", "counts", "rows", "new", "coupon"])
 
     async def handler(task):
         address = Address()
         shared = {"wishes": default, "address": address, "counts": Counter(), "coupon": 5}
+        shared["rows"] = Rows([1])
         seen.append(shared)
         answer = await agent.run(in_turn(change, ask), shared)
         assert "looks like a record" in answer
