@@ -21,7 +21,7 @@ from tests.mesh.integrations.desk import cost_of, results
 from tests.mesh.integrations.frameworks import OpenAiAgents, PydanticAi, own_event_loop
 from tests.mesh.integrations.model import call, plan
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.full
 
 
 class Address(pydantic.BaseModel):

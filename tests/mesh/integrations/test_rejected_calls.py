@@ -7,7 +7,7 @@ from tests.mesh.integrations.desk import Desk, results
 from tests.mesh.integrations.frameworks import OpenAiAgents, PydanticAi
 from tests.mesh.integrations.model import call, plan
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.full
 
 PAY_AND_LOOK = plan([call("look_up", order=1), call("pay", order=17)], [call("look_up", order=2)])
 
