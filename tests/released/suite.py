@@ -31,8 +31,9 @@ _RUNS_COMMANDS = re.compile(r"\bMachine\b|\b(?:running|founded|machine)\.(?:ok|r
 
 
 def upgrade_notes(changelog):
-    """Return the upgrade notes of the newest version."""
-    return changelog.partition("### Upgrading")[2].partition("\n#")[0]
+    """Return the lines of the newest version that announce a changed result."""
+    newest = changelog.split("\n## ")[1]
+    return "\n".join(line for line in newest.splitlines() if "**Changed result.**" in line)
 
 
 def apply_differences(folder, accepted, changelog):

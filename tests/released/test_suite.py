@@ -8,7 +8,7 @@ import pytest
 from tests.released.selection import has_changed, has_changed_file
 from tests.released.suite import HERE, ROOT, apply_differences, upgrade_notes
 
-CHANGELOG = "### Upgrading\n\n- It counts right.\n\n### Fixed\n\n- A typo.\n"
+CHANGELOG = "# Changelog\n## 2.0\n- **Changed result.** It counts right.\n- A typo.\n"
 ENTRY = '[[correction]]\nwhy = "w"\nfile = "a.py"\nold = "1"\nnew = "2"\nnote = "counts right"'
 TREE = {
     "tests/test_a.py": "from tests import aid\ndef test_a(): own\ndef test_b(): other",
