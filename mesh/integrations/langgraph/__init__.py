@@ -16,10 +16,11 @@ become questions.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 from mesh.integrations.versions import require_version
 
@@ -122,7 +123,7 @@ class DurableGraph(Runnable[Any, Any]):
             return
         options["durability"] = "sync"
         with self._running(input, config, options) as run:
-            yield from stored_chunks(run.history(), self._graph.stream_mode, options)
+            yield from stored_chunks(run.history(), self._graph, options)
             run.journal.perform(run.resume)
             while True:
                 with ignoring_invalid_answer():
@@ -143,7 +144,9 @@ class DurableGraph(Runnable[Any, Any]):
             return
         options["durability"] = "sync"
         async with self._arunning(input, config, options) as run:
-            for chunk in stored_chunks(run.history(), self._graph.stream_mode, options):
+            # Reading each state of a long conversation takes seconds.
+            history = await asyncio.to_thread(run.history)
+            for chunk in stored_chunks(history, self._graph, options):
                 yield chunk
             await run.journal.aperform(run.resume)
             while True:
@@ -154,6 +157,15 @@ class DurableGraph(Runnable[Any, Any]):
                             yield chunk
                 if await run.journal.aperform(run.has_ended):
                     return
+
+    def astream_events(self, *_: Any, **__: Any) -> NoReturn:
+        """LangChain's own would end the run at the first stored chunk, without an error."""
+        raise UsageError(
+            "a durable graph has no astream_events or astream_log",
+            hint='use astream, as with stream_mode=["updates", "messages"]',
+        )
+
+    astream_log = astream_events
 
     def _is_outermost(self) -> bool:
         """Whether this call begins a run. A graph in a durable node shares that node's run."""

@@ -14,6 +14,7 @@ runs on its thread, then its own, and lets LangGraph go on from the last checkpo
 
 from __future__ import annotations
 
+import copy
 import json
 import threading
 from collections.abc import Sequence
@@ -150,8 +151,9 @@ class GraphRun:
         # LangGraph stores a command as writes, and any other input as a checkpoint.
         has_checkpoint = len(self.checkpoints.ids(ROOT)) > self._earlier_checkpoints
         self.has_begun = has_checkpoint or (self._records > 0 and isinstance(self.input, Command))
-        saver = Saver(self.checkpoints, self, self._thread_id)
-        self.graph = self.graph.copy({"checkpointer": saver})
+        # The graph's own `copy` loses the class of its output.
+        self.graph = copy.copy(self.graph)
+        self.graph.checkpointer = Saver(self.checkpoints, self, self._thread_id)
         self._runs.graphs[self.scope.key] = self._nodes
         if self.has_begun:
             self.input = None

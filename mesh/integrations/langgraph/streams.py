@@ -15,22 +15,29 @@ from langgraph.types import StateSnapshot
 
 
 def stored_chunks(
-    history: Sequence[StateSnapshot], default_mode: str, options: Mapping[str, Any]
+    history: Sequence[StateSnapshot], graph: Any, options: Mapping[str, Any]
 ) -> Iterator[Any]:
     """Yield the chunks of *history*, in the form that the *options* of `stream` ask for."""
-    wanted = options.get("stream_mode") or default_mode
+    wanted = options.get("stream_mode") or graph.stream_mode
     modes = {wanted} if isinstance(wanted, str) else set(wanted)
     for mode, data in _events(history):
         if mode not in modes:
             continue
         if options.get("version") == "v2":
-            extra: dict[str, Any] = {"interrupts": ()} if mode == "values" else {}
-            yield {"type": mode, "ns": (), "data": data, **extra}
+            yield _typed_chunk(graph, mode, data)
             continue
         chunk = [mode, data] if isinstance(wanted, list) else [data]
         if options.get("subgraphs"):
             chunk.insert(0, ())
         yield data if len(chunk) == 1 else tuple(chunk)
+
+
+def _typed_chunk(graph: Any, mode: str, data: Any) -> dict[str, Any]:
+    if mode != "values":
+        return {"type": mode, "ns": (), "data": data}
+    if (as_output := getattr(graph, "_output_mapper", None)) and isinstance(data, dict):
+        data = as_output(data)
+    return {"type": mode, "ns": (), "data": data, "interrupts": ()}
 
 
 def _events(history: Sequence[StateSnapshot]) -> Iterator[tuple[str, Any]]:

@@ -13,6 +13,7 @@ import pytest
 import mesh
 from mesh.testing import rehearsals
 from tests.mesh.integrations.desk import Desk, results
+from tests.mesh.integrations.frameworks import Summary
 from tests.mesh.integrations.graphs import (
     Notes,
     agent,
@@ -506,6 +507,26 @@ def test_a_resumed_stream_has_the_chunks_of_a_run_outside_a_task(desk, options):
     assert streams == [list(plain.stream({"notes": ["input"]}, **options))] * 2
 
 
+def test_a_typed_state_comes_back_as_its_class(desk):
+    def node(state):
+        return {"results": [*state.results, "seen"]}
+
+    plain = chain(node, node, state=Summary)
+    given = Summary(results=[])
+    outputs = []
+
+    def outputs_of(graph):
+        chunks = list(graph.stream(given, stream_mode="values", version="v2"))
+        return graph.invoke(given, version="v2").value, chunks
+
+    def handler(task):
+        outputs.append(outputs_of(durable(plain)))
+        task.confirm("Close?")
+
+    desk.finish(handler)
+    assert outputs == [outputs_of(plain)] * 2 and isinstance(outputs[0][0], Summary)
+
+
 def test_a_resumed_stream_has_each_stored_reply_in_one_piece(desk):
     graph = agent(*desk.async_tools())
 
@@ -577,6 +598,8 @@ def test_a_checkpointer_or_a_breakpoint_is_refused_with_the_remedy(desk):
         durable(chain(chain(noting([], "a"), interrupt_before=["node 1"])))
     with pytest.raises(mesh.UsageError, match="compiled graph"):
         durable(chain(noting([], "a")).builder)
+    with pytest.raises(mesh.UsageError, match="no astream_events"):
+        agent().astream_events({"messages": REFUND})
 
 
 @pytest.mark.parametrize("caller", ["handler", "node"])

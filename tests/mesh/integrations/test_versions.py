@@ -22,7 +22,7 @@ def test_newer_or_unknown_version_is_accepted(monkeypatch, version):
     assert require_version("openai-agents") is None
 
 
-@pytest.mark.parametrize("integration", ["pydantic_ai", "openai_agents"])
+@pytest.mark.parametrize("integration", ["pydantic_ai", "openai_agents", "langchain", "langgraph"])
 def test_import_of_an_integration_checks_the_version(monkeypatch, integration):
     monkeypatch.setattr(metadata, "version", lambda _: "0.1")
     monkeypatch.delitem(sys.modules, f"mesh.integrations.{integration}", raising=False)
