@@ -29,7 +29,7 @@ from tests.mesh.integrations.model import REFUND, call, plan
 from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, refund_of
 from tests.released.mixed import mixed_mesh
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.full
 
 entries = pytest.mark.parametrize("entry", ["invoke", "ainvoke"])
 
@@ -336,6 +336,7 @@ def test_a_node_that_ends_the_run_waits_for_the_node_beside_it(desk, ending):
     assert (desk.finish(handler), ledger) == (["paid"], ["paid"])
 
 
+@pytest.mark.slow
 def test_more_questions_than_threads_are_all_asked(desk):
     ledger = []
     graph = durable(fan(noting(ledger, "a"), *(confirming(f"Pay {n}?") for n in range(4))))
@@ -660,6 +661,7 @@ def test_outside_a_task_the_graph_runs_as_it_is(desk):
 
 
 @entries
+@pytest.mark.slow
 def test_no_rehearsal_repeats_a_request_or_a_tool(desk, entry):
     tools = desk.async_tools() if entry == "ainvoke" else desk.sync_tools()
     tool = delegating(plain_agent(*tools, name="clerk"), entry)
@@ -685,6 +687,7 @@ def test_a_graph_resumes_on_a_node_of_the_last_release(model, caplog, tmp_path):
     assert_one_refund(desk)
 
 
+@pytest.mark.slow
 def test_ten_times_the_turns_store_at_most_fifteen_times_as_much(desk):
     def stored_characters(turns):
         prompt = plan(*([call("look_up", order=order)] for order in range(turns)))
