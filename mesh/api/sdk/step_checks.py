@@ -141,8 +141,8 @@ class Checks:
                 "item",
                 f"task {self._task_short}: two calls of step {call.given_name!r:.60} differ only "
                 "in an argument that is not compared between runs, such as a database's object or "
-                "an agent's deps. If their order changes, one gets the other's result; put the "
-                "item into the step's name, or into the agent's prompt",
+                "an agent's deps or earlier messages. If their order can change, one gets the "
+                "other's result; put the item into the step's name, or into the agent's prompt",
             )
 
     def check_order(self, call: Scope) -> None:
