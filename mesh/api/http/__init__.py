@@ -19,7 +19,7 @@ Further routes:
 - `files.py` uploads and downloads attached files, and decides which media types are safe.
 - `rest` has the routes below `/api/`, for programs that were written for other trackers.
 - `mcp_http` serves MCP at `POST /mcp`.
-- `openapi` generates the OpenAPI document from the registry.
+- `openapi` generates the OpenAPI documents from the registry, and `result_schemas` their results.
 - `ui` serves the web UI from the folder `files/`, whose entry point is `main.js`.
 
 `metrics` serves `/metrics` and `/health` separately, and only on loopback.

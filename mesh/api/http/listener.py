@@ -75,7 +75,10 @@ class TcpForwarder:
             Tokens.of(node.home.path),
             now_ms=lambda: node.now().wall_ms,
             hosts=self._hosts,
-            is_public=lambda path: path == openapi.PATH or not path.startswith(_PROTECTED_PREFIXES),
+            is_public=lambda path: (
+                path in {openapi.PATH, openapi.TYPED_PATH}
+                or not path.startswith(_PROTECTED_PREFIXES)
+            ),
         )
 
     def _hosts(self) -> frozenset[str]:

@@ -1,18 +1,24 @@
 """
 The OpenAPI document at `GET /v1/openapi.json`, generated from the operation registry.
 
+`GET /v1/openapi-typed.json` is the same document with a schema for each result. It has its own path
+because generators turn those schemas into classes, which would break programs that read dicts.
+
 Source: OpenAPI Specification 3.1.0, spec.openapis.org/oas/v3.1.0
 """
 
 from __future__ import annotations
 
+from copy import deepcopy
 from functools import cache
 from typing import Any, Final
 
+import trio
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from mesh.api.http.result_schemas import ResultSchemas, Schema, result_type
 from mesh.core.event_types import EVENT_TYPES
 from mesh.operations.arguments import COMMON, ITEMS_MAX
 from mesh.operations.envelope import STATUS, dump
@@ -21,6 +27,7 @@ from mesh.operations.specs import FAMILIES, OPERATIONS
 from mesh.operations.version import JSON_TYPE, OPERATIONS_PATH, SCHEMA_VERSION, VERSION
 
 PATH: Final = "/v1/openapi.json"
+TYPED_PATH: Final = "/v1/openapi-typed.json"
 _TEXTS: Final = {"type": "array", "items": {"type": "string"}, "maxItems": ITEMS_MAX}
 _TYPES: Final[dict[str, dict[str, Any]]] = {
     "text": {"type": "string"},
@@ -34,7 +41,7 @@ _TYPES: Final[dict[str, dict[str, Any]]] = {
         "maxItems": ITEMS_MAX,
     },
 }
-_ERROR: Final = {
+_ERROR: Final[Schema] = {
     "type": "object",
     "required": ["schema_version", "error"],
     "properties": {
@@ -51,15 +58,26 @@ _ERROR: Final = {
         },
     },
 }
+_FAILED_ITEM: Final = {
+    "description": "In a request on several items, the result of one that failed.",
+    "type": "object",
+    "required": ["error", "status"],
+    "properties": {"error": _ERROR["properties"]["error"], "status": {"type": "integer"}},
+}
 
 
 def routes() -> list[Route]:
-    """Return the route that serves the OpenAPI document."""
+    """Return the routes that serve the OpenAPI documents."""
 
     async def show(_: Request) -> Response:
         return Response(dump(document()), media_type=JSON_TYPE)
 
-    return [Route(PATH, show, methods=["GET"])]
+    async def show_typed(_: Request) -> Response:
+        # The first call imports every handler.
+        typed = await trio.to_thread.run_sync(typed_document)
+        return Response(dump(typed), media_type=JSON_TYPE)
+
+    return [Route(PATH, show, methods=["GET"]), Route(TYPED_PATH, show_typed, methods=["GET"])]
 
 
 @cache
@@ -94,6 +112,27 @@ def document() -> dict[str, Any]:
             "responses": {"Error": _error("The request failed; `hint` gives the next step.")},
         },
     }
+
+
+@cache
+def typed_document() -> dict[str, Any]:
+    """Build the OpenAPI document in which the `data` of each operation has a schema."""
+    typed = deepcopy(document())
+    schemas = ResultSchemas()
+    operations = {f"{OPERATIONS_PATH}{name}": operation for name, operation in OPERATIONS.items()}
+    for path, operation in {**operations, "/v1/files": _UPLOAD}.items():
+        response = typed["paths"][path]["post"]["responses"]["200"]["content"][JSON_TYPE]["schema"]
+        response["properties"]["data"] |= _data_schema(operation, schemas)
+    typed["components"]["schemas"] |= {**schemas.components, "FailedItem": _FAILED_ITEM}
+    return typed
+
+
+def _data_schema(operation: Operation, schemas: ResultSchemas) -> Schema:
+    result = schemas.of(result_type(operation))
+    if not any(argument.is_multiple for argument in operation.arguments):
+        return result
+    each = {"anyOf": [result, {"$ref": "#/components/schemas/FailedItem"}]}
+    return {"anyOf": [result, {"type": "array", "items": each}]}
 
 
 def _operation(operation: Operation, title: str) -> dict[str, Any]:
