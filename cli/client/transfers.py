@@ -17,6 +17,8 @@ from mesh.operations.specs.files import SENT_BYTES_MAX
 
 if TYPE_CHECKING:
     from cli.app import App
+    from mesh.features.files.handlers import SavedFile
+    from mesh.features.files.views import FileView
 
 #: The node gives up when a transfer stalls, so the command needs no tight limit of its own.
 TRANSFER_S_MAX: Final = 2 * 86_400.0
@@ -60,13 +62,13 @@ def _encoded(path: Path) -> str:
         raise Precondition(f"cannot read {path}: {error.strerror}", hint="check its mode") from None
 
 
-def receive(app: App, args: dict[str, Any]) -> dict[str, Any]:
+def receive(app: App, args: dict[str, Any]) -> SavedFile:
     """Do the work of `file_get` by asking for the file's bytes."""
     target = Path(args["to"])
     part = (target if target.is_dir() else target.parent) / f".{os.urandom(8).hex()}.part"
     try:
         with part.open("xb") as output:
-            file = download(partial(transfer, app), args["file"], output)
+            file: FileView = download(partial(transfer, app), args["file"], output)
         target = target / safe_file_name(file["name"]) if target.is_dir() else target
         if target.exists() and not (args.get("force") or filecmp.cmp(part, target, shallow=False)):
             raise Conflict(

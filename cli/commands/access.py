@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from cli.app import App
 from cli.commands.join import delete_node_files
@@ -16,6 +16,8 @@ from mesh.core.errors import LocalError, MeshError, NotFound, Unknown, UsageErro
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 from mesh.storage.erase import delete_remains
+
+_Result = TypeVar("_Result")
 
 #: Time allowed for the response, beyond the wait for another member.
 _SLACK_S: Final = 10.0
@@ -61,8 +63,8 @@ def run_confirmed(
     operation: Operation,
     args: dict[str, Any],
     *,
-    preview: Callable[[dict[str, Any]], str],
-    done: Callable[[dict[str, Any]], str],
+    preview: Callable[[_Result], str],
+    done: Callable[[_Result], str],
     then: Callable[[], None] | None = None,
     ask: Callable[[dict[str, Any]], None] | None = None,
     timeout_s: float | None = None,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
 from cli.commands.work import connect
-from cli.output.policy import gate_check
+from cli.output.policy import gate_findings
 from cli.worker.sandbox_options import SandboxOptions
 from mesh.core.errors import MeshError, Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX
@@ -62,7 +62,7 @@ def _check(app: App, args: dict[str, Any]) -> int:
     data |= {"commit": commit, "findings": found, "status": status}
     # A validator has succeeded whatever it found.
     code = Precondition.exit_code if found and not info["is_check"] else 0
-    app.done(data, gate_check(data), code=code)
+    app.done(data, gate_findings(info["title"], found), code=code)
     return code
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -15,6 +15,10 @@ from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType
 from cli.repeating import INTERVAL_S_MIN, call_running, repeat
 from mesh.operations.spec import Operation
+
+if TYPE_CHECKING:
+    from mesh.features.tasks.claiming.progress import AgentView
+    from mesh.features.tasks.claiming.ready import BacklogCounts
 
 _WATCH = click.option("--watch", is_flag=True, help="Refresh until interrupted.")
 _INTERVAL = click.option(
@@ -57,7 +61,7 @@ def agents(app: App, *, watch: bool, interval: float) -> None:
         app.done(*_agents(app.call("agents"), app.call("backlog")))
 
 
-def _agents(found: list[dict[str, Any]], backlog: dict[str, int]) -> tuple[Any, str]:
+def _agents(found: list[AgentView], backlog: BacklogCounts) -> tuple[Any, str]:
     lines = [tasks.backlog(backlog), "", tasks.agents(found)]
     if backlog["stuck"]:
         lines += ["", "stuck tasks need a person: mesh ready --explain"]

@@ -3,7 +3,8 @@ Text rendering of results: a module for each feature, a function for each operat
 
 Handlers return data, which `--json` prints as it is. People need text, which the function with the
 operation's name makes from that data. For most commands, this is the only hand-written part.
-`render` has the tables, truncation and durations that the modules share.
+`render` has the tables, truncation and durations that the modules share. A function takes its
+handler's result type, imported only for annotations; `full_views` has the types of full answers.
 
 - Items: `tree` prints items and kinds, `files` attachments, `memory` shared memory and messages,
   and `imports` the report of an import.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
 from cli.output.diagnostics import count
 from cli.output.policy import pruned_line
@@ -11,13 +12,25 @@ from cli.output.reporting import provenance
 from cli.output.tree import author
 from mesh.core.sessions import label
 
+if TYPE_CHECKING:
+    from mesh.api.http.token_handlers import NewToken, TokenView
+    from mesh.features.access.audit import ChainLink
+    from mesh.features.access.audit_export import AuditEntry, AuditOperation
+    from mesh.features.access.revocation import AdoptResult
+    from mesh.features.access.roles import GrantResult, RoleView
+    from mesh.features.cluster.recover import RecoverResult
+    from mesh.features.reporting.handlers import Audit, CommitAudit
+    from mesh.features.tasks.managing.revoked_tasks import RevokeResult
+    from mesh.worknode.names import WorknodeRef
+    from mesh.worknode.node_profile import MemberRef
+
 _MEMBERS_MAX: Final = 20
 _TASKS_MAX: Final = 30
 #: The width of the audit table's action column.
 _ACTION_CHARACTERS: Final = 48
 
 
-def roles(found: list[dict[str, Any]]) -> str:
+def roles(found: list[RoleView]) -> str:
     """Render the roles and their permissions as a table, or on two lines each if too wide."""
     rows = [
         (spec["name"], or_dash(spec["model"]), spec["help"], ", ".join(spec["allows"]))
@@ -31,16 +44,16 @@ def roles(found: list[dict[str, Any]]) -> str:
     return "\n".join(f"{name}{model}: {what}\n  may {may}" for name, model, what, may in entries)
 
 
-def role(data: dict[str, Any]) -> str:
+def role(data: RoleView) -> str:
     name = one_line(data["name"])
     return f"✓ role {name}: {', '.join(data['allows'])}\n  next: mesh invite --role {name}"
 
 
-def restrict(data: dict[str, Any]) -> str:
+def restrict(data: RoleView) -> str:
     return f"✓ the session has the role {one_line(data['name'])}: {', '.join(data['allows'])}"
 
 
-def grant(data: dict[str, Any]) -> str:
+def grant(data: GrantResult) -> str:
     where = f"{short(data['worknode'])}  {one_line(data['worknode']['title'])}"
     until = f"until {data['expires_at']}" if data["expires_at"] else "until revoked"
     done = f"✓ {one_line(data['name'])} may {', '.join(data['allows'])} {until}, on\n  {where}"
@@ -49,7 +62,7 @@ def grant(data: dict[str, Any]) -> str:
     return f"{done}\n  to let it claim and finish tasks too, add --role worker"
 
 
-def _revoke_heading(data: dict[str, Any]) -> str:
+def _revoke_heading(data: RevokeResult) -> str:
     name = one_line(data["name"])
     if data.get("ticket_id"):
         heading = f"{name}: it will admit no more machines"
@@ -58,8 +71,8 @@ def _revoke_heading(data: dict[str, Any]) -> str:
         return heading
     if data["what"] == "ticket" and not data["out"]:
         return f"{name}: it will admit no machine"
-    if data.get("on"):
-        return f"{name} loses only its grant for {one_line(data['on']['title'])}"
+    if scope := data.get("on"):
+        return f"{name} loses only its grant for {one_line(scope['title'])}"
     if _stays(data):
         return f"{name} loses only the grants that this node may revoke"
     writes = "its future writes"
@@ -72,12 +85,12 @@ def _revoke_heading(data: dict[str, Any]) -> str:
     return f"{name}: {who} will be refused, and {writes} will be rejected"
 
 
-def _stays(data: dict[str, Any]) -> bool:
+def _stays(data: RevokeResult) -> bool:
     """Whether the member that `mesh revoke` was given keeps its access."""
     return any(member["node_id"] == data["node_id"] for member in data.get("staying", ()))
 
 
-def _staying_lines(data: dict[str, Any]) -> list[str]:
+def _staying_lines(data: RevokeResult | RecoverResult) -> list[str]:
     """Name the members that keep their access, each with the next step. Older nodes name none."""
     lines = []
     for member in data.get("staying", ()):
@@ -85,7 +98,7 @@ def _staying_lines(data: dict[str, Any]) -> list[str]:
     return lines
 
 
-def revoke_preview(data: dict[str, Any]) -> str:
+def revoke_preview(data: RevokeResult) -> str:
     """Render the preview of `mesh revoke`: who loses access, and which writes become invalid."""
     lines = [_revoke_heading(data)]
     if others := [member for member in data["out"] if member["node_id"] != data["node_id"]]:
@@ -101,12 +114,15 @@ def revoke_preview(data: dict[str, Any]) -> str:
     if data["entries"]:
         authors = member_names(data["authors"])
         entries = count(data["entries"], "entry", "entries")
-        lines += [f"  will become invalid: {entries} by {authors}, on", *_worknodes(data)]
+        lines += [
+            f"  will become invalid: {entries} by {authors}, on",
+            *_worknodes(data["named"], data["worknodes"]),
+        ]
     else:
         lines.append("  no existing write becomes invalid")
     if tasks := data.get("tasks"):
         lines.append(f"  it wrote instructions of {count(len(tasks), 'open task', 'open tasks')}:")
-        lines += _worknodes({"named": tasks[:_TASKS_MAX], "worknodes": len(tasks)})
+        lines += _worknodes(tasks[:_TASKS_MAX], len(tasks))
     if data["remains"]:
         lines.append(
             f"  it remains a member through a grant that only others can revoke: {data['remains']}"
@@ -119,32 +135,35 @@ def revoke_preview(data: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def member_names(members: list[dict[str, Any]]) -> str:
+def member_names(members: Sequence[MemberRef]) -> str:
     names = ", ".join(peer_name({**member, "address": ""}) for member in members[:_MEMBERS_MAX])
     more = len(members) - _MEMBERS_MAX
     return f"{names} and {more} more" if more > 0 else names
 
 
-def _worknodes(data: dict[str, Any]) -> list[str]:
-    lines = [f"    {short(item)}  {one_line(item['title'])}" for item in data["named"]]
-    more = data["worknodes"] - len(data["named"])
+def _worknodes(named: list[WorknodeRef], total: int) -> list[str]:
+    lines = [f"    {short(item)}  {one_line(item['title'])}" for item in named]
+    more = total - len(named)
     return [*lines, f"    and {more} more"] if more > 0 else lines
 
 
-def adopt_preview(data: dict[str, Any]) -> str:
+def adopt_preview(data: AdoptResult) -> str:
     """Render the preview of restoring a revoked member's writes (`mesh adopt`)."""
     entries = count(data["entries"], "entry", "entries")
     return "\n".join(
-        [f"{one_line(data['name'])}: {entries} will be restored, on", *_worknodes(data)]
+        [
+            f"{one_line(data['name'])}: {entries} will be restored, on",
+            *_worknodes(data["named"], data["worknodes"]),
+        ]
     )
 
 
-def adopt(data: dict[str, Any]) -> str:
+def adopt(data: AdoptResult) -> str:
     entries = count(data["entries"], "entry", "entries")
     return f"✓ restored {entries} of {one_line(data['name'])}"
 
 
-def recover_preview(data: dict[str, Any]) -> str:
+def recover_preview(data: RecoverResult) -> str:
     """Render the preview of `mesh recover`, which gives a node control of the whole mesh."""
     staying = {member["node_id"] for member in data.get("staying", ())}
     names = member_names([member for member in data["out"] if member["node_id"] not in staying])
@@ -156,11 +175,14 @@ def recover_preview(data: dict[str, Any]) -> str:
         lines.append(f"  lose some grants, but stay: {member_names(data['staying'])}")
     if data["entries"]:
         entries = count(data["entries"], "entry", "entries")
-        lines += [f"  will become invalid: {entries}, on", *_worknodes(data)]
+        lines += [
+            f"  will become invalid: {entries}, on",
+            *_worknodes(data["named"], data["worknodes"]),
+        ]
     return "\n".join(lines)
 
 
-def recover(data: dict[str, Any]) -> str:
+def recover(data: RecoverResult) -> str:
     lines = [f"✓ {one_line(data['name'])} now controls {one_line(data['mesh'])}"]
     lines += _staying_lines(data)
     given = [
@@ -183,11 +205,9 @@ def recover(data: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def revoke(data: dict[str, Any]) -> str:
-    if data.get("on"):
-        return (
-            f"✓ revoked the grant of {one_line(data['name'])} for {one_line(data['on']['title'])}"
-        )
+def revoke(data: RevokeResult) -> str:
+    if scope := data.get("on"):
+        return f"✓ revoked the grant of {one_line(data['name'])} for {one_line(scope['title'])}"
     name = one_line(data["name"])
     text = f"revoked only some grants of {name}" if _stays(data) else f"✓ revoked {name}"
     if tasks := data.get("tasks"):
@@ -196,8 +216,8 @@ def revoke(data: dict[str, Any]) -> str:
             f", and paused its {listed}" if data["paused"] else f"; workers still take its {listed}"
         )
         text += "" if data["paused"] else " until you run `mesh pause TASK`"
-    if data.get("ticket_id"):
-        text += _ticket_machines(data)
+    if ticket_id := data.get("ticket_id"):
+        text += _ticket_machines(data, ticket_id)
     else:
         text = "\n".join([text, *_staying_lines(data)])
     if unreached := data.get("unreached"):
@@ -211,10 +231,10 @@ def revoke(data: dict[str, Any]) -> str:
     return text
 
 
-def _ticket_machines(data: dict[str, Any]) -> str:
+def _ticket_machines(data: RevokeResult, ticket_id: str) -> str:
     """Render what has become of a revoked reusable ticket's machines, and the next step."""
     text = ""
-    command = f"mesh revoke {data['ticket_id'][:8]} --machines"
+    command = f"mesh revoke {ticket_id[:8]} --machines"
     if data["out"]:
         text += f"\n  also revoked: {member_names(data['out'])}"
     if data["staying"]:
@@ -224,7 +244,7 @@ def _ticket_machines(data: dict[str, Any]) -> str:
     return text
 
 
-def audit(data: dict[str, Any]) -> str:
+def audit(data: Audit | CommitAudit) -> str:
     """Render the audit log as a table of writes, then the chain of grants that authorized each."""
     labels = {leaf: f"[{at}]" for at, leaf in enumerate(data["chains"], 1)}
     rows = [
@@ -233,7 +253,7 @@ def audit(data: dict[str, Any]) -> str:
             author(entry["by"], entry["session_name"]),
             _action(action),
             _target(action),
-            labels.get(entry["grant"], "[founder]"),
+            labels.get(entry["grant"] or "", "[founder]"),
             _refusal(entry, action),
         )
         for entry in data["entries"]
@@ -249,19 +269,26 @@ def audit(data: dict[str, Any]) -> str:
             f"{one_line(pruning['by'])} last pruned this mesh at {pruning['at']}",
             "  writes to pruned items are gone, and the keeper vouches for blanked entries",
         ]
-    if data.get("pruned"):
+    if "task" not in data and (pruned := data.get("pruned")):
         where = "below this item" if data["what"] == "worknode" else "in the whole mesh"
-        lines.append(f"  pruned {where}: {pruned_line(data['pruned'])}")
+        lines.append(f"  pruned {where}: {pruned_line(pruned)}")
     if data["file"]:
         lines += ["", f"✓ {data['file']}", "  to verify: python tools/verify_audit.py FILE"]
     return "\n".join(lines)
 
 
-def _no_action(entry: dict[str, Any]) -> dict[str, Any]:
-    return {"did": "pruned" if entry.get("blanked") else "unknown operation", "worknode": None}
+def _no_action(entry: AuditEntry) -> AuditOperation:
+    return {
+        "did": "pruned" if entry.get("blanked") else "unknown operation",
+        "field": None,
+        "value": None,
+        "worknode": None,
+        "counts": True,
+        "reason": None,
+    }
 
 
-def _action(action: dict[str, Any]) -> str:
+def _action(action: AuditOperation) -> str:
     value = action.get("value")
     if isinstance(value, dict):
         value = value.get("text", "…")
@@ -269,19 +296,19 @@ def _action(action: dict[str, Any]) -> str:
     return one_line(" ".join(word for word in parts if word))[:_ACTION_CHARACTERS]
 
 
-def _target(action: dict[str, Any]) -> str:
+def _target(action: AuditOperation) -> str:
     item = action["worknode"]
     return f"{short(item)}  {one_line(item['title'])}".strip() if item else ""
 
 
-def _refusal(entry: dict[str, Any], action: dict[str, Any]) -> str:
+def _refusal(entry: AuditEntry, action: AuditOperation) -> str:
     reason = entry["reason"] or action.get("reason")
     if not entry["counts"] or not action.get("counts", True):
         return f"invalid: {reason}"
     return ", ".join(filter(None, (reason, "blanked" if entry.get("blanked") else "")))
 
 
-def _link(link: dict[str, Any]) -> str:
+def _link(link: ChainLink) -> str:
     by = link["by_name"] or link["by"][:8]
     to = link["to_name"] or link["to"][:8]
     what = f"a {link['kind']}" if link["kind"] != "member" else to
@@ -297,12 +324,12 @@ def _link(link: dict[str, Any]) -> str:
     return "\n".join(f"  {line}" for line in lines)
 
 
-def token_create(token: dict[str, Any]) -> str:
+def token_create(token: NewToken) -> str:
     """Render a new HTTP API token with no other text, so that it can be piped."""
-    return str(token["token"])
+    return token["token"]
 
 
-def token_list(found: list[dict[str, Any]]) -> str:
+def token_list(found: list[TokenView]) -> str:
     rows = [
         (item["name"], label(item["session"]), ", ".join(item["may"]), item["expires_at"])
         for item in found
@@ -310,5 +337,5 @@ def token_list(found: list[dict[str, Any]]) -> str:
     return table(rows, ("TOKEN", "SESSION", "ALLOWS", "UNTIL")) or "no tokens"
 
 
-def token_revoke(token: dict[str, Any]) -> str:
+def token_revoke(token: TokenView) -> str:
     return f"✓ revoked {one_line(token['name'])}"

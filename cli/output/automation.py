@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import TYPE_CHECKING
 
-from cli.output.render import done, elapsed, one_line, or_dash, seconds_since, short, table
+from cli.output.render import UNKNOWN, done, elapsed, one_line, or_dash, seconds_since, short, table
 from cli.output.steps import answer_command, who_may_confirm
 from mesh.core.durations import span
 from mesh.core.report_texts import by_machine
 
+if TYPE_CHECKING:
+    from cli.output.full_views import FullAnswered
+    from mesh.features.automation.escalation import Escalations
+    from mesh.features.automation.questions import OpenQuestion, TaskQuestions
+    from mesh.features.automation.triggers import AddedTrigger, TriggerTest, TriggerView
+    from mesh.worknode.view import WorknodeSummary
 
-def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
+
+def trigger_add(data: AddedTrigger | list[AddedTrigger] | TriggerView) -> str:
     """Render a trigger with its next run time, to reveal a wrong time zone."""
     if isinstance(data, list):
         return "\n".join(map(trigger_add, data))
@@ -22,17 +29,17 @@ def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
 trigger_pause = trigger_resume = trigger_add
 
 
-def trigger_remove(data: dict[str, Any]) -> str:
+def trigger_remove(data: TriggerView) -> str:
     return f"✓ removed {short(data)}  {one_line(data['title'])}"
 
 
-def _next(data: dict[str, Any]) -> str:
+def _next(data: TriggerView) -> str:
     if data["problem"] is not None:
         return f"\n  {one_line(data['problem'])}"
     return "" if data["next"] is None else f"\n  fires next at {data['next'][:16]}Z"
 
 
-def trigger_list(data: list[dict[str, Any]]) -> str:
+def trigger_list(data: list[TriggerView]) -> str:
     rows = [
         (
             short(item),
@@ -47,14 +54,14 @@ def trigger_list(data: list[dict[str, Any]]) -> str:
     return table(rows, ("ID", "STATUS", "TYPE", "WHEN", "NEXT (UTC)", "TITLE")) or "no triggers"
 
 
-def _when(trigger: dict[str, Any]) -> str:
+def _when(trigger: TriggerView) -> str:
     if trigger["type"] == "cron":
         return f"{trigger['when']} {trigger['zone']}"
     time = span(trigger["span_s"]) if trigger["span_s"] else ""
     return " ".join(filter(None, [time, one_line(trigger["when"] or "")]))
 
 
-def trigger_test(data: dict[str, Any]) -> str:
+def trigger_test(data: TriggerTest) -> str:
     head = f"{short(data)}  {one_line(data['title'])}: dry run"
     lines = [
         f"  {firing['at'][:16]}Z  {'; '.join(map(one_line, firing['makes']))}"
@@ -63,15 +70,15 @@ def trigger_test(data: dict[str, Any]) -> str:
     return "\n".join([head, *(lines or ["  nothing would make it fire now"])])
 
 
-def escalate(data: dict[str, Any]) -> str:
+def escalate(data: WorknodeSummary) -> str:
     return done("escalated", data)
 
 
-def escalation_end(data: dict[str, Any]) -> str:
+def escalation_end(data: WorknodeSummary) -> str:
     return done("ended", data)
 
 
-def escalation_show(data: dict[str, Any]) -> str:
+def escalation_show(data: Escalations) -> str:
     """Render who is alerted, in order, when a task needs help, and then the unresolved alerts."""
     contacts = [
         one_line(contact["whom"])
@@ -81,20 +88,19 @@ def escalation_show(data: dict[str, Any]) -> str:
     lines = [" → ".join(contacts) or "no contacts are set: mesh escalation set WHOM… @PERSON"]
     for alert in data["open"]:
         notified = ", ".join(map(or_dash, alert["called"])) or "nobody yet"
-        lines.append(
-            f"{short(alert)}  {one_line(alert['title'])}  since {alert['since'][:16]}Z: {notified}"
-        )
+        since = UNKNOWN if alert["since"] is None else f"{alert['since'][:16]}Z"
+        lines.append(f"{short(alert)}  {one_line(alert['title'])}  since {since}: {notified}")
     return "\n".join(lines)
 
 
 escalation_set = escalation_show
 
 
-def ask(data: dict[str, Any]) -> str:
+def ask(data: TaskQuestions) -> str:
     return f"{done('asked a question on', data)}\n  answer with: mesh answer {short(data)} TEXT"
 
 
-def answer(data: dict[str, Any]) -> str:
+def answer(data: FullAnswered) -> str:
     lines = [f"{done('answered', data)}  [{one_line(data['status'])}]"]
     is_answered = all(question["answer"] for question in data.get("questions", ()))
     if is_answered and data.get("stage") == "needs_answer":
@@ -103,13 +109,14 @@ def answer(data: dict[str, Any]) -> str:
             "  the task goes on once a member with the permission WRITE has received the answer",
         ]
     for question in data.get("questions", ()):
-        if question.get("confirmation") and question["id"] in data.get("answered", ()):
-            lines.append(f"  you said {question['answer']['text']} to:")
+        given = question["answer"]
+        if given and question.get("confirmation") and question["id"] in data.get("answered", ()):
+            lines.append(f"  you said {given['text']} to:")
             lines += [f"    {line}" for line in question["text"].splitlines()]
     return "\n".join(lines)
 
 
-def questions(data: list[dict[str, Any]]) -> str:
+def questions(data: list[OpenQuestion]) -> str:
     """Render each question that awaits a person's answer in full, below its task's title."""
     lines = []
     counts = Counter(question["task"]["id"] for question in data)

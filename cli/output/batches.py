@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cli.output.policy import usd
 from cli.output.render import one_line, short, truncate
 from mesh.core.durations import span
 
+if TYPE_CHECKING:
+    from mesh.features.reporting.batches import BatchView, Overdue
+    from mesh.features.reporting.causes import Cause
+
 _REASON_CHARACTERS_MAX: Final = 70
 
 
-def batch_lines(batch: Mapping[str, Any]) -> list[str]:
+def batch_lines(batch: BatchView) -> list[str]:
     key = one_line(batch["key"])
     size = batch["size"]
     total = f"{batch['tasks']:,} so far" if size is None else f"{size:,}"
@@ -42,9 +46,7 @@ def batch_lines(batch: Mapping[str, Any]) -> list[str]:
     return ["", *lines]
 
 
-def without_grouped_failures(
-    cause: dict[str, Any], batches: Iterable[Mapping[str, Any]]
-) -> dict[str, Any]:
+def without_grouped_failures(cause: Cause, batches: Iterable[BatchView]) -> Mapping[str, Any]:
     """Leave those failed tasks out of a report's *cause* that the lines of *batches* explain."""
     keys = {batch["key"] for batch in batches if batch["failed"]}
     others = [task for task in cause["tasks"] if task.get("batch") not in keys]
@@ -53,12 +55,12 @@ def without_grouped_failures(
     return {**cause, "tasks": others, "has_grouped_tasks": True}
 
 
-def tasks_to_come(batches: Iterable[Mapping[str, Any]]) -> int:
+def tasks_to_come(batches: Iterable[BatchView]) -> int:
     """Count the inputs of running batches that have no task yet."""
     return sum(it["size"] - it["tasks"] for it in batches if it["open"] and it["size"])
 
 
-def _overdue(overdue: Mapping[str, Any]) -> list[str]:
+def _overdue(overdue: Overdue) -> list[str]:
     # Older nodes send only the task that has run longest.
     tasks = overdue.get("tasks", [overdue["task"]])
     count = overdue.get("count", 1)
@@ -73,7 +75,7 @@ def _overdue(overdue: Mapping[str, Any]) -> list[str]:
     ]
 
 
-def _outlook(batch: Mapping[str, Any]) -> Iterator[str]:
+def _outlook(batch: BatchView) -> Iterator[str]:
     if (pace := batch["per_minute"]) is not None:
         yield f"{pace:,.0f} tasks a minute" if pace >= 10 else f"{pace:g} tasks a minute"
     if batch["left_s"]:
@@ -81,5 +83,7 @@ def _outlook(batch: Mapping[str, Any]) -> Iterator[str]:
     cost = batch["cost_usd"]
     expected = batch["expected_cost_usd"]
     if cost is not None:
-        is_final = expected in {None, cost}
-        yield usd(cost) if is_final else f"{usd(cost)} so far, about {usd(expected)} in all"
+        if expected is None or expected == cost:
+            yield usd(cost)
+        else:
+            yield f"{usd(cost)} so far, about {usd(expected)} in all"

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.output.render import UNKNOWN, one_line, peer_name, table
 from cli.output.status import peers, status
+
+if TYPE_CHECKING:
+    from mesh.features.cluster.handlers import ForgetResult, SyncResult
+    from mesh.features.cluster.leave import LeaveResult, RenameResult
+    from mesh.features.cluster.upgrade import UpgradeResult
 
 __all__ = [
     "forget",
@@ -20,16 +25,16 @@ __all__ = [
 ]
 
 
-def forget(found: dict[str, Any]) -> str:
+def forget(found: ForgetResult) -> str:
     where = "on all nodes" if found.get("everywhere") else "here"
     return f"✓ forgot {peer_name(found)} {where}; it is listed again if it reconnects"
 
 
-def rename(data: dict[str, Any]) -> str:
+def rename(data: RenameResult) -> str:
     return f"✓ renamed {one_line(data['was'])} to {one_line(data['name'])}"
 
 
-def leave_preview(data: dict[str, Any]) -> str:
+def leave_preview(data: LeaveResult) -> str:
     """Render the preview of what `mesh leave` will delete."""
     keep = "1 member keeps" if data["members"] == 1 else f"{data['members']} members keep"
     # A node that still runs an earlier version does not send this key.
@@ -41,11 +46,11 @@ def leave_preview(data: dict[str, Any]) -> str:
     ) + (f"\n  files that only this node stores: {sole} (lost with --force)" if sole else "")
 
 
-def leave(data: dict[str, Any]) -> str:
+def leave(data: LeaveResult) -> str:
     return f"✓ {one_line(data['name'])} has left {one_line(data['mesh'])}"
 
 
-def upgrade(data: dict[str, Any]) -> str:
+def upgrade(data: UpgradeResult) -> str:
     """Render each node's software version and its incompatibilities with this node."""
     rows = [
         (
@@ -64,7 +69,7 @@ def upgrade(data: dict[str, Any]) -> str:
     )
 
 
-def sync(data: dict[str, Any]) -> str:
+def sync(data: SyncResult) -> str:
     names = ", ".join(peer_name(peer) for peer in data["peers"])
     if not names:
         return "no peer is connected; writes will replicate when one connects"

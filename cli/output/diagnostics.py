@@ -8,8 +8,8 @@ show which of two nodes is at fault, it blames neither.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from cli.output import reach
 from cli.output.render import one_line, peer_name
@@ -25,6 +25,9 @@ from mesh.core.status_texts import (
     RECOVERING,
     TICKET_REUSED,
 )
+
+if TYPE_CHECKING:
+    from mesh.features.monitoring.node_status import PeerStatus
 
 #: The remedy for a key that can no longer write.
 REKEY: Final = (
@@ -73,7 +76,7 @@ def as_text(findings: Iterable[Finding]) -> str:
     return "\n".join(lines)
 
 
-def check_node(status: dict[str, Any]) -> Iterator[Finding]:
+def check_node(status: Mapping[str, Any]) -> Iterator[Finding]:
     """Yield `mesh doctor` results on this node's log, disk, membership and signing key."""
     blocked = status.get("blocked") or ""
     remedy = "stop every other copy of this home, mesh down, then mesh doctor --repair and mesh up"
@@ -133,7 +136,7 @@ def check_node(status: dict[str, Any]) -> Iterator[Finding]:
     yield from _check_keys(status)
 
 
-def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
+def _check_pending(status: Mapping[str, Any]) -> Iterator[Finding]:
     """
     Yield `mesh doctor` results on log entries that are missing or cannot be applied yet.
 
@@ -158,7 +161,7 @@ def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
         )
 
 
-def _retired(status: dict[str, Any]) -> set[str]:
+def _retired(status: Mapping[str, Any]) -> set[str]:
     """
     Return the ids of disconnected peers whose log has forked.
 
@@ -169,7 +172,7 @@ def _retired(status: dict[str, Any]) -> set[str]:
     return forked - connected - {status["node_id"]}
 
 
-def _check_keys(status: dict[str, Any]) -> Iterator[Finding]:
+def _check_keys(status: Mapping[str, Any]) -> Iterator[Finding]:
     """
     Yield `mesh doctor` results on problems tied to this node's signing key.
 
@@ -209,7 +212,7 @@ def count(number: int, singular: str, plural: str) -> str:
     return f"{number} {singular if number == 1 else plural}"
 
 
-def check_network(status: dict[str, Any]) -> Iterator[Finding]:
+def check_network(status: Mapping[str, Any]) -> Iterator[Finding]:
     """Yield diagnostic results on clock skew, peer connections and addresses."""
     found = clock(status)
     if found is not None:
@@ -243,7 +246,9 @@ LOCAL_NETWORK_REMEDY: Final = (
 )
 
 
-def check_local_network(status: dict[str, Any], platform: str = sys.platform) -> Iterator[Finding]:
+def check_local_network(
+    status: Mapping[str, Any], platform: str = sys.platform
+) -> Iterator[Finding]:
     """Name the macOS permission whose lack makes local addresses look unreachable."""
     addresses = {
         entry["address"]
@@ -274,7 +279,7 @@ _IF_FROM_TICKET: Final = (
 )
 
 
-def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
+def missing_peers(status: Mapping[str, Any]) -> list[PeerStatus]:
     """
     Return the known peers that should be connected but are not.
 
@@ -296,7 +301,7 @@ def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
     ]
 
 
-def absence_reason(peer: dict[str, Any]) -> str:
+def absence_reason(peer: PeerStatus) -> str:
     """Return why a peer is disconnected, as a suffix for its name; quoted if the peer sent it."""
     reason = peer.get("last_error") or ""
     if reason.startswith(CLOSED_BY_PEER):
@@ -304,12 +309,12 @@ def absence_reason(peer: dict[str, Any]) -> str:
     return f": {reason}" if reason else ""
 
 
-def is_refused(peer: dict[str, Any]) -> bool:
+def is_refused(peer: PeerStatus) -> bool:
     """Whether a peer is disconnected because one side refused the other, not because it is off."""
     return bool(peer.get("refused"))
 
 
-def refusal_remedy(status: dict[str, Any], peers: list[dict[str, Any]]) -> str:
+def refusal_remedy(status: Mapping[str, Any], peers: list[PeerStatus]) -> str:
     """Return the next step after a refusal between this node and *peers*."""
     last_codes = {goodbye["node_id"]: goodbye["code"] for goodbye in status.get("goodbyes") or ()}
     if any(last_codes.get(peer["node_id"]) == NOT_A_MEMBER_CODE for peer in peers):
@@ -317,7 +322,7 @@ def refusal_remedy(status: dict[str, Any], peers: list[dict[str, Any]]) -> str:
     return _RUN_DOCTOR_THERE
 
 
-def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
+def check_addresses(status: Mapping[str, Any]) -> Iterator[Finding]:
     """Yield diagnostic results on unreachable peer addresses and failed mDNS discovery."""
     for cause, remedy in reach.tunnel_problems(status):
         yield Finding("tunnel", False, cause, remedy)
@@ -354,7 +359,7 @@ def space(home: object, free_bytes: int) -> Finding:
     return Finding("space", free_bytes >= FREE_BYTES_MIN, found, "free space, or writes will fail")
 
 
-def clock(status: dict[str, Any]) -> Finding | None:
+def clock(status: Mapping[str, Any]) -> Finding | None:
     """Check this machine's clock against those of connected peers; None without measurements."""
     peers = [peer for peer in status["peers"] or () if peer.get("skew_ms") is not None]
     skew = (status["clock"] or {}).get("skew_ms")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.output.render import one_line
 
+if TYPE_CHECKING:
+    from mesh.features.events.membranes import MembraneView
 
-def membrane_set(data: dict[str, Any]) -> str:
+
+def membrane_set(data: MembraneView) -> str:
     """
     Render a subtree's membrane.
 
@@ -23,9 +26,9 @@ def membrane_set(data: dict[str, Any]) -> str:
     return "\n".join(map(one_line, lines))
 
 
-def membrane_remove(data: dict[str, Any]) -> str:
+def membrane_remove(data: MembraneView) -> str:
     return f"✓ removed from {one_line(data['of'])}"
 
 
-def membrane_show(data: list[dict[str, Any]]) -> str:
+def membrane_show(data: list[MembraneView]) -> str:
     return "\n".join(map(membrane_set, data)) or "no membrane applies: all events pass"

@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.output.processes import size
 from cli.output.render import elapsed, one_line, table
 
+if TYPE_CHECKING:
+    from mesh.features.files.handlers import Retention, SavedFile
+    from mesh.features.files.views import FileView
 
-def _done(verb: str, files: list[dict[str, Any]]) -> str:
+
+def _done(verb: str, files: list[FileView]) -> str:
     return "\n".join(
         f"✓ {verb} {file['short']}  {one_line(file['name'])}  {size(file['size'])}"
         for file in files
     )
 
 
-def attach(data: list[dict[str, Any]]) -> str:
+def attach(data: list[FileView]) -> str:
     return _done("attached", data)
 
 
-def file_list(data: list[dict[str, Any]]) -> str:
+def file_list(data: list[FileView]) -> str:
     rows = [
         (file["short"], file["name"], size(file["size"]), file["role"], *_storage(file))
         for file in data
@@ -27,30 +31,30 @@ def file_list(data: list[dict[str, Any]]) -> str:
     return table(rows, ("ID", "NAME", "SIZE", "ROLE", "KEPT", "COPIES")) or "no files"
 
 
-def _storage(file: dict[str, Any]) -> tuple[str, str]:
+def _storage(file: FileView) -> tuple[str, str]:
     if file["state"] != "available":
         return file["state"], "-"
     until = f"until {file['expires_at'][:10]}" if file["expires_at"] else "in use"
     return "pinned" if file["pinned"] else until, ", ".join(file["copies"]) or "none"
 
 
-def file_get(data: dict[str, Any]) -> str:
+def file_get(data: SavedFile) -> str:
     return f"✓ saved {one_line(data['path'])}  {size(data['size'])}"
 
 
-def file_pin(data: list[dict[str, Any]]) -> str:
+def file_pin(data: list[FileView]) -> str:
     return _done("pinned", data)
 
 
-def file_unpin(data: list[dict[str, Any]]) -> str:
+def file_unpin(data: list[FileView]) -> str:
     return _done("unpinned", data)
 
 
-def file_delete(data: list[dict[str, Any]]) -> str:
+def file_delete(data: list[FileView]) -> str:
     return _done("deleted", data)
 
 
-def file_keep(data: dict[str, Any]) -> str:
+def file_keep(data: Retention) -> str:
     return (
         f"files in {one_line(data['path'])} are kept for {elapsed(data['keep_s'])} after their "
         f"task ends ({elapsed(data['keep_failed_s'])} if it failed)"

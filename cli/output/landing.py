@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.output.render import one_line
 from cli.output.reporting import flag_texts
 
+if TYPE_CHECKING:
+    from mesh.features.reporting.handlers import DiffView
+    from mesh.worknode.view import WorknodeView
 
-def diff(data: Mapping[str, Any]) -> str:
+
+def diff(data: DiffView) -> str:
     return str(data["patch"] or "").removesuffix("\n")
 
 
-def diff_summary(data: Mapping[str, Any]) -> str:
+def diff_summary(data: DiffView) -> str:
     """Describe in one line a task's commit, whether its check passed, and if it was merged."""
     parts = [f"{data['short']}: commit {data['commit'][:12]}"]
     landed = data["landed"]
@@ -26,10 +29,11 @@ def diff_summary(data: Mapping[str, Any]) -> str:
         parts.append("the check passed" if check["passed"] else "the check failed")
     if landed is not None and landed["merged"]:
         # Older nodes do not send `landing`.
-        how = one_line(data["landing"]["summary"]) if data.get("landing") else "landed"
+        landing = data.get("landing")
+        how = one_line(landing["summary"]) if landing else "landed"
         parts.append(f"{how} (commit {landed['commit'][:12]})")
     return "\n  ".join([", ".join(parts), *flag_texts(data)])
 
 
-def link(data: Mapping[str, Any]) -> str:
+def link(data: WorknodeView) -> str:
     return f"linked to {data['short']}  {data['path']}"

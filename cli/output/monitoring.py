@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.output.processes import size
 from cli.output.render import one_line, or_dash, table
 
+if TYPE_CHECKING:
+    from mesh.features.monitoring.handlers import CheckResult
+    from mesh.features.monitoring.stats import Stats
 
-def stats(data: dict[str, Any]) -> str:
+
+def stats(data: Stats) -> str:
     """Render the node's metrics as a one-screen summary, or as is if they are preformatted."""
     if "lines" in data:
-        return str(data["lines"]).rstrip("\n")
-    node, mesh, store, disk = (data[part] for part in ("node", "mesh", "storage", "disk"))
+        return data["lines"].rstrip("\n")
+    node = data["node"]
+    mesh = data["mesh"]
+    store = data["storage"]
+    disk = data["disk"]
     calls = data["operations"].values()
     count, failures = (sum(call[key] for call in calls) for key in ("count", "failures"))
     total_s = sum(call["total_s"] for call in calls)
@@ -57,7 +64,7 @@ def _span(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def health(data: list[dict[str, Any]]) -> str:
+def health(data: list[CheckResult]) -> str:
     """Render the result of each health check, with a remedy for each problem."""
     lines = []
     for check in data:

@@ -4,11 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cli.output.render import done, one_line, short, truncate
 from cli.output.steps import question_lines, step_lines
 from mesh.core.durations import span
+
+if TYPE_CHECKING:
+    from mesh.features.agents.agent_sessions import SessionView
+    from mesh.features.agents.attempts import Attempt
+    from mesh.features.agents.usage import Usage
+    from mesh.features.landing.corrections import CorrectionView
+    from mesh.features.policy.budgets import BudgetView, RecordedUsage
+    from mesh.features.policy.charges import TaskCost
+    from mesh.features.policy.gates import GateList, GateView
+    from mesh.features.policy.plans import CheckedPath, PlanView
+    from mesh.features.policy.rates import RateView
+    from mesh.features.reporting.pruned_work import PrunedWork
+    from mesh.worknode.names import WorknodeRef
+    from mesh.worknode.view import WorknodeSummary
 
 _REQUIREMENTS: Final = {
     "run": "`{}` succeeds",
@@ -32,19 +46,19 @@ _CORRECTION_STATES: Final = {
 }
 
 
-def gate_add(data: dict[str, Any]) -> str:
+def gate_add(data: GateView) -> str:
     """Render the name and requirements of a gate."""
     requirements = [
-        text.format(one_line(data[key])) for key, text in _REQUIREMENTS.items() if data.get(key)
+        text.format(one_line(data.get(key))) for key, text in _REQUIREMENTS.items() if data.get(key)
     ]
     return f"{one_line(data['name'])}  of {one_line(data['of'])}: {', '.join(requirements)}"
 
 
-def gate_remove(data: dict[str, Any]) -> str:
+def gate_remove(data: GateView) -> str:
     return f"✓ removed {gate_add(data)}"
 
 
-def gate_list(data: dict[str, Any]) -> str:
+def gate_list(data: GateList) -> str:
     lines = [gate_add(gate) for gate in data["gates"]] or ["no gates"]
     lines += [
         f"completed without passing the gates: {done('', task)[3:]}" for task in data["unattested"]
@@ -52,17 +66,18 @@ def gate_list(data: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def gate_check(data: dict[str, Any]) -> str:
-    if not data["findings"]:
-        return f"✓ all gates pass  {one_line(data['title'])}"
-    lines = "\n".join(f"- {one_line(finding)}" for finding in data["findings"])
-    return f"{len(data['findings'])} findings  {one_line(data['title'])}\n{lines}"
+def gate_findings(title: str, findings: list[str]) -> str:
+    if not findings:
+        return f"✓ all gates pass  {one_line(title)}"
+    lines = "\n".join(f"- {one_line(finding)}" for finding in findings)
+    return f"{len(findings)} findings  {one_line(title)}\n{lines}"
 
 
-gate_verdict = short
+def gate_verdict(data: WorknodeSummary) -> str:
+    return short(data)
 
 
-def plan_add(data: dict[str, Any]) -> str:
+def plan_add(data: PlanView) -> str:
     """
     Render a plan.
 
@@ -90,19 +105,19 @@ def plan_add(data: dict[str, Any]) -> str:
 plan_phase = plan_add
 
 
-def plan_show(data: list[dict[str, Any]]) -> str:
+def plan_show(data: list[PlanView]) -> str:
     return "\n".join(map(plan_add, data)) or "no plan applies: any file may be changed"
 
 
-def plan_check(data: list[dict[str, Any]]) -> str:
+def plan_check(data: list[CheckedPath]) -> str:
     return "\n".join(f"✓ {one_line(item['path'])} may be changed" for item in data)
 
 
-def budget_set(data: dict[str, Any]) -> str:
+def budget_set(data: BudgetView) -> str:
     return f"{done('set the budget of', data['of'])}\n  {budget_line(data)}"
 
 
-def budget_show(data: list[dict[str, Any]]) -> str:
+def budget_show(data: list[BudgetView]) -> str:
     lines = (
         f"{short(budget['of'])}  {one_line(budget['of']['title'])}\n  {budget_line(budget)}"
         for budget in data
@@ -110,28 +125,28 @@ def budget_show(data: list[dict[str, Any]]) -> str:
     return "\n".join(lines) or "no budgets; set one with: mesh budget set ITEM --cost USD"
 
 
-def budget_remove(data: dict[str, Any]) -> str:
+def budget_remove(data: WorknodeRef) -> str:
     return done("removed the budget of", data)
 
 
-def budget_rate(data: list[dict[str, Any]]) -> str:
+def budget_rate(data: list[RateView]) -> str:
     lines = (f"{done('a rate applies to', rate['of'])}\n  {_rate_line(rate)}" for rate in data)
     return "\n".join(lines) or "✓ no rate applies"
 
 
-def _rate_line(rate: Mapping[str, Any]) -> str:
+def _rate_line(rate: RateView) -> str:
     return f"{rate['rate']}, {rate['used']} started in the last period"
 
 
-def usage_record(data: dict[str, Any]) -> str:
+def usage_record(data: RecordedUsage) -> str:
     return f"{done('recorded', data)}  attempt {data['attempt']}: {_amounts(data['usage'])}"
 
 
-def usage_correct(data: dict[str, Any]) -> str:
+def usage_correct(data: RecordedUsage) -> str:
     return f"{done('corrected', data)}  {_amounts(data['usage'])}"
 
 
-def budget_line(budget: Mapping[str, Any]) -> str:
+def budget_line(budget: BudgetView) -> str:
     """Format a budget's use, such as `85 % used: $8.50 of $10.00 in the last 1d (warning)`."""
     used = budget["used"]
     limits = budget["limits"]
@@ -158,7 +173,7 @@ def budget_line(budget: Mapping[str, Any]) -> str:
     return "\n    ".join([line, *_uncounted_lines(budget), *shares])
 
 
-def _uncounted_lines(budget: Mapping[str, Any]) -> Iterator[str]:
+def _uncounted_lines(budget: BudgetView) -> Iterator[str]:
     if not budget.get("hard") and (estimate := budget.get("estimated_cost_usd")):
         yield f"with estimates, it is {usd(estimate)}; only a hard budget counts those"
     if unreported := budget.get("failed_without_usage"):
@@ -170,7 +185,7 @@ def _uncounted_lines(budget: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def costliest_lines(tasks: list[dict[str, Any]]) -> list[str]:
+def costliest_lines(tasks: list[TaskCost]) -> list[str]:
     lines = [
         f"  {short(task)}  {usd(task['estimated_cost_usd']):>8}  {truncate(task['title'], 56)}"
         for task in tasks
@@ -191,7 +206,7 @@ def _cost(reported: float | None, document: Mapping[str, Any]) -> str:
     return usd(cost) if cost == reported else f"an estimated {usd(cost)}"
 
 
-def usage_line(usage: Mapping[str, Any]) -> str:
+def usage_line(usage: Usage) -> str:
     """Format agents' resource usage, such as `3 runs, 4m 10s, 52,000 tokens, $0.31`."""
     runs = f"{usage['runs']:,} run{'' if usage['runs'] == 1 else 's'}"
     unpriced = (
@@ -202,7 +217,7 @@ def usage_line(usage: Mapping[str, Any]) -> str:
     return f"{runs}, {_amounts(usage)}{unpriced}"
 
 
-def pruned_line(pruned: Mapping[str, Any]) -> str:
+def pruned_line(pruned: PrunedWork) -> str:
     """Format what prunings have removed, such as `3 runs, $0.31 of archived work`."""
     parts = [f"{pruned['runs']:,} run{'' if pruned['runs'] == 1 else 's'}"]
     if pruned["tokens"]:
@@ -215,7 +230,7 @@ def pruned_line(pruned: Mapping[str, Any]) -> str:
     return f"{', '.join(parts)} of {what}"
 
 
-def _amounts(usage: Mapping[str, Any]) -> str:
+def _amounts(usage: Usage) -> str:
     parts = [span(round(usage["seconds"]))]
     if usage["tokens"] is not None:
         parts.append(f"{usage['tokens']:,} tokens")
@@ -270,7 +285,7 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def _correction_lines(correction: Mapping[str, Any]) -> list[str]:
+def _correction_lines(correction: CorrectionView) -> list[str]:
     what = correction["text"] or ", ".join(correction["fields"]).replace("_", " ")
     state = _CORRECTION_STATES.get(correction["state"], correction["state"])
     return [
@@ -279,7 +294,7 @@ def _correction_lines(correction: Mapping[str, Any]) -> list[str]:
     ]
 
 
-def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
+def _attempt_lines(attempt: Attempt) -> list[str]:
     # Older nodes do not send `run`.
     run = attempt.get("run", attempt["attempt"])
     head = f"{run}. {attempt['outcome']:<9} {attempt['started'][:19]}Z"
@@ -298,7 +313,7 @@ def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def _session_lines(session: Mapping[str, Any]) -> list[str]:
+def _session_lines(session: SessionView) -> list[str]:
     confined = ", confined" if session["confined"] else ""
     name = one_line(f"{session['agent']} ({session['role']}{confined})")
     if session["command"]:

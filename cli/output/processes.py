@@ -2,28 +2,32 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.output.render import UNKNOWN, one_line, or_dash, table
 
+if TYPE_CHECKING:
+    from mesh.features.files.log_reader import LogChunk
+    from mesh.features.processes.handlers import ProcessView
 
-def spawn(data: dict[str, Any]) -> str:
+
+def spawn(data: ProcessView) -> str:
     pid = "" if data["pid"] is None else f"  (process {data['pid']})"
-    return f"✓ {data['name']} is {data['status']}{pid}"
+    return f"✓ {data['name']} is {data['status']!s}{pid}"
 
 
 register = restart = spawn
 
 
-def stop(data: dict[str, Any]) -> str:
-    return f"✓ {data['name']} is {data['status']}"
+def stop(data: ProcessView) -> str:
+    return f"✓ {data['name']} is {data['status']!s}"
 
 
-def logs(data: dict[str, Any]) -> str:
-    return str(data["text"]).rstrip("\n")
+def logs(data: LogChunk) -> str:
+    return data["text"].rstrip("\n")
 
 
-def ps(data: list[dict[str, Any]]) -> str:
+def ps(data: list[ProcessView]) -> str:
     rows = [
         (
             process["name"],
@@ -41,13 +45,13 @@ def ps(data: list[dict[str, Any]]) -> str:
     return table(rows, header) or "no processes are running"
 
 
-def _state(process: dict[str, Any]) -> str:
+def _state(process: ProcessView) -> str:
     """Render the status of a program that the node runs, with its failed check or why it ended."""
     status = str(process["status"])
     if process["healthy"] is False:
         return f"{status}, not responding"
     if process["exit_code"]:
-        status += f" ({process['exit_code']})"
+        status += f" ({process['exit_code']!s})"
     return f"{status}: {one_line(process['reason'])}" if process["reason"] else status
 
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cli.output.processes import size
 from mesh.core.durations import span
+
+if TYPE_CHECKING:
+    from mesh.features.pruning.status import PruningStatus
+    from mesh.worknode.node_profile import MemberRef
 
 _REASONS: Final = {
     "recent": "changed since",
@@ -45,7 +49,7 @@ def outcome(data: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def summary(status: dict[str, Any]) -> str:
+def summary(status: PruningStatus) -> str:
     """Return the line of `mesh status`."""
     parts = [f"last at {status['at']}" if status["at"] else "none yet"]
     if status["daily_s"] is not None:
@@ -85,5 +89,5 @@ def _count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else ending}"
 
 
-def _names(members: list[dict[str, str]]) -> str:
+def _names(members: list[MemberRef]) -> str:
     return ", ".join(member["name"] or member["node_id"][:8] for member in members)

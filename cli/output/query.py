@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from cli.output.batches import batch_lines, tasks_to_come, without_grouped_failures
 from cli.output.policy import budget_line, costliest_lines, pruned_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
+    Task,
     batches_last,
     cause_lines,
     fitted,
@@ -22,6 +23,15 @@ from cli.output.reporting import (
 from cli.output.tree import list_
 from mesh.core.durations import span
 from mesh.core.report_texts import counted, model_name, model_outcomes, progress
+
+if TYPE_CHECKING:
+    from mesh.features.query.reports import FailedTask
+    from mesh.features.query.saved_views import SavedView
+    from mesh.features.query.sql import SavedDatabase, SqlResult
+    from mesh.features.query.work_totals import Contribution, ModelTotals
+    from mesh.features.reporting.account import FlaggedTask, ReturnedTask, RevertedTask
+    from mesh.features.reporting.handlers import QueueReport, Report
+    from mesh.features.reporting.work import Work
 
 #: Tasks named in each list of a report.
 #: An agent has replied in words, which may claim more than it has done.
@@ -39,7 +49,7 @@ _LANDINGS: Final = {
 }
 
 
-def report(data: dict[str, Any]) -> str:
+def report(data: Report | QueueReport) -> str:
     """Render `mesh report`: the goals, what needs a person, what is done or unusual, the cost."""
     warning = stale_lines(data)
     if "queues" in data:
@@ -88,21 +98,21 @@ def report(data: dict[str, Any]) -> str:
     return fitted(lines).rstrip()
 
 
-def _finished(data: dict[str, Any], when: str) -> list[str]:
+def _finished(data: Report, when: str) -> list[str]:
     """List the tasks that were done, and what agents and reviewers have said of them."""
     work = data.get("work", data)
     lines = ["", f"done{when}: {work['finished']:,}{landing_counts(data)}"]
     done = data.get("finished_work", [task for task in data["last"] if not task.get("is_check")])
     # A batch has its own lines, and any twenty of its tasks would say nothing.
     done = [task for task in done if not task.get("batch")]
-    in_batches = work.get("finished_in_batches", 0)
+    in_batches = data["work"].get("finished_in_batches", 0) if "work" in data else 0
     others = work["finished"] - in_batches
     lines += _done(done, others)
     if data.get("goals") and len(done) < min(others, _TASKS_SHOWN):
         lines.append(f"  and {counted(others - len(done), 'goal')}, listed above")
     if in_batches and others:
         lines.append(f"  and {in_batches:,} in batches")
-    sources = [*data.get("goals", ()), *data.get("open_goals", ()), *done]
+    sources: list[Mapping[str, Any]] = [*data.get("goals", ()), *data.get("open_goals", ()), *done]
     for title, key in (("agents assumed", "assumed"), ("reviewers noted", "review_notes")):
         lines += _remarks(title, [(task, text) for task in sources for text in task.get(key, ())])
     if unread := _unread(data):
@@ -110,23 +120,23 @@ def _finished(data: dict[str, Any], when: str) -> list[str]:
     return lines
 
 
-def _unread(data: dict[str, Any]) -> str | None:
+def _unread(data: Report) -> str | None:
     if data.get("are_landings_partial"):
         return "the landings, flags, assumptions and notes"
     return "the assumptions and notes" if data.get("are_remarks_partial") else None
 
 
-def _usage(data: dict[str, Any], when: str) -> list[str]:
+def _usage(data: Report, when: str) -> list[str]:
     lines = []
     if data.get("usage", {}).get("runs"):
         lines += [f"usage{when}: {usage_line(data['usage'])}", *_models(data.get("models", []))]
-    if data.get("pruned"):
-        lines.append(f"pruned, and not counted here: {pruned_line(data['pruned'])}")
+    if pruned := data.get("pruned"):
+        lines.append(f"pruned, and not counted here: {pruned_line(pruned)}")
     return lines
 
 
-def _goals(data: dict[str, Any], when: str) -> list[str]:
-    def describe(goal: dict[str, Any]) -> str:
+def _goals(data: Report, when: str) -> list[str]:
+    def describe(goal: Mapping[str, Any]) -> str:
         if (judged := goal.get("judgement")) is None:
             done = f"{goal['done']} of {counted(goal['subtasks'], 'subtask')} done"
             return f"open, {done if goal['subtasks'] else 'not planned yet'}"
@@ -138,21 +148,21 @@ def _goals(data: dict[str, Any], when: str) -> list[str]:
     return _listed(f"goals{when}", [*data.get("goals", ()), *data.get("open_goals", ())], describe)
 
 
-def _flagged(flagged: list[dict[str, Any]], when: str) -> list[str]:
+def _flagged(flagged: list[FlaggedTask], when: str) -> list[str]:
     lines = _listed(f"flagged{when}", flagged, lambda task: "; ".join(flag_texts(task)))
     if any(flag["code"].startswith("tests_") for it in flagged for flag in it["flags"]):
         lines.append("  → see mesh diff TASK; to take it back: mesh reopen TASK --revert")
     return lines
 
 
-def _remarks(title: str, remarks: list[tuple[dict[str, Any], str]]) -> list[str]:
+def _remarks(title: str, remarks: Sequence[tuple[Mapping[str, Any], str]]) -> list[str]:
     lines = [f"  {task['short']}  {plain(text)}" for task, text in remarks[:_TASKS_SHOWN]]
     if len(remarks) > _TASKS_SHOWN:
         lines.append(f"  and {len(remarks) - _TASKS_SHOWN} more: mesh report --json")
     return ["", f"{title}:", *lines] if lines else []
 
 
-def _causes(causes: list[dict[str, Any]], behind: list[str], *, is_stale: bool) -> list[str]:
+def _causes(causes: list[Mapping[str, Any]], behind: list[str], *, is_stale: bool) -> list[str]:
     ranked = sorted(
         causes, key=lambda cause: (not cause["is_alert"], -(cause.get("holds_up") or 0))
     )
@@ -163,20 +173,22 @@ def _causes(causes: list[dict[str, Any]], behind: list[str], *, is_stale: bool) 
     return lines + (["", "waiting:", *others] if others else [])
 
 
-def _behind(work: dict[str, Any]) -> list[str]:
+def _behind(work: Work | Report) -> list[str]:
     """List the finished tasks that need no person themselves, but wait for a task that does."""
-    tasks = [task for task in work.get("awaiting", ()) if task["behind"]]
+    if "awaiting" not in work:
+        return []
+    tasks = [(task, task["behind"]) for task in work["awaiting"] if task["behind"]]
     is_whole = not tasks or len(work["awaiting"]) >= work["awaiting_person"]
     lines = ["", f"finished, but held up: {'' if is_whole else 'at least '}{len(tasks)}"]
-    for task in tasks[:_TASKS_SHOWN]:
-        pull = f"#{pull['number']}, " if (pull := task["pull_request"]) else ""
-        lines += task_lines("  ", task, f"  ({pull}behind {task['behind']['short']})")
+    for task, blocker in tasks[:_TASKS_SHOWN]:
+        number = f"#{pull['number']}, " if (pull := task["pull_request"]) else ""
+        lines += task_lines("  ", task, f"  ({number}behind {blocker['short']})")
     if len(tasks) > _TASKS_SHOWN:
         lines.append(f"  and {len(tasks) - _TASKS_SHOWN} more: mesh report --queue")
     return lines if tasks else []
 
 
-def _models(models: list[dict[str, Any]]) -> list[str]:
+def _models(models: list[ModelTotals]) -> list[str]:
     lines = []
     for model in models:
         name = plain(model_name(model))
@@ -187,12 +199,12 @@ def _models(models: list[dict[str, Any]]) -> list[str]:
     return lines
 
 
-def _contributions(rows: list[dict[str, Any]]) -> list[str]:
+def _contributions(rows: list[Contribution]) -> list[str]:
     parts = (f"{plain(row['who'])} ({row['finished']:,} in {span(row['took_s'])})" for row in rows)
     return [f"done by: {', '.join(parts)}"] if rows else []
 
 
-def landing_counts(data: dict[str, Any]) -> str:
+def landing_counts(data: Mapping[str, Any]) -> str:
     """Return how a period's tasks landed, in parentheses; nothing if none did."""
     changed = {key: data.get(key, 0) for key in ("changed_tests", "changed_checks")}
     counts = {"checked": 0, **changed, **data.get("landings", {})}
@@ -202,7 +214,7 @@ def landing_counts(data: dict[str, Any]) -> str:
     return text and f" ({'of the latest: ' if is_partial else ''}{text})"
 
 
-def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
+def _done(tasks: Sequence[Mapping[str, Any]], total: int) -> list[str]:
     lines = []
     shown = tasks[:_TASKS_SHOWN]
     for task in shown:
@@ -228,9 +240,7 @@ def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
     return lines
 
 
-def _listed(
-    title: str, tasks: list[dict[str, Any]], describe: Callable[[dict[str, Any]], str]
-) -> list[str]:
+def _listed(title: str, tasks: list[Task], describe: Callable[[Task], str]) -> list[str]:
     shown = batches_last(tasks)[:_TASKS_SHOWN]
     lines = [line for task in shown for line in task_lines("  ", task, message=describe(task))]
     if len(tasks) > _TASKS_SHOWN:
@@ -238,19 +248,19 @@ def _listed(
     return ["", f"{title}: {len(tasks)}", *lines] if tasks else []
 
 
-def _revert(task: dict[str, Any]) -> str:
+def _revert(task: RevertedTask) -> str:
     reason = truncate(plain(task["reason"]), 100)
     return f"{reason and f'{reason}; '}by {task['revert']['short']}; now {task['stage']}"
 
 
-def _returns(task: dict[str, Any]) -> str:
+def _returns(task: ReturnedTask) -> str:
     causes = ", ".join(f"{count} {one_line(cause)}" for cause, count in task["returns"].items())
     has_recovered = task["stage"] in {"review", "landing", "done"}
     reason = "" if has_recovered else f"; last: {truncate(plain(task['reason']), 100)}"
     return f"{causes}; now {task['stage']}{reason}"
 
 
-def _failed(tasks: list[dict[str, Any]], total: int) -> list[str]:
+def _failed(tasks: list[FailedTask], total: int) -> list[str]:
     if not tasks:
         return []
     lines = ["", f"failed: {total}; to try again: mesh redrive TASK"]
@@ -262,11 +272,11 @@ def _failed(tasks: list[dict[str, Any]], total: int) -> list[str]:
     return lines
 
 
-def view_save(data: dict[str, Any]) -> str:
+def view_save(data: SavedView) -> str:
     return f"✓ saved: mesh view show {shlex.quote(one_line(data['name']))}"
 
 
-def view_list(data: list[dict[str, Any]]) -> str:
+def view_list(data: list[SavedView]) -> str:
     rows = [[or_dash(item[name]) for name in ("name", "where", "sort", "fields")] for item in data]
     return table(rows, ("NAME", "WHERE", "SORT", "FIELDS")) or "no saved views"
 
@@ -274,8 +284,12 @@ def view_list(data: list[dict[str, Any]]) -> str:
 view_show = list_
 
 
-def sql(data: dict[str, Any]) -> str:
-    if "file" in data:
+def _is_saved(data: SqlResult) -> TypeGuard[SavedDatabase]:
+    return "file" in data
+
+
+def sql(data: SqlResult | SavedDatabase) -> str:
+    if _is_saved(data):
         return f"✓ {data['file']}: {data['worknodes']} items"
     rows = [[or_dash(cell) for cell in row] for row in data["rows"]]
     return table(rows, data["columns"]) or "no rows"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from mesh.core.addresses import is_private, ssh_hosts_in
@@ -31,7 +31,7 @@ _SILENCE: Final = (
 )
 
 
-def ticket_warnings(status: dict[str, Any], addresses: Sequence[str]) -> Iterator[str]:
+def ticket_warnings(status: Mapping[str, Any], addresses: Sequence[str]) -> Iterator[str]:
     """Yield why a ticket with these *addresses* may work only on this node's own network."""
     for cause, remedy in tunnel_problems(status):
         yield f"no tunnel to {cause}; {remedy}"
@@ -45,12 +45,12 @@ def ticket_warnings(status: dict[str, Any], addresses: Sequence[str]) -> Iterato
         )
 
 
-def tunnel_problems(status: dict[str, Any]) -> Iterator[tuple[str, str]]:
+def tunnel_problems(status: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the cause and the remedy for each relay or SSH host that this node cannot use."""
     return map(explain_tunnel, (row for row in status.get("tunnels") or () if row["problem"]))
 
 
-def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:
+def why_unreachable(status: Mapping[str, Any]) -> tuple[str, str] | None:
     """Return a likely cause and its remedy if the network keeps this node from all its peers."""
     if any(peer["state"] == "connected" for peer in status["peers"]):
         return None

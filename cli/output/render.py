@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 UNKNOWN: Final = "-"
@@ -34,7 +34,7 @@ def one_line(value: object) -> str:
     return str(value).replace("\n", " ")
 
 
-def peer_name(peer: dict[str, Any]) -> str:
+def peer_name(peer: Mapping[str, Any]) -> str:
     """Return a peer's name, or else its id prefix, or else its address."""
     key = (peer["node_id"] or "")[:8]
     if peer["name"]:
@@ -141,11 +141,11 @@ def seconds_since(at: str) -> float:
     return (datetime.now(moment.tzinfo) - moment).total_seconds()
 
 
-def short(worknode: dict[str, Any]) -> str:
+def short(worknode: Mapping[str, object]) -> str:
     """Return the abbreviated id by which a task or other item is shown."""
-    return str(worknode.get("short") or worknode["id"][:8])
+    return str(worknode.get("short") or str(worknode["id"])[:8])
 
 
-def done(verb: str, worknode: dict[str, Any]) -> str:
+def done(verb: str, worknode: Mapping[str, object]) -> str:
     """Format the confirmation of a change to an item: `✓ VERB ID  TITLE`."""
     return f"✓ {verb} {short(worknode)}  {one_line(worknode['title'])}"

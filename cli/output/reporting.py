@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from cli.output.render import (
     cell_width,
@@ -18,6 +18,13 @@ from cli.output.render import (
 )
 from mesh.core.excerpts import assertion_line
 from mesh.core.report_texts import by_machine, holds_up
+
+if TYPE_CHECKING:
+    from mesh.core.waits import Wait
+    from mesh.features.landing.pull_requests import PullRequestView
+    from mesh.features.reporting.commits import Provenance
+    from mesh.features.reporting.handlers import Explanation
+    from mesh.features.reporting.queues import Queue
 
 Task = TypeVar("Task", bound=Mapping[str, Any])
 
@@ -55,7 +62,7 @@ def _lasted(wait: Mapping[str, Any]) -> str:
     return f" (for {elapsed(seconds_since(wait['since']))})" if wait["since"] else ""
 
 
-def wait_lines(wait: Mapping[str, Any] | None, said: str | None) -> list[str]:
+def wait_lines(wait: Wait | None, said: str | None) -> list[str]:
     """Return a wait's reason, unless it only repeats what was *said*, and its next step."""
     if wait is None:
         return []
@@ -66,7 +73,7 @@ def wait_lines(wait: Mapping[str, Any] | None, said: str | None) -> list[str]:
     ]
 
 
-def takeover_lines(task: Mapping[str, Any]) -> list[str]:
+def takeover_lines(task: Explanation) -> list[str]:
     """Say when the task of a silent machine will be offered again. Older nodes do not tell."""
     if not (takeover := task.get("takeover")):
         return []
@@ -159,7 +166,7 @@ def flag_texts(outcome: Mapping[str, Any]) -> list[str]:
     return [one_line(flag["message"]) for flag in outcome.get("flags", ())]
 
 
-def _pull_request(pull: Mapping[str, Any]) -> str:
+def _pull_request(pull: PullRequestView) -> str:
     state = f"{pull['state']}; CI: {pull['ci']}; review: {pull['review'].replace('_', ' ')}"
     if below := pull.get("stacked_on"):
         state += f"; stacked on #{below['number']} of task {below['short']}"
@@ -191,7 +198,7 @@ def outcome_lines(outcome: Mapping[str, Any]) -> list[str]:
     return [*map(by_machine, lines)] + [f"  flag      {text}" for text in flag_texts(outcome)]
 
 
-def provenance(task: Mapping[str, Any]) -> list[str]:
+def provenance(task: Provenance) -> list[str]:
     """Return the head of `mesh audit COMMIT`."""
     lines = [task_line(task), f"  author    {one_line(task['author'])}"]
     if run := task["run"]:
@@ -200,18 +207,27 @@ def provenance(task: Mapping[str, Any]) -> list[str]:
     return [*lines, *outcome_lines(task), ""]
 
 
-def queues(found: list[Mapping[str, Any]]) -> str:
+def queues(found: list[Queue]) -> str:
     """Render `mesh report --queue`."""
     return "\n\n".join(fitted(_queue(queue)) for queue in found) or "nothing is waiting to land"
 
 
-def _queue(queue: Mapping[str, Any]) -> Iterator[str]:
+def _wait_cells(wait: Wait | None) -> tuple[str, str, str]:
+    """Return what a queued task waits for, for how long, and where."""
+    if wait is None:
+        return "", "-", "-"
+    since = wait.get("since")
+    lasted = elapsed(seconds_since(since)) if since else "-"
+    return wait["code"].replace("_", " "), lasted, by_machine(wait.get("by") or "-")
+
+
+def _queue(queue: Queue) -> Iterator[str]:
     repository = f" of repository {queue['repository'][:8]}" if queue["repository"] else ""
     state = "fails its check" if queue["failing"] else "no failure is known"
     yield f"{one_line(queue['branch'])}{repository}: {queue['count']} waiting; {state}"
     waits = [task["wait"] for task in queue["tasks"] if task["wait"] and task["wait"]["hint"]]
     # The table has little room, so each obstacle is given in full once.
-    obstacles: dict[str, Mapping[str, Any]] = {}
+    obstacles: dict[str, Wait] = {}
     for wait in [*queue["problems"], *waits]:
         is_separate = wait["code"] in {"lander_paused", "pull_request"}
         obstacles.setdefault(wait["code"] + (wait["message"] if is_separate else ""), wait)
@@ -219,9 +235,7 @@ def _queue(queue: Mapping[str, Any]) -> Iterator[str]:
         (
             place,
             task["short"],
-            (wait := task["wait"] or {}).get("code", "").replace("_", " "),
-            elapsed(seconds_since(wait["since"])) if wait.get("since") else "-",
-            by_machine(wait.get("by") or "-"),
+            *_wait_cells(task["wait"]),
             truncate(one_line(task["title"])) + (" (repair)" if task["is_repair"] else ""),
         )
         for place, task in enumerate(queue["tasks"], 1)

@@ -11,13 +11,19 @@ import shlex
 import shutil
 import textwrap
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from cli.output import diagnostics, pruning
 from cli.output.diagnostics import Finding, count
 from cli.output.processes import size
 from cli.output.render import UNKNOWN, one_line, or_dash, peer_name, table
 from mesh.core.relays import WEB
+
+if TYPE_CHECKING:
+    from mesh.features.access.reusable_tickets import TicketView
+    from mesh.features.cluster.handlers import StatusResult
+    from mesh.features.monitoring.disk import DiskUsage
+    from mesh.features.monitoring.node_status import JoinRequestStatus, PeerStatus, RevocationStatus
 
 _SIZE: Final = (80, 24)
 #: On a smaller terminal, the output overflows.
@@ -62,7 +68,7 @@ _WAITING: Final = (
 )
 
 
-def status(data: dict[str, Any]) -> str:
+def status(data: StatusResult) -> str:
     """Render `mesh status` to fit one screen, leaving a line for the shell prompt."""
     columns, lines = shutil.get_terminal_size(_SIZE)
     columns = max(columns, _COLUMNS_MIN)
@@ -88,7 +94,7 @@ def _cut(lines: list[str], columns: int) -> str:
     return "\n".join(line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines)
 
 
-def _tickets(tickets: list[dict[str, Any]]) -> Iterator[str]:
+def _tickets(tickets: list[TicketView]) -> Iterator[str]:
     for ticket in tickets[-_TICKETS_MAX:]:
         terms = one_line(f"{ticket['role']} on {', '.join(ticket['under'])}")
         uses = count(ticket["admitted"], "use", "uses")
@@ -97,14 +103,14 @@ def _tickets(tickets: list[dict[str, Any]]) -> Iterator[str]:
         yield f"         and {len(tickets) - _TICKETS_MAX} more: mesh status --json"
 
 
-def _storage(data: dict[str, Any], columns: int) -> Iterator[str]:
+def _storage(data: StatusResult, columns: int) -> Iterator[str]:
     if disk := data.get("disk"):
         yield from _wrap("disk     ", _disk(disk), columns, 1)
     if pruned := data.get("pruning"):
         yield from _wrap("pruning  ", pruning.summary(pruned), columns, _FOUND_LINES_MAX)
 
 
-def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
+def _summary(data: StatusResult, columns: int) -> Iterator[str]:
     running = f"up at {', '.join(data['listen'] or [])}" if data["running"] else "not running"
     yield f"node     {or_dash(data['name'])} ({data['node_id'][:8]})  {running}"
     yield f"mesh     {or_dash(data['mesh_name'])} ({data['mesh_id'][:8]})"
@@ -113,7 +119,7 @@ def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
     yield from _storage(data, columns)
     yield f"state    {data['state_hash'][:32]}"
     yield f"log hash {data['frontier_hash']}"
-    pending = [f"{data[key]} {what}" for key, what in _WAITING if data.get(key)]
+    pending = [f"{data.get(key)} {what}" for key, what in _WAITING if data.get(key)]
     yield from _wrap("pending  ", ", ".join(pending) or "nothing", columns, _FOUND_LINES_MAX)
     if duplicates := data.get("duplicates"):
         yield f"repeated {count(duplicates, 'task', 'tasks')} worked on more than once: mesh report"
@@ -138,7 +144,7 @@ def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
         )
 
 
-def _revocations(data: dict[str, Any], columns: int) -> Iterator[str]:
+def _revocations(data: StatusResult, columns: int) -> Iterator[str]:
     rows = list(data.get("revocations") or ())
     shown = rows[:_REVOCATIONS_MAX]
     names_by_id = {node["node_id"]: node["name"] for node in (*(data["peers"] or ()), data)}
@@ -151,7 +157,7 @@ def _revocations(data: dict[str, Any], columns: int) -> Iterator[str]:
         yield from _wrap(f"{_INDENT}→ ", _revocation_hint(nodes), columns, _REMEDY_LINES_MAX)
 
 
-def _revocation_hint(revoked: list[dict[str, Any]]) -> str:
+def _revocation_hint(revoked: list[RevocationStatus]) -> str:
     """Return advice on restoring the writes of revoked nodes, and on readmitting them."""
     adoptable = [node for node in revoked if not node.get("was_founder")]
     needs_id = len(adoptable) == 1 < len(revoked)
@@ -159,7 +165,7 @@ def _revocation_hint(revoked: list[dict[str, Any]]) -> str:
     return _IF_REVOKED + (_ADOPT.format(who) if adoptable else "") + _MAY_RETURN
 
 
-def _disk(disk: dict[str, Any]) -> str:
+def _disk(disk: DiskUsage) -> str:
     """Render disk usage and growth, largest categories first."""
     parts = sorted(disk["by"].items(), key=lambda part: -part[1])
     named = ", ".join(f"{what} {size(taken)}" for what, taken in parts[:_PARTS_MAX] if taken)
@@ -167,7 +173,7 @@ def _disk(disk: dict[str, Any]) -> str:
     return f"{size(disk['bytes'])}{grows}: {named}"
 
 
-def _join_requests(requests: list[dict[str, Any]]) -> str:
+def _join_requests(requests: list[JoinRequestStatus]) -> str:
     """Render other machines' pending requests to join, and the command that approves one."""
     first, *more = requests
     name = one_line(first["name"])
@@ -178,7 +184,7 @@ def _join_requests(requests: list[dict[str, Any]]) -> str:
     )
 
 
-def _revocation(revocation: dict[str, Any]) -> str:
+def _revocation(revocation: RevocationStatus) -> str:
     """Render which node or ticket was revoked, by whom, when and why."""
     who = peer_name({**revocation, "address": ""})
     if "ticket_id" in revocation:
@@ -188,12 +194,13 @@ def _revocation(revocation: dict[str, Any]) -> str:
     return f"{who}, revoked by {by} {revocation['at'][:_MINUTE_CHARACTERS]}{why}"
 
 
-def _problems(data: dict[str, Any]) -> Iterator[Finding]:
+def _problems(data: StatusResult) -> Iterator[Finding]:
     if not data["running"]:
         yield Finding("node", False, "the node is not running", "start it: mesh up")
     yield from (finding for finding in diagnostics.check_node(data) if not finding.ok)
-    for problem in (data.get("pruning") or {}).get("problems", ()):
-        yield Finding("pruning", False, problem["found"], problem["remedy"])
+    if pruned := data.get("pruning"):
+        for problem in pruned.get("problems", ()):
+            yield Finding("pruning", False, problem["found"], problem["remedy"])
     # Nodes of the first release do not send this key.
     if (
         "free_bytes" in data
@@ -216,7 +223,7 @@ def _problems(data: dict[str, Any]) -> Iterator[Finding]:
     yield from diagnostics.check_addresses(data)
 
 
-def _describe_peers(data: dict[str, Any], what: str, selected: list[dict[str, Any]]) -> str:
+def _describe_peers(data: StatusResult, what: str, selected: list[PeerStatus]) -> str:
     described = ", ".join(peer_name(peer) + diagnostics.absence_reason(peer) for peer in selected)
     return f"{len(selected)} of {len(data['peers'])} {what}: {described}"
 
@@ -248,7 +255,7 @@ def _fit(blocks: list[list[str]], room: int) -> list[str]:
     return shown
 
 
-def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
+def _peers(found: list[PeerStatus], room: int) -> list[str]:
     """Render the table of peers in at most *room* lines, those with problems first."""
     ordered = sorted(found, key=_urgency)
     lines = _peer_table([_short(peer) for peer in ordered]).split("\n")
@@ -260,7 +267,7 @@ def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
     return [*lines[:kept], f"… and {len(rest)} more, {in_sync} of them in sync: mesh peers"]
 
 
-def _short(peer: dict[str, Any]) -> dict[str, Any]:
+def _short(peer: PeerStatus) -> PeerStatus:
     # The reason for a peer's absence is printed separately, where there is room.
     name = peer["name"]
     route = peer.get("route")
@@ -268,13 +275,13 @@ def _short(peer: dict[str, Any]) -> dict[str, Any]:
     return peer | {"name": name and name[:_NAME_CHARACTERS], "route": route, "last_error": None}
 
 
-def _urgency(peer: dict[str, Any]) -> tuple[int, bool]:
+def _urgency(peer: PeerStatus) -> tuple[int, bool]:
     """Order the peers that are out of reach first, then those that are not in sync."""
     rank = {"connected": 1, "working": 2, "spare": 2}
     return rank.get(_state(peer), 0), bool(peer["in_sync"])
 
 
-def peers(found: list[dict[str, Any]]) -> str:
+def peers(found: list[PeerStatus]) -> str:
     """Render the table of peers, those with problems first. A long one ends with a summary."""
     text = _peer_table(sorted(found, key=lambda peer: (*_urgency(peer), peer_name(peer))))
     if len(found) <= _PEERS_UNSUMMED_MAX or all(peer["state"] == "unknown" for peer in found):
@@ -291,7 +298,7 @@ def peers(found: list[dict[str, Any]]) -> str:
     return f"{text}\n{summary}"
 
 
-def _peer_table(found: list[dict[str, Any]]) -> str:
+def _peer_table(found: list[PeerStatus]) -> str:
     rows = [
         (
             peer_name(peer),
@@ -309,12 +316,12 @@ def _peer_table(found: list[dict[str, Any]]) -> str:
     return table(rows, header) or "no peers known"
 
 
-def _state(peer: dict[str, Any]) -> str:
+def _state(peer: PeerStatus) -> str:
     is_working = peer.get("through") and not diagnostics.is_refused(peer)
-    return "working" if is_working else str(peer["state"])
+    return "working" if is_working else peer["state"]
 
 
-def _route(peer: dict[str, Any]) -> str:
+def _route(peer: PeerStatus) -> str:
     if through := peer.get("through"):
         return f"through {one_line(through['name']) or through['node_id'][:8]}"
     return or_dash(peer.get("route"))

@@ -12,7 +12,7 @@ _NAME_COLUMNS_MAX: Final = 40
 _RESULT_CHARACTERS_MAX: Final = 50
 
 
-def answer_command(task: dict[str, Any], question: Mapping[str, Any]) -> str:
+def answer_command(task: Mapping[str, object], question: Mapping[str, Any]) -> str:
     """Return the command that answers one question alone. Older nodes send no ids."""
     choice = f" --question {question['id']}" if "id" in question else ""
     words = "yes (or no)" if question.get("confirmation") else "TEXT"

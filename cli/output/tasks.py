@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Final, TypeGuard
 
 from cli.output import tree
 from cli.output.memory import known_fixes
@@ -19,6 +19,37 @@ from cli.output.render import (
 )
 from cli.output.reporting import stale_lines, takeover_lines, wait_lines
 from mesh.core.report_texts import by_machine, counted
+
+if TYPE_CHECKING:
+    from cli.output.full_views import (
+        FullCancelledBatch,
+        FullDecidedGoal,
+        FullDecidedRequest,
+        FullDoneResult,
+        FullReopened,
+        FullReopenedBatch,
+        FullStillOpen,
+        FullWorknodeSummary,
+        FullWorkView,
+    )
+    from mesh.features.agents.claim_views import WorkView
+    from mesh.features.landing.reverts import Reopened
+    from mesh.features.query.activity import Activity
+    from mesh.features.query.listing import Brief
+    from mesh.features.reporting.handlers import Explanation
+    from mesh.features.tasks.claiming.delegation import OptIn
+    from mesh.features.tasks.claiming.progress import AgentView
+    from mesh.features.tasks.claiming.ready import BacklogCounts, ExplainedTask
+    from mesh.features.tasks.claiming.regions import RegionView
+    from mesh.features.tasks.finishing.completion import FailResult
+    from mesh.features.tasks.finishing.review import DecidedGoal, DecidedRequest, ReviewItem
+    from mesh.features.tasks.goals.approvals import ApprovalSetting
+    from mesh.features.tasks.goals.breakdown import ProposedSubtask
+    from mesh.features.tasks.managing.dependencies import Artifact, DependencyView
+    from mesh.features.tasks.managing.pause import Paused
+    from mesh.features.tasks.managing.queue import WaitResult
+    from mesh.features.tree.batch import Planned
+    from mesh.worknode.view import WorknodeSummary, WorknodeView
 
 _COMMIT_CHARACTERS: Final = 10
 _DECISIONS: Final = {
@@ -42,30 +73,34 @@ _OUTCOMES: Final = {
 }
 
 
-def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
+def ready(data: FullWorkView | Sequence[WorknodeSummary] | Brief | None) -> str:
     """Render `mesh ready`: the tasks that can start, or with --claim the one that was claimed."""
     if data is None:
         return "nothing is ready"
     if isinstance(data, dict):
-        return tree.list_(data) if "more" in data else claim(data)
-    if data and "why" in data[0]:
+        return tree.brief(data) if "more" in data else claim(data)
+    if _is_explained(data):
         rows = [(short(item), item["title"], item["why"] or "ready") for item in data]
         return table(rows, ("ID", "TITLE", "WHY"))
-    return tree.list_(data) if data else "nothing is ready"
+    return tree.listing(data) if data else "nothing is ready"
 
 
-def steal(data: dict[str, Any] | None) -> str:
+def _is_explained(tasks: Sequence[WorknodeSummary]) -> TypeGuard[Sequence[ExplainedTask]]:
+    return bool(tasks) and "why" in tasks[0]
+
+
+def steal(data: FullWorkView | OptIn | None) -> str:
     if data is not None and "allowed" in data:
         verb = "accepts" if data["allowed"] else "no longer accepts"
         return f"✓ {one_line(data['swarm']['title'])} {verb} helpers from other regions"
     return "no other region has anything ready" if data is None else claim(data)
 
 
-def claim(data: dict[str, Any]) -> str:
+def claim(data: WorkView) -> str:
     return confirmation("claimed", data)
 
 
-def renew(data: dict[str, Any]) -> str:
+def renew(data: WorkView) -> str:
     holder = data["claim"]
     if holder is None:
         return f"{short(data)} is not claimed"
@@ -73,21 +108,22 @@ def renew(data: dict[str, Any]) -> str:
     return f"{whose} {short(data)} since {holder['since']}"
 
 
-def release(data: dict[str, Any]) -> str:
+def release(data: WorkView) -> str:
     return confirmation("released", data)
 
 
-def progress(data: dict[str, Any]) -> str:
+def progress(data: FullWorkView) -> str:
     return f"{confirmation('noted', data)}  {or_dash(data['fields'].get('progress'), ' %')}"
 
 
-def done(data: dict[str, Any]) -> str:
+def done(data: FullDoneResult) -> str:
     """
     Render `mesh done`: whether the task is complete or still awaits review or merging.
 
     Also shown are another agent that finished it first, and the next task if one was claimed.
     """
-    is_duplicate = data["alternates"] and (data["claim"] or {}).get("told") != "completed"
+    holder = data["claim"]
+    is_duplicate = data["alternates"] and (holder is None or holder.get("told") != "completed")
     lines = [confirmation("completed", data)]
     if "checked_by" in data:
         lines = [
@@ -98,7 +134,7 @@ def done(data: dict[str, Any]) -> str:
         lines = [confirmation("delivered", data), f"  in review: mesh review {short(data)}"]
     elif data.get("stage") == "landing":
         lines = [confirmation("delivered", data), "  it is completed when it has landed"]
-    if is_duplicate:
+    if is_duplicate and data["result"] is not None:
         lines.append(
             f"  {one_line(data['result']['by'])} completed it first; your result is kept too"
         )
@@ -109,17 +145,17 @@ def done(data: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def fail(data: dict[str, Any]) -> str:
+def fail(data: FailResult) -> str:
     """Render the confirmation that a task failed, and any recorded fixes of similar errors."""
     line = f"{confirmation('failed', data)}  [{one_line(data['status'])}]"
     return "\n".join([line, *known_fixes(data.get("known", []))])
 
 
-def backlog(data: dict[str, int]) -> str:
+def backlog(data: BacklogCounts) -> str:
     return ", ".join(f"{number} {name}" for name, number in data.items())
 
 
-def agents(data: list[dict[str, Any]]) -> str:
+def agents(data: list[AgentView]) -> str:
     rows = [
         (
             or_dash(item["name"]),
@@ -134,12 +170,12 @@ def agents(data: list[dict[str, Any]]) -> str:
     return table(rows, ("AGENT", "NODE", "STATE", "DONE", "FOR", "TASK")) or "no agent is working"
 
 
-def regions(data: list[dict[str, Any]]) -> str:
+def regions(data: list[RegionView]) -> str:
     keys = ("nodes", "agents", "ready", "running", "idle")
     rows = [
         (
             one_line(item["region"]) or "(none)",
-            *(str(item[key]) for key in keys),
+            *(str(item.get(key)) for key in keys),
             or_dash(item["heard_s"], " s ago"),
             ", ".join(f"{one_line(name)} {count}" for name, count in item["helped"].items()),
         )
@@ -148,12 +184,12 @@ def regions(data: list[dict[str, Any]]) -> str:
     return table(rows, ("REGION", *(key.upper() for key in keys), "HEARD", "HELPED"))
 
 
-def breakdown_approval(data: dict[str, Any]) -> str:
+def breakdown_approval(data: ApprovalSetting) -> str:
     state = "wait for a person's approval" if data["required"] else "start without approval"
     return f"breakdowns in {one_line(data['title'])} {state}"
 
 
-def breakdown_judge(data: dict[str, Any]) -> str:
+def breakdown_judge(data: ApprovalSetting) -> str:
     state = "end with a judgement" if data["required"] else "are completed without a judgement"
     return f"goals in {one_line(data['title'])} {state}"
 
@@ -162,7 +198,7 @@ def breakdown_check(data: list[str]) -> str:
     return "\n".join(map(one_line, data))
 
 
-def subtask_lines(subtasks: list[dict[str, Any]]) -> Iterator[str]:
+def subtask_lines(subtasks: list[ProposedSubtask]) -> Iterator[str]:
     """Render a breakdown: each subtask with its dependencies, files and acceptance criteria."""
     numbers = {task["id"]: str(number) for number, task in enumerate(subtasks, 1)}
     for task in subtasks:
@@ -179,34 +215,34 @@ def subtask_lines(subtasks: list[dict[str, Any]]) -> Iterator[str]:
                 yield f"    {'' if index else f'{label}:':<9}{one_line(line)}"
 
 
-def assign(data: dict[str, Any]) -> str:
+def assign(data: WorknodeView) -> str:
     who = ", ".join(map(one_line, data["fields"].get("assignees") or ())) or "nobody"
     return f"{confirmation('assigned', data)}  to {who}"
 
 
-def handoff(data: dict[str, Any]) -> str:
+def handoff(data: WorkView) -> str:
     return confirmation("handed over", data)
 
 
-def redrive(data: list[dict[str, Any]]) -> str:
+def redrive(data: list[WorknodeSummary]) -> str:
     return "\n".join(confirmation("requeued", item) for item in data) or "nothing has failed"
 
 
-def wait(data: dict[str, Any]) -> str:
+def wait(data: WaitResult) -> str:
     return f"{short(data)} is {or_dash(data['status'])}"
 
 
-def dep_add(data: dict[str, Any]) -> str:
+def dep_add(data: WorknodeSummary) -> str:
     """Render an item whose dependencies were changed, and what now blocks it if it is a task."""
     if "why" not in data:
         return confirmation("changed", data)
-    return f"{confirmation('changed', data)}  {data['why'] or 'can be started'}"
+    return f"{confirmation('changed', data)}  {data.get('why') or 'can be started'}"
 
 
 dep_remove = dep_waive = dep_add
 
 
-def dep_tree(data: list[dict[str, Any]]) -> str:
+def dep_tree(data: list[DependencyView]) -> str:
     """Render a task's dependencies as an indented tree, marking those that are done."""
     lines = []
     for item in data:
@@ -220,7 +256,7 @@ def dep_tree(data: list[dict[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def artifacts(data: list[dict[str, Any]]) -> str:
+def artifacts(data: list[Artifact]) -> str:
     """Render the results and files that tasks produced, each below its task's title."""
     lines = []
     for item in data:
@@ -231,7 +267,7 @@ def artifacts(data: list[dict[str, Any]]) -> str:
     return "\n".join(lines) or "no results or files"
 
 
-def _artifact_text(artifact: dict[str, Any]) -> str:
+def _artifact_text(artifact: Artifact) -> str:
     # A node that still runs an earlier version sends neither key.
     if artifact.get("path"):
         return f"✓ saved {one_line(artifact['path'])}"
@@ -240,16 +276,24 @@ def _artifact_text(artifact: dict[str, Any]) -> str:
     return str(artifact["text"] or artifact["title"])
 
 
-def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
-    if isinstance(data, dict) and "breakdown_approved" in data:
+def _is_breakdown(decided: WorkView) -> TypeGuard[DecidedGoal]:
+    return "breakdown_approved" in decided
+
+
+def _is_request(decided: WorkView) -> TypeGuard[DecidedRequest]:
+    return "about" in decided
+
+
+def review(data: list[ReviewItem] | FullWorkView | FullDecidedGoal | FullDecidedRequest) -> str:
+    if isinstance(data, dict) and _is_breakdown(data):
         if data["breakdown_approved"]:
             return confirmation("approved the breakdown of", data) + "\n  its subtasks can start"
         return confirmation("rejected the breakdown of", data) + "\n  an agent will propose another"
-    if isinstance(data, dict) and "about" in data:
+    if isinstance(data, dict) and _is_request(data):
         action, note = _DECISIONS[data["about"], data["approved"]]
         return f"{confirmation(action, data)}\n  {note}"
     if isinstance(data, dict):
-        action, note = _OUTCOMES.get(data["stage"], ("rejected", "it returns to the queue"))
+        action, note = _OUTCOMES.get(data["stage"] or "", ("rejected", "it returns to the queue"))
         return confirmation(action, data) + (f"\n  {note}" if note else "")
     rows = [
         (
@@ -287,7 +331,7 @@ _GOES_ON: Final = {
 }
 
 
-def pause(data: dict[str, Any]) -> str:
+def pause(data: Paused) -> str:
     if "stopping" in data:
         lines = [f"stopping: {data['stopping']}; the work is kept for: mesh resume {short(data)}"]
         lines += (
@@ -301,16 +345,17 @@ def pause(data: dict[str, Any]) -> str:
     return confirmation("paused", data) + running
 
 
-def resume(data: dict[str, Any]) -> str:
+def resume(data: WorknodeSummary) -> str:
     return confirmation("resumed", data)
 
 
-def close(data: dict[str, Any]) -> str:
+def close(data: FullWorknodeSummary | FullDoneResult) -> str:
     return done(data) if "claim" in data else confirmation("closed", data)
 
 
-def reopen(data: dict[str, Any]) -> str:
-    if batch := data.get("batch"):
+def reopen(data: FullWorknodeSummary | FullStillOpen | FullReopened | FullReopenedBatch) -> str:
+    if "batch" in data:
+        batch = data["batch"]
         name = f"the batch {one_line(batch['key'])} in {truncate(data['title'], 40)}"
         if not batch["reopened"]:
             return f"{name} has no done or failed task"
@@ -319,7 +364,8 @@ def reopen(data: dict[str, Any]) -> str:
     if data.get("was_open"):
         return f"nothing has changed: {short(data)}  {truncate(one_line(data['title']))}"
     lines = [confirmation("reopened", data)]
-    if revert := data.get("revert"):
+    if _is_reverted(data):
+        revert = data["revert"]
         lines += [
             f"  it runs again once {short(revert)}  {truncate(revert['title'], 50)}  has landed",
             *(
@@ -327,11 +373,16 @@ def reopen(data: dict[str, Any]) -> str:
                 for it in data.get("earlier_reverts", ())
             ),
             f"  to drop it instead: mesh cancel {short(data)}",
+            *_built_on(data),
         ]
-    return "\n".join([*lines, *_built_on(data)])
+    return "\n".join(lines)
 
 
-def _built_on(data: dict[str, Any]) -> list[str]:
+def _is_reverted(item: WorknodeSummary) -> TypeGuard[Reopened]:
+    return "revert" in item
+
+
+def _built_on(data: Reopened) -> list[str]:
     lines = []
     if dependants := data.get("dependants"):
         lines.append("these tasks built on it, and may need a revert too:")
@@ -342,17 +393,20 @@ def _built_on(data: dict[str, Any]) -> list[str]:
     return lines
 
 
-def cancel(data: dict[str, Any]) -> str:
-    if batch := data.get("batch"):
+def cancel(data: FullWorknodeSummary | FullReopened | FullCancelledBatch) -> str:
+    if "batch" in data:
+        batch = data["batch"]
         tasks = counted(batch["cancelled"], "task")
         parent = truncate(data["title"], 40)
         return f"✓ cancelled the batch {one_line(batch['key'])} in {parent}: {tasks}"
-    reverts = [data["revert"], *data["earlier_reverts"]] if "revert" in data else []
+    if not _is_reverted(data):
+        return confirmation("cancelled", data)
+    reverts = [data["revert"], *data["earlier_reverts"]]
     lines = (f"  {short(it)}  {truncate(it['title'], 50)}  takes it back" for it in reverts)
     return "\n".join([confirmation("cancelled", data), *lines, *_built_on(data)])
 
 
-def defer(data: dict[str, Any]) -> str:
+def defer(data: WorknodeView) -> str:
     until = data["fields"].get("not_before")
     return (
         f"{confirmation('deferred', data)}  until {until}"
@@ -364,15 +418,15 @@ def defer(data: dict[str, Any]) -> str:
 edit = tree.update
 
 
-def delete(data: dict[str, Any]) -> str:
+def delete(data: WorknodeSummary) -> str:
     return f"{confirmation('archived', data)}\n  restore it with: mesh unarchive {short(data)}"
 
 
-def unarchive(data: dict[str, Any]) -> str:
+def unarchive(data: WorknodeView) -> str:
     return f"{confirmation('restored', data)}  to {one_line(data['path'])}"
 
 
-def why(causes: list[dict[str, Any]]) -> str:
+def why(causes: list[Explanation]) -> str:
     lines = stale_lines(causes[0]) if causes else []
     for item in causes:
         indent = "  " * item["depth"]
@@ -385,7 +439,7 @@ def why(causes: list[dict[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def log(rows: list[dict[str, Any]]) -> str:
+def log(rows: list[Activity]) -> str:
     lines = [
         (
             f"{row['at'][:19]}Z",
@@ -399,6 +453,6 @@ def log(rows: list[dict[str, Any]]) -> str:
     return table(lines, ("AT", "BY", "ACTION", "ID", "TITLE")) or "no activity"
 
 
-def batch(created: list[dict[str, Any]]) -> str:
+def batch(created: list[Planned]) -> str:
     lines = [f"{'  ' * item['depth']}{short(item)}  {one_line(item['title'])}" for item in created]
     return "\n".join([f"✓ created {len(created)}", *lines])

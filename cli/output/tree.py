@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from collections.abc import Mapping, Sequence
 from itertools import groupby
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cli.output.policy import history_lines
 from cli.output.render import done, fits, one_line, or_dash, short, table, truncate
@@ -13,6 +14,18 @@ from cli.output.reporting import outcome_lines, wait_lines
 from mesh.core.durations import span
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.report_texts import by_machine
+
+if TYPE_CHECKING:
+    from cli.output.full_views import FullCreated, FullTaskDetails, FullWorknodeDetails
+    from mesh.features.access.causal_order import OrderResult
+    from mesh.features.access.history import HistoryRow
+    from mesh.features.events.documents import EventView
+    from mesh.features.query.listing import Brief, Listed, TreeRow
+    from mesh.features.tree.kinds import KindView
+    from mesh.features.tree.redact import Redaction
+    from mesh.features.tree.work_log import LogEntry
+    from mesh.features.voting.levels import EffectiveLevel
+    from mesh.worknode.view import WorknodeSummary, WorknodeView
 
 _EVENT_CHARACTERS: Final = 30
 _ID_CHARACTERS: Final = 8
@@ -53,15 +66,15 @@ _LABELS: Final = {
 }
 
 
-def create(data: dict[str, Any]) -> str:
+def create(data: FullCreated) -> str:
     return done("already exists:" if data["existed"] else "created", data) + _future_warning(data)
 
 
-def update(data: dict[str, Any]) -> str:
+def update(data: WorknodeView) -> str:
     return done("updated", data) + _future_warning(data)
 
 
-def _future_warning(data: dict[str, Any]) -> str:
+def _future_warning(data: WorknodeView) -> str:
     """Return a warning if peers will defer the write because its timestamp is in the future."""
     at = str(data["updated"]["at"])
     soon = time.gmtime(time.time() + SKEW_MS_MAX / 1000)
@@ -70,19 +83,19 @@ def _future_warning(data: dict[str, Any]) -> str:
     return f"\n  its timestamp is {at}, so other nodes apply it only then; see mesh doctor"
 
 
-def comment(data: dict[str, Any]) -> str:
+def comment(data: WorknodeSummary) -> str:
     return done("commented on", data)
 
 
-def move(data: dict[str, Any]) -> str:
+def move(data: WorknodeView) -> str:
     return f"{done('moved', data)}  now {one_line(data['path'])}"
 
 
-def archive(data: dict[str, Any]) -> str:
+def archive(data: WorknodeSummary) -> str:
     return done("archived", data)
 
 
-def show(item: dict[str, Any]) -> str:
+def show(item: FullWorknodeDetails | FullTaskDetails) -> str:
     """Render a task or other item with all its fields, for `mesh show`."""
     created = item["created"]
     updated = item["updated"]
@@ -108,22 +121,31 @@ def show(item: dict[str, Any]) -> str:
             lines += _field(_LABELS.get(name) or one_line(name), _readable(name, value))
     for name, level in item.get("levels", {}).items():
         lines.append(f"  {one_line(name)} is {describe_level(level)}")
-    for entry in item.get("work_log", ()):
+    if "work_log" in item:
+        lines += _work_log(item["work_log"])
+    return "\n".join(lines)
+
+
+def _work_log(entries: list[LogEntry]) -> list[str]:
+    lines = []
+    for entry in entries:
         runs = f" (run {', '.join(map(str, entry['runs']))})" if entry["runs"] else ""
         lines += _field(
             entry["kind"],
             f"by {by_machine(str(entry['by']))} at {entry['at']}{runs}\n{entry['text']}",
         )
-    return "\n".join(lines)
+    return lines
 
 
-def _summary(task: dict[str, Any]) -> list[str]:
+def _summary(task: FullWorknodeDetails | FullTaskDetails) -> list[str]:
     """Render a summary that says more than the last result, because the work was repaired."""
-    is_repaired = len(task.get("attempts", ())) > 1 and "\n\nThen: " in (task.get("summary") or "")
+    if "summary" not in task:
+        return []
+    is_repaired = len(task.get("attempts", ())) > 1 and "\n\nThen: " in (task["summary"] or "")
     return _field("summary", task["summary"]) if is_repaired else []
 
 
-def _file_lines(item: dict[str, Any]) -> list[str]:
+def _file_lines(item: FullWorknodeDetails | FullTaskDetails) -> list[str]:
     lines = []
     for file in item.get("files", ()):
         how = f"mesh file get {file['short']}" if file["state"] == "available" else file["state"]
@@ -131,7 +153,7 @@ def _file_lines(item: dict[str, Any]) -> list[str]:
     return lines
 
 
-def describe_level(level: dict[str, Any]) -> str:
+def describe_level(level: EffectiveLevel) -> str:
     """Describe what a field's consistency level means for writers."""
     if level["now"] == "local":
         text = "visible here at once, and elsewhere after a few seconds"
@@ -143,7 +165,7 @@ def describe_level(level: dict[str, Any]) -> str:
     return f"{text}: {level['why']}" if level["level"] == "auto" else text
 
 
-def _task_state(task: dict[str, Any]) -> list[str]:
+def _task_state(task: Mapping[str, Any]) -> list[str]:
     """Render who has claimed or completed a task, or why it cannot start."""
     lines = []
     claim = task.get("claim")
@@ -173,8 +195,10 @@ def _task_state(task: dict[str, Any]) -> list[str]:
     return lines
 
 
-def _wait(task: dict[str, Any]) -> list[str]:
-    wait = task.get("wait")
+def _wait(task: FullWorknodeDetails | FullTaskDetails) -> list[str]:
+    if "wait" not in task:
+        return []
+    wait = task["wait"]
     # A question has lines of its own, and so has the reason of a failure.
     if wait is None or wait["code"] == "question":
         return []
@@ -248,7 +272,7 @@ _ROW_FIELDS: Final = frozenset({"kind", "path", "priority", "status", "title"})
 _AUXILIARY: Final = frozenset({"agent", "alert", "artefact", "message", "result"})
 
 
-def brief(found: dict[str, Any]) -> str:
+def brief(found: Brief) -> str:
     """Render a `--brief` item listing: one short row per item, and how many were omitted."""
     lines = [
         (item["short"], or_dash(item["priority"]), item["stage"], one_line(item["title"]))
@@ -258,15 +282,17 @@ def brief(found: dict[str, Any]) -> str:
     return (table(lines, ("ID", "P", "STAGE", "TITLE")) or "nothing found") + more
 
 
-def list_(found: list[dict[str, Any]] | dict[str, Any]) -> str:
+def list_(found: list[Listed] | Brief) -> str:
+    return brief(found) if isinstance(found, dict) else listing(found)
+
+
+def listing(found: Sequence[Mapping[str, Any]]) -> str:
     """
     Render a list of items as a table.
 
     Bookkeeping items such as messages, alerts and results are only counted, unless the list has
     nothing else.
     """
-    if isinstance(found, dict):
-        return brief(found)
     if found and not found[0].keys() >= _ROW_FIELDS:
         return _columns(found)
     auxiliary = Counter(item["kind"] for item in found if item["kind"] in _AUXILIARY)
@@ -277,7 +303,7 @@ def list_(found: list[dict[str, Any]] | dict[str, Any]) -> str:
     return f"{work}\nand {counts}: mesh list --kind {min(auxiliary)}"
 
 
-def rows(found: list[dict[str, Any]]) -> str:
+def rows(found: Sequence[Mapping[str, Any]]) -> str:
     """Render items as table rows, dropping the parent column if the terminal is too narrow."""
     header = ("ID", "P", "STATUS", "KIND", "TITLE", "UNDER")
     lines = [
@@ -296,7 +322,7 @@ def rows(found: list[dict[str, Any]]) -> str:
     return table(lines, header) or "nothing found"
 
 
-def _columns(found: list[dict[str, Any]]) -> str:
+def _columns(found: Sequence[Mapping[str, Any]]) -> str:
     """Render items as a table with one column for each field that the user requested."""
     names = [name for name in found[0] if name not in {"id", "short"}]
     rows = [(short(item), *(_cell(name, item[name]) for name in names)) for item in found]
@@ -311,14 +337,14 @@ def _cell(name: str, value: Any) -> str:
     return or_dash(_readable(name, value))
 
 
-def search(found: list[dict[str, Any]] | dict[str, Any]) -> str:
+def search(found: list[Listed] | Brief) -> str:
     """Render search results, including the messages, alerts and results that listings omit."""
     if isinstance(found, dict):
         return brief(found)
     return _columns(found) if found and not found[0].keys() >= _ROW_FIELDS else rows(found)
 
 
-def tree(found: list[dict[str, Any]]) -> str:
+def tree(found: list[TreeRow]) -> str:
     lines = []
     for item in found:
         status_ = f"  [{one_line(item['status'])}]" if item["status"] else ""
@@ -327,7 +353,7 @@ def tree(found: list[dict[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def history(rows: list[dict[str, Any]]) -> str:
+def history(rows: list[HistoryRow]) -> str:
     """
     Render an item's change history, one row per write.
 
@@ -358,7 +384,7 @@ def history(rows: list[dict[str, Any]]) -> str:
     return "\n".join([*lines, *_replacements(rows)])
 
 
-def _replacements(rows: list[dict[str, Any]]) -> list[str]:
+def _replacements(rows: list[HistoryRow]) -> list[str]:
     """State the rule for each field whose last two values came from different machines."""
     lines = []
     for name in _SINGLE_VALUES:
@@ -370,7 +396,7 @@ def _replacements(rows: list[dict[str, Any]]) -> list[str]:
             continue
         lines.append(f"two machines set the {name}: the later write wins, whatever its value")
         if first["entry"] and second["entry"]:
-            entries = " ".join(row["entry"][:_ENTRY_CHARACTERS] for row in writes)
+            entries = " ".join(it[:_ENTRY_CHARACTERS] for it in (first["entry"], second["entry"]))
             lines.append(f"  → to see whether they were concurrent: mesh order {entries}")
     return lines
 
@@ -393,7 +419,7 @@ def _written(value: Any, result: str | None) -> str:
     return "" if value is None else " ".join(str(value).split())
 
 
-def watch(event: dict[str, Any]) -> str:
+def watch(event: EventView) -> str:
     """Render one event of `mesh watch` as a line: its time, item, change and author."""
     if event["type"] == "reset":
         return "… events were missed; read the state again"
@@ -416,7 +442,7 @@ def author(member: str, session: str | None) -> str:
     return f"{one_line(session)} at {one_line(member)}" if session else one_line(member)
 
 
-def order(data: dict[str, Any]) -> str:
+def order(data: OrderResult) -> str:
     meanings = {
         "before": "the author of the second write had received the first",
         "after": "the author of the first write had received the second",
@@ -429,7 +455,7 @@ def order(data: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def kind_list(found: list[dict[str, Any]]) -> str:
+def kind_list(found: list[KindView]) -> str:
     rows = [
         (kind["name"], kind["help"], ", ".join(field["name"] for field in kind["fields"]))
         for kind in found
@@ -437,13 +463,13 @@ def kind_list(found: list[dict[str, Any]]) -> str:
     return table(rows, ("KIND", "DESCRIPTION", "OWN FIELDS"))
 
 
-def kind_add(kind: dict[str, Any]) -> str:
+def kind_add(kind: KindView) -> str:
     fields = ", ".join(field["name"] for field in kind["fields"]) or "only the common ones"
     name = one_line(kind["name"])
     return f"✓ kind {name}, fields: {one_line(fields)}\n  next: mesh create TITLE --kind {name}"
 
 
-def redact(data: dict[str, Any]) -> str:
+def redact(data: Redaction) -> str:
     if not data["redacted"]:
         return done("no longer redacted in", data)
     return (

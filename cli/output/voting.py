@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, TypeGuard
 
 from cli.output.diagnostics import count
 from cli.output.render import one_line, table
 
+if TYPE_CHECKING:
+    from mesh.features.voting.levels import FieldLevel
+    from mesh.features.voting.recovery import Recovery
+    from mesh.features.voting.voters import StaleLevel, VotersChange, VotersView, VoterView
 
-def voters_list(data: dict[str, Any]) -> str:
+
+def voters_list(data: VotersView | VotersChange) -> str:
     """Render the mesh's voters, and whether a majority of them is reachable."""
     if not data["voters"]:
         return "\n".join(["no voters are configured: mesh voters add NODE", *_stuck(data)])
@@ -26,27 +31,39 @@ def voters_list(data: dict[str, Any]) -> str:
         last = "a majority is reachable; no recent requests"
     else:
         last = f"a majority is reachable; Raft term {data['term']}"
-    if stay := data.get("stay"):
-        tasks = count(stay, "open task stays with its", "open tasks stay with their")
-        last += (
-            f"\n{tasks} earlier voters while claimed, or while too few of those voters are "
-            "reachable: repeat the command later"
-        )
-    for field in data.get("fields", ()):
-        last += f"\n{_new_voters_hint(field)}"
+    if _is_change(data):
+        last += _left_behind(data)
     return "\n".join([table(rows, ("VOTER", "IS", "")), last, *_stuck(data)])
 
 
 voters_add = voters_remove = voters_list
 
 
-def _voter_note(voter: dict[str, Any]) -> str:
+def _is_change(data: VotersView) -> TypeGuard[VotersChange]:
+    return "stay" in data or "fields" in data
+
+
+def _left_behind(data: VotersChange) -> str:
+    """Name the tasks and fields that keep their earlier voters."""
+    text = ""
+    if stay := data.get("stay"):
+        tasks = count(stay, "open task stays with its", "open tasks stay with their")
+        text += (
+            f"\n{tasks} earlier voters while claimed, or while too few of those voters are "
+            "reachable: repeat the command later"
+        )
+    for field in data.get("fields", ()):
+        text += f"\n{_new_voters_hint(field)}"
+    return text
+
+
+def _voter_note(voter: VoterView) -> str:
     if voter.get("abstains"):
         return "does not vote: restored or repaired"
     return "leads" if voter["leads"] else ""
 
 
-def _stuck(data: dict[str, Any]) -> list[str]:
+def _stuck(data: VotersView) -> list[str]:
     tasks = data.get("stuck")
     if not tasks:
         return []
@@ -66,7 +83,7 @@ def _stuck(data: dict[str, Any]) -> list[str]:
     ]
 
 
-def voters_recover(data: dict[str, Any]) -> str:
+def voters_recover(data: Recovery) -> str:
     """
     Render how `mesh voters recover` freed a task whose claim depended on nodes that are gone.
 
@@ -84,7 +101,7 @@ def voters_recover(data: dict[str, Any]) -> str:
     return "\n".join([*lines, f"warning: {data['warning']}"])
 
 
-def levels_list(found: list[dict[str, Any]]) -> str:
+def levels_list(found: list[FieldLevel]) -> str:
     """
     Render each field's consistency level as a table.
 
@@ -98,7 +115,7 @@ def levels_list(found: list[dict[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def _new_voters_hint(level: dict[str, Any]) -> str:
+def _new_voters_hint(level: FieldLevel | StaleLevel) -> str:
     """
     Return a hint with the command that switches a field to the mesh's current voters.
 
@@ -108,7 +125,7 @@ def _new_voters_hint(level: dict[str, Any]) -> str:
     return f"the voters have changed; to use the new ones: {command}"
 
 
-def _deciders(level: dict[str, Any]) -> str:
+def _deciders(level: FieldLevel) -> str:
     if not level["decided_by"]:
         return ""
     names = ", ".join(level["decided_by"])

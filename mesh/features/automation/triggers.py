@@ -77,7 +77,7 @@ class AddedTrigger(TriggerView):
 class Firing(TypedDict):
     """One predicted run of a trigger, with the titles or commands it would produce."""
 
-    at: str | None
+    at: str
     about: str | None
     makes: list[Json]
 

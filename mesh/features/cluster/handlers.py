@@ -80,7 +80,8 @@ class StatusResult(NodeStatus):
     duplicates: int
     astray: Orphans
     home: str
-    free_bytes: int
+    #: Nodes of the first release omit it.
+    free_bytes: NotRequired[int]
     disk: DiskUsage
     expiring: list[ExpiringGrant]
     tickets: list[TicketView]

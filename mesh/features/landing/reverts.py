@@ -52,6 +52,7 @@ from mesh.features.tasks.claiming.eligibility import REPOSITORY, REVERT, is_unpr
 from mesh.features.tasks.claiming.stacking import layers_of
 from mesh.features.tasks.managing import shortcuts
 from mesh.features.tasks.managing.batch_reopening import ReopenedBatch, reopen_batch
+from mesh.features.tasks.managing.shortcuts import StillOpen
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import CancelArgs, LandingRevertsArgs, ReopenArgs
 from mesh.operations.context import Context
@@ -101,7 +102,9 @@ class DueRevert(WorknodeRef):
     original: Original
 
 
-async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopened | ReopenedBatch:
+async def reopen(
+    context: Context, args: ReopenArgs
+) -> WorknodeSummary | StillOpen | Reopened | ReopenedBatch:
     name = args["node"]
     key = args["batch"]
     if key is not None and name is None and not args["revert"]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict, cast
+from typing import NotRequired, TypedDict, cast
 
 from mesh.node.node import Node
 from mesh.worknode.node_profile import MemberRef
@@ -17,6 +17,13 @@ class PeerStatus(MemberRef):
     rtt_ms: float | None
     in_sync: bool | None
     last_heard_s: float | None
+    #: The peer that passes on the heartbeats of a member without a link.
+    through: NotRequired[MemberRef | None]
+    route: NotRequired[str | None]
+    last_error: NotRequired[str | None]
+    refused: NotRequired[bool]
+    #: The peer's clock minus this node's.
+    skew_ms: NotRequired[int]
 
 
 class ClockStatus(TypedDict):
@@ -38,10 +45,43 @@ class Goodbye(TypedDict):
     text: str
 
 
+class DialStatus(TypedDict):
+    """An address at which no node, or an unexpected one, has answered."""
+
+    address: str
+    state: str
+    last_error: str | None
+    node_id: NotRequired[str | None]
+    asked: NotRequired[bool]
+
+
+class RevocationStatus(MemberRef):
+    """A revoked member, agent or ticket. `by` is the id of the node that revoked it."""
+
+    by: str
+    by_name: str
+    at: str
+    reason: str
+    was_founder: NotRequired[bool]
+    ticket_id: NotRequired[str]
+
+
+class JoinRequestStatus(TypedDict):
+    """A machine that waits for `mesh approve`."""
+
+    name: str
+    address: str
+
+
 class NodeStatus(TypedDict):
-    """A node's status report as JSON; only the keys that request handlers read are declared."""
+    """A node's status report as JSON. It has further keys, which only diagnostics read."""
 
     node_id: str
+    name: str
+    mesh_id: str
+    mesh_name: str
+    state_hash: str
+    frontier_hash: str
     running: bool
     listen: list[str]
     mdns: str
@@ -56,6 +96,14 @@ class NodeStatus(TypedDict):
     parked: int
     inputs_waiting: int
     subscribers: int
+    dials: NotRequired[list[DialStatus]]
+    outdated: NotRequired[list[MemberRef]]
+    requests: NotRequired[list[JoinRequestStatus]]
+    provisional: NotRequired[bool | None]
+    #: Why this node was revoked; empty if it was not.
+    revoked: NotRequired[str]
+    revocations: NotRequired[list[RevocationStatus]]
+    revocations_omitted: NotRequired[int]
 
 
 def node_status(node: Node) -> NodeStatus:

@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import cache
-from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypedDict, TypeVar
+from typing import Any, Final, Generic, NamedTuple, NotRequired, TypeAlias, TypedDict, TypeVar
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -90,7 +90,8 @@ class Report(TypedDict, Generic[_Finished]):
     tasks: int
     percent: int | None
     by_status: dict[str, int]
-    by_stage: dict[str, int]
+    #: Older nodes omit it.
+    by_stage: NotRequired[dict[str, int]]
     duplicates: int
     duplicated: list[DuplicatedTask]
     finished: int

@@ -90,7 +90,7 @@ class _Queries:
     limiter: trio.CapacityLimiter = field(factory=lambda: trio.CapacityLimiter(QUERIES_MAX))
 
 
-async def sql(context: Context, args: SqlArgs) -> SqlResult:
+async def sql(context: Context, args: SqlArgs) -> SqlResult | SavedDatabase:
     """Run an SQL query on a temporary SQLite copy of the tree, or save that copy as a file."""
     query = args["query"]
     save = args["save"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import cache, partial
-from typing import NotRequired, TypedDict, cast
+from typing import NotRequired, TypedDict, cast, final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -103,17 +103,21 @@ class FinishedTask(reports.FinishedTask, DeliveryOutcome):
     landed_on: str | None
 
 
+@final
 class Report(reports.Report[FinishedTask], Account):
     """The result of `mesh report`."""
 
-    work: Work
+    #: Older nodes omit it.
+    work: NotRequired[Work]
     batches: list[BatchView]
     #: How many batches there are, of which `batches` has the latest.
     batch_count: int
-    causes: list[Cause]
+    #: Older nodes omit it.
+    causes: NotRequired[list[Cause]]
     stale: Staleness | None
 
 
+@final
 class QueueReport(TypedDict):
     """The result of `mesh report --queue`."""
 
@@ -131,12 +135,14 @@ class PeriodSummary(summaries.PeriodSummary, Account):
     stale: Staleness | None
 
 
+@final
 class Audit(log_audit.AuditResult):
     """The result of `mesh audit`. `pruned` is that of the item, or else of the whole mesh."""
 
     pruned: NotRequired[PrunedWork]
 
 
+@final
 class CommitAudit(log_audit.AuditResult):
     """The result of `mesh audit COMMIT`. The entries are those of its `task`."""
 

@@ -465,7 +465,9 @@ def _require_commit(context: Context, task_id: WorknodeId, seen: str | None, com
 # -- people ---------------------------------------------------------------------------------------
 
 
-async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkView | DecidedGoal:
+async def review(
+    context: Context, args: ReviewArgs
+) -> list[ReviewItem] | WorkView | DecidedGoal | DecidedRequest:
     """List the tasks in review, or approve or reject one."""
     replica = context.node.replica
     backlog = context.node.tasks

@@ -15,7 +15,7 @@ from mesh.features.policy.objections import objections_to
 from mesh.features.tasks.batches.mapped_tasks import has_progress, pass_cancellation_on
 from mesh.features.tasks.claiming.claims import note_writes
 from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
-from mesh.features.tasks.finishing.completion import done
+from mesh.features.tasks.finishing.completion import DoneResult, done
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
 from mesh.features.tasks.steering.step_questions import withdraw_other_lines
 from mesh.features.tasks.steering.trust import LocalTrust
@@ -87,7 +87,7 @@ def _decision_writes(
     return writer_for(context, item).decided(status, reason)
 
 
-async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
+async def close(context: Context, args: CloseArgs) -> WorknodeSummary | DoneResult:
     """Close an item: finish a task as `mesh done` does, or set another item's final status."""
     replica = context.node.replica
     item = resolve(replica, args["node"])
