@@ -85,7 +85,10 @@ class ResultSchemas:
         arguments = get_args(annotation)
         if origin in {Union, UnionType}:
             # Bytes are among the values of fields, but no result can contain them.
-            return {"anyOf": [self.of(member) for member in arguments if member is not bytes]}
+            members = [member for member in arguments if member is not bytes]
+            # A generated client takes the first class that fits, so the larger ones come first.
+            members.sort(key=_key_count, reverse=True)
+            return {"anyOf": [self.of(member) for member in members]}
         if origin is Literal:
             return self._one_of(arguments)
         if origin in {Required, NotRequired}:
@@ -119,6 +122,10 @@ class ResultSchemas:
             schema["description"] = cleandoc(record.__doc__)
         self.components[name] = schema
         return name
+
+
+def _key_count(annotation: Any) -> int:
+    return len(annotation.__annotations__) if is_typeddict(annotation) else 0
 
 
 def _is_required(record: Any, key: str, hint: object) -> bool:

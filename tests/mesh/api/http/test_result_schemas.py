@@ -59,6 +59,11 @@ def test_typed_dict_becomes_an_open_object_with_its_required_keys() -> None:
     }
 
 
+def test_union_names_the_larger_object_first() -> None:
+    choices = ResultSchemas().of(Partial | Shelf)["anyOf"]
+    assert [choice["$ref"].rpartition("/")[2] for choice in choices] == ["Shelf", "Partial"]
+
+
 @pytest.mark.parametrize("annotation", [Path, set[str], bytes])
 def test_type_without_a_json_form_is_refused(annotation: object) -> None:
     with pytest.raises(TypeError, match="has no form in JSON"):
