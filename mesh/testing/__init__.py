@@ -6,7 +6,7 @@ What users test their own agents with.
 | `cluster` | Real nodes in one process, with delays, cuts and crashes |
 | `rehearsal` | Runs a handler once for each point at which it can be interrupted |
 | `points` | Counts those points, and interrupts a run at one of them |
-| `attendant` | Does what a rehearsed task waits for: it answers questions, and skips time |
+| `attendant` | Ends the waits of a rehearsed task: it answers questions, and skips time |
 """
 
 from mesh.testing.attendant import RehearsalFailed

@@ -1,4 +1,4 @@
-"""Does at once what a rehearsed task would wait for, until the task has ended."""
+"""Answers a rehearsed task's questions and skips its waits, until the task has ended."""
 
 from __future__ import annotations
 

@@ -13,7 +13,8 @@ from mesh.api.sdk.run import Run
 from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.step_traffic import Traffic
 
-#: How long a stop waits for the running steps, which may be waiting for the stopped one. A guess.
+#: How long a stop waits for the other running steps. The wait is limited, since they may be waiting
+#: for the stopped step. A guess.
 _RUNNING_S_MAX: Final = 10.0
 
 
@@ -27,7 +28,7 @@ class Cut(Enum):
 
 @frozen
 class Point:
-    """*number* counts, from 1, the steps that all runs of the task have begun to compute."""
+    """A point of interruption. *number* counts the steps begun in all runs of the task, from 1."""
 
     cut: Cut
     number: int = 0
@@ -84,7 +85,8 @@ class Interrupter:
                 return
             self.step_name = step.name
             self._stopping = run
-        # A task group would cancel the running steps, perhaps between an effect and its record.
+        # Let the running steps finish first. After this step's error, a task group would cancel
+        # them, perhaps between an effect and the storing of its result.
         traffic.rest(step)
         with anyio.move_on_after(_RUNNING_S_MAX):
             await traffic.until(traffic.are_all_resting)

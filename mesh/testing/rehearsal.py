@@ -44,7 +44,8 @@ class _Script:
     What all rehearsals of a handler share; see `rehearsals`.
 
     Attributes:
-        runner: One event loop for them all, since a client's open connections belong to a loop.
+        runner: One event loop for all rehearsals, since a client's open connections belong to the
+            event loop that has opened them.
     """
 
     handler: Handler
@@ -277,7 +278,12 @@ class Rehearsal:
         return done
 
     def _passed_points(self) -> list[Point]:
-        """Raises UsageError if this rehearsal has not run, as its test checks nothing then."""
+        """
+        Return the points that this rehearsal's task has passed.
+
+        Raises UsageError if the rehearsal has not been run, since its test would then check
+        nothing.
+        """
         if self._interrupter is None:
             raise UsageError(
                 f"the {self} has not been run",

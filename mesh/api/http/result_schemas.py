@@ -129,7 +129,8 @@ def _key_count(annotation: Any) -> int:
 
 
 def _is_required(record: Any, key: str, hint: object) -> bool:
-    # `__required_keys__` knows of `total`, but not of the markers in postponed annotations.
+    # With postponed annotations, `__required_keys__` respects `total`, but overlooks `Required` and
+    # `NotRequired`.
     if get_origin(hint) in {Required, NotRequired}:
         return get_origin(hint) is Required
     return key in record.__required_keys__

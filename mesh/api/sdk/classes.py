@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import PurePath
 from typing import Any, Final
 
-#: The names of the running script, the second in a child process of `multiprocessing`.
+#: The module names of the running script. It is `__mp_main__` in a child of `multiprocessing`.
 _SCRIPT_NAMES: Final = frozenset({"__main__", "__mp_main__"})
 
 
@@ -23,12 +23,13 @@ def name_of_class(kind: type) -> str:
 
 
 def loaded_class(name: str, base: type = object) -> Any:
-    """Return the loaded class called *name* that derives from *base*; None unless it is certain."""
+    """Return the loaded subclass of *base* called *name*; None if it is missing or ambiguous."""
     module, _, own_name = name.partition(":")
     listed = getattr(sys.modules.get(module), "__dict__", {}).get(own_name)
     if isinstance(listed, type) and issubclass(listed, base):
         return listed
-    # A module does not list the classes that a function has defined. Of those, the newest counts.
+    # A class that a function has defined is not an attribute of its module, so search the
+    # subclasses of *base*. If a module has several of the same name, the last one found counts.
     by_module = {
         getattr(kind, "__module__", ""): kind
         for kind in _subclasses(base)
@@ -69,7 +70,8 @@ def _can_run_as_script(name: str) -> bool:
     """
     Whether an imported module has the test `__name__ == "__main__"`.
 
-    A script needs that test to be imported, and a library with a class of the same name lacks it.
+    A script that is also imported needs this test. A library lacks it, and so is not mistaken for
+    the script if it has a class of the same name.
     """
     if name.partition(".")[0] in sys.stdlib_module_names:
         return False

@@ -1,10 +1,11 @@
 """
 A run's steps, for a framework that resumes from records of its own and works through callbacks.
 
-Such a framework skips its finished work, so that work cannot be known by its number. It is a *part*
-instead: a scope that is known by the framework's own id. While a part runs, it counts as a running
-step, so questions wait for it and rehearsals stop before it. A part has no stored result. The
-framework's *records* take that place, and lie in the line like steps that no call reaches.
+Such a framework skips its finished work, so the work cannot be identified by counting calls, as
+steps are. Each piece of work is a *part* instead: a scope that is identified by the framework's own
+id. While a part runs, it counts as a running step, so questions wait for it and rehearsals stop
+before it. A part has no stored result. Instead, the framework stores *records*, which are kept in
+the line like steps, although no call of the handler corresponds to them.
 """
 
 from __future__ import annotations
@@ -23,8 +24,9 @@ from mesh.api.sdk.steps import SIBLINGS_S_MAX
 from mesh.api.sdk.work import ClaimedTask
 from mesh.core.errors import MeshError
 
-#: How long a finished part waits for its record. The framework may have queued that record behind
-#: the threads whose questions are waiting for this part. A guess.
+#: How long a finished part counts as running while its record is not stored. The wait is limited to
+#: avoid a deadlock: the framework may have queued the record behind threads whose questions are
+#: waiting for this part. A guess.
 RECORD_S_MAX: Final = 5.0
 _T = TypeVar("_T")
 
@@ -85,7 +87,8 @@ class Journal:
     async def begin(self, scope: Scope) -> bool:
         """Begin a step, and return whether it is stored. `end` must follow, even after an error."""
         is_stored = await self._steps.begin(scope) is not None
-        # Only its parts count as running, since the handler may ask while it reads a stream.
+        # Only the step's parts count as running, and not the step itself. Otherwise a question that
+        # the handler asks while it reads the step's stream would wait for the step.
         self._steps.traffic.end(scope)
         return is_stored
 
@@ -93,7 +96,7 @@ class Journal:
         await self._steps.store_result(scope, None, None)
 
     async def end(self, scope: Scope, error: BaseException | None) -> None:
-        """End a step. Like any step's, its *error* or cancellation may be stored."""
+        """End a step. As for any other step, its *error* or cancellation may be stored."""
         is_outcome = isinstance(error, Exception | asyncio.CancelledError)
         if is_outcome and scope.began_s:
             scope.error = error
@@ -120,12 +123,16 @@ class Journal:
         await self._steps.begin(part)
 
     def check_outcome(self, part: Scope) -> None:
-        """Raise Stopped if *part* has swallowed a stop, since its outcome must not be stored."""
+        """
+        Raise Stopped if *part* has caught `Stopped`, or if the run is cancelled.
+
+        The part's outcome must not be stored in those cases.
+        """
         if part.is_spoilt or self._run.is_cancelled:
             self._run.raise_if_stopped()
 
     def check_rejection(self, part: Scope) -> None:
-        """Refuse the rejection of a tool call, if an earlier run has stored steps in that call."""
+        """Fail the run if the rejected tool call *part* has stored steps that were not reached."""
         if self._steps.missed_in(part):
             self._steps.checks.refuse_rejected(part.name)
 
@@ -134,7 +141,7 @@ class Journal:
         self._steps.traffic.end(part)
 
     def end_part_soon(self, part: Scope) -> None:
-        """End *part* unless its record does so in time."""
+        """End *part* after `RECORD_S_MAX`, unless storing its record ends it earlier."""
 
         async def wait() -> None:
             with anyio.move_on_after(RECORD_S_MAX):
@@ -144,7 +151,7 @@ class Journal:
         self._run.link.background.start(wait)
 
     async def outlast_siblings(self, part: Scope) -> None:
-        """Wait for the parts beside *part*, which the framework would cancel after its error."""
+        """Wait for the siblings of the failed *part*, before its error cancels them."""
         traffic = self._steps.traffic
 
         def have_ended() -> bool:
@@ -157,7 +164,7 @@ class Journal:
 
     @property
     def results(self) -> dict[str, str]:
-        """The JSON of the line's steps and records by their keys, once a step has begun."""
+        """The JSON of the line's steps and records, by key. Available once a step has begun."""
         return self._steps.line.results
 
     def record(self, key: str, name: str, value: object, part: Scope | None) -> Record:
@@ -173,13 +180,17 @@ class Journal:
     # -- spending -------------------------------------------------------------------------------
 
     async def report_spending(self) -> None:
-        """Count the noted responses. Nothing is raised, since they have been paid for."""
+        """
+        Report the cost of the noted responses.
+
+        This raises no stop, so that the caller can still use the responses that were paid for.
+        """
         if not self._responses:
             return
         while self._responses:
             response, provider = self._responses.pop(0)
             self._run.spent.add_response(response, "", provider)
-        # The next report has these amounts too.
+        # If this report fails, the next one includes its amounts.
         with suppress(MeshError):
             await self._run.report_spending_and_go_on()
 

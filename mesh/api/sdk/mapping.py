@@ -125,8 +125,9 @@ class Batch:
         # The children of `task.map` need no recorded batch, since they are shown and cancelled with
         # the task that has created them.
         self._rerun = None if number_of else Rerun(link, under, self._key, _warn, by_input=by_input)
-        #: Whether an input may still lack its task, and how many tasks were done before this call.
+        #: Whether some input may not have a task yet.
         self._is_creating = True
+        #: How many tasks were already completed before this call.
         self._stored = 0
         size = len(inputs) if isinstance(inputs, Sized) else None
         self._total = None if size is None or size > BATCH_SIZE_MAX else size

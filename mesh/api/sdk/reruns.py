@@ -1,7 +1,7 @@
 """
-What a `map` has to do with earlier calls: the keys of `by_input`, and warnings of what is left.
+Repeated calls of `map`: the task keys of `by_input`, and warnings about unfinished earlier tasks.
 
-The warnings cancel nothing. A program on another machine may still want those results.
+Those tasks are not cancelled, since a program on another machine may still want their results.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ _NAMED_MAX: Final = 3
 _KEY_CHARACTERS_MAX: Final = 200
 #: The maps that this process is iterating over, by their parent's id and their key.
 _AWAITED: Final = WeakValueDictionary[tuple[str, str], "Rerun"]()
-#: One of those for each parent, as the program names it. It has warned of that parent's batches.
+#: For each parent, as the program names it, the running map that has warned about the parent's
+#: other batches. Further maps under that parent do not repeat the warning.
 _BY_PARENT: Final = WeakValueDictionary[tuple[Link, str | None], "Rerun"]()
 
 
@@ -67,7 +68,11 @@ class Rerun:
         self._unmatched: set[str] = set()
 
     async def begin(self, size: int | None) -> None:
-        """Raise Conflict if the key has begun in the other way, and warn of what may surprise."""
+        """
+        Announce the batch to the node, and warn about an archived parent or unfinished batches.
+
+        Raises Conflict if an earlier call has used the key with the opposite value of `by_input`.
+        """
         if self._has_begun:
             return
         if await self._link.has_reruns():
@@ -98,7 +103,11 @@ class Rerun:
         )
 
     def set_awaited(self, *, is_awaited: bool) -> None:
-        """Say whether the program still waits. A traceback may keep an interrupted map alive."""
+        """
+        Record whether the program is still waiting for this map.
+
+        The weak references are not enough, since a traceback may keep an interrupted map alive.
+        """
         if self._parent is None:
             return
         name = self._parent["id"], self._key[:_KEY_CHARACTERS_MAX]

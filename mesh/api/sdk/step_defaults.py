@@ -1,4 +1,4 @@
-"""`returns=` accepts a field's own default, even if that lacks its type, as `note: str = None`."""
+"""Lets `returns=` accept a default that does not fit its field's type, as in `note: str = None`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def accept_own_defaults(converter: Converter) -> None:
-    """Make *converter* accept them in dataclasses, attrs classes and named tuples."""
+    """Make *converter* accept such defaults in dataclasses, attrs classes and named tuples."""
 
     def hook_for_class(kind: Any) -> Callable[[Any, Any], Any]:
         structure = converter.gen_structure_attrs_fromdict(kind)
@@ -54,7 +54,7 @@ def _has_plain_defaults(kind: Any) -> bool:
 
 
 def _plain_defaults(kind: Any) -> dict[str, Any]:
-    """Return the defaults that JSON has as they are, by the names of their fields."""
+    """Return the defaults that are strings, numbers, booleans or None, by field name."""
     if dataclasses.is_dataclass(kind):
         defaults = {it.name: it.default for it in dataclasses.fields(kind)}
     elif attrs.has(kind):
@@ -66,7 +66,7 @@ def _plain_defaults(kind: Any) -> dict[str, Any]:
 
 @cache
 def _misfits(kind: Any, converter: Converter) -> dict[str, Any]:
-    """Return the defaults that their fields' types refuse, or turn from None into a value."""
+    """Return the defaults that *converter* would refuse, or would change from None to a value."""
     origin = typing.get_origin(kind) or kind
     try:
         types = typing.get_type_hints(origin)
@@ -89,7 +89,7 @@ def model_with_own_defaults(dump: Any, error: Any, validate: Callable[[Any], Any
     """
     Validate a Pydantic model's *dump* again, without the values that *error* has refused.
 
-    Return None unless the model's defaults are those very values.
+    Return the model if its defaults equal the removed values, and otherwise None.
     """
     with suppress(Exception):
         refused = {it["loc"]: reduce(getitem, it["loc"], dump) for it in error.errors()}

@@ -71,7 +71,8 @@ class Fingerprint:
             are valid only within one run.
         objects: Keeps those objects alive, so that Python does not reuse their ids.
         functions: Covers the names of the function, and of those among its arguments.
-        uncompared: Tells, within one run, the parts of the arguments that no later run compares.
+        uncompared: Identifies the parts of the arguments that are not compared between runs. It is
+            valid only within one run.
     """
 
     digest: str = ""
@@ -287,7 +288,7 @@ class _Reader:
 
     @contextmanager
     def _abridging_all(self) -> Iterator[None]:
-        """Keep the order in which the block reads its values from deciding which are abridged."""
+        """Abridge every large value in the block, so that the order of reading does not matter."""
         bytes_left = self._bytes_left
         self._bytes_left = 0
         try:

@@ -216,7 +216,7 @@ def _instance(kind: type[Exception], description: Mapping[str, Any]) -> Exceptio
 
 
 def _request_and_response(description: Mapping[str, Any], stored: dict[str, Any]) -> dict[str, Any]:
-    """Return the *stored* attributes, and those in which HTTP clients keep the two."""
+    """Return the *stored* attributes, with stand-ins for an HTTP error's request and response."""
     request = StoredRequest()
     attributes: dict[str, Any] = {}
     if "request" in description:

@@ -1,5 +1,5 @@
 """
-The order in which a run's parallel steps end: in each run, the order of the line.
+Makes a run's parallel steps end in the order in which the line has stored them.
 
 A handler sees that order through `asyncio.as_completed`, a race, or a list to which its branches
 append. Stored steps take no time, so they would otherwise end in the order of their calls.
@@ -51,7 +51,8 @@ class Order:
         self._line = line
         self._positions = {key: position for position, key in enumerate(line.results)}
         self._after_stored = _Place(len(line.results), _Rank.NEW_CALL)
-        #: A heap, whose first place always has a call. The others may have been left.
+        #: A heap of places. The first always has a queued call. A later one may have none left, and
+        #: is removed when it becomes the first.
         self._places: list[_Place] = []
         self._calls = Counter[_Place]()
         self._wakers: dict[_Place, anyio.Event] = {}
@@ -59,12 +60,12 @@ class Order:
 
     @property
     def steps_ended(self) -> int:
-        """How many of the line's steps come before whatever happens now."""
+        """The number of the line's steps that count as ended at this point of the run."""
         return self._places[0].steps_before if self._places else len(self._line.results)
 
     async def turn_to_begin(self, call: Scope) -> None:
         """
-        Wait until *call* may get what is stored for it, or else may start.
+        Wait until *call* may get its stored outcome or, if it has none, may start.
 
         This always yields to the event loop, so that parallel branches overlap as they did when
         their steps took time, and `check_order` notices them.
@@ -86,7 +87,7 @@ class Order:
 
     @asynccontextmanager
     async def storing(self, call: Scope) -> AsyncIterator[None]:
-        """Add *call* to the line at the block's start. The block ends after the earlier steps."""
+        """Queue *call* while the block adds it to the line, and then wait for the earlier steps."""
         place = _Place(len(self._line.results), _Rank.RESULT)
         async with nullcontext() if _is_from_thread(call) else self._queued(place):
             yield

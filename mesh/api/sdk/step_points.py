@@ -10,7 +10,7 @@ from mesh.api.sdk.step_traffic import Traffic
 
 
 class Points(Protocol):
-    """Is called in the session's event loop."""
+    """The hooks through which a rehearsal interrupts a run, in the session's event loop."""
 
     async def before_step(self, run: Run, traffic: Traffic, step: Scope) -> None:
         """Raise if *step*, which is not stored, must not be computed now."""

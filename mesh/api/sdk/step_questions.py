@@ -68,7 +68,11 @@ class Questions:
         return answer
 
     async def _lacks_approval(self, scope: Scope, terms: Terms, stored: str) -> bool:
-        """A stored yes proves nothing, since any member with WRITE can have stored it."""
+        """
+        Whether the *stored* answer is a yes that needs an approver, but has no approval.
+
+        The stored step alone proves nothing, since any member with WRITE can have stored it.
+        """
         if not terms.approver or json.loads(stored) != "yes":
             return False
         return not (await self._look_up(scope, terms))["is_approved"]

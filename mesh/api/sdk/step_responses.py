@@ -1,5 +1,5 @@
 """
-What a step's stored error keeps of the HTTP request and response that it has carried.
+The parts of an exception's HTTP request and response that are stored with a step's error.
 
 Every member can read the log, and paths, queries and bodies often hold secrets or personal data. So
 they are not stored. Placeholders stand for them, so that a handler which logs them goes on.
@@ -37,7 +37,7 @@ class Headers(Mapping[str, str]):
 
 
 class StoredUrl(str):
-    """A URL as text, as `requests` has it, and with the parts that `httpx` has."""
+    """A URL that is a string, as in `requests`, and has attributes for its parts, as in `httpx`."""
 
     __slots__ = ()
 

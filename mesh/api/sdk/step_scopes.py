@@ -130,7 +130,7 @@ class Scope:
 
     @property
     def is_question(self) -> bool:
-        """Whether this call may end the run, and so has no function to compute. A wait counts."""
+        """Whether this call is a question or a wait. Both may end the run, and compute nothing."""
         return self.kind in QUESTION_KINDS or self.kind in WAIT_KINDS
 
     def lineage(self) -> list[Scope]:

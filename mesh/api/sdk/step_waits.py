@@ -1,9 +1,10 @@
 """
 A run's waits: `task.sleep` and `task.receive`.
 
-A wait is a step. If it cannot end at once, it stores its deadline as a ticket, and the node
-suspends the task. A later run reaches the same call, finds the deadline passed or a message there,
-and stores that outcome. The node's clock decides, since the same clock wakes the task.
+A wait is a step. If it cannot end at once, it stores its deadline in the line (`Line.tickets`), and
+the node suspends the task. A later run reaches the same call, finds that the deadline has passed or
+a message has arrived, and stores that outcome. The node's clock decides, since the same clock wakes
+the task.
 
 Suspending ends the run, and a branch that was cut off would stand still until the wait is over. So
 a wait lets the other branches go on until they all wait too.
@@ -33,7 +34,7 @@ from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.core.json_values import value_or_text
 from mesh.core.workers import ClaimState
 
-#: The time for which no branch must have made or ended a call before the run is suspended. A guess:
+#: The run is suspended only after no branch has begun or ended a call for this long. A guess:
 #: enough for a thread to get from one step to its next.
 QUIET_S: Final = 0.05
 #: While other branches keep the run going, a wait looks at the node this often.
@@ -69,7 +70,7 @@ class Waits:
         self._steps = steps
         #: The waits that have begun and have no outcome.
         self._open: list[_Wait] = []
-        #: The marks of the messages that this run has taken, by their steps' keys.
+        #: The `step_keys.message_mark` of each message that this run has taken, by its step's key.
         self._marks: dict[str, str] = {}
 
     def sleeping(self, duration: Duration | datetime) -> Callable[[], Awaitable[None]]:
@@ -112,7 +113,9 @@ class Waits:
                 try:
                     text = await self._outcome(wait)
                 finally:
-                    # A branch that waits later repeats the suspension, with the terms of all.
+                    # Once the run has ended, keep this wait open. A branch that waits later
+                    # requests the suspension again, and its request must cover all of the run's
+                    # waits.
                     if not steps.traffic.has_asked:
                         self._close(wait)
         return text
@@ -139,7 +142,8 @@ class Waits:
             if message is not None and not self._is_late(wait, message["at_ms"], left_s):
                 if self._may_take(wait, message["id"]):
                     return await self._take(wait, message["id"], message["text"])
-                # An earlier call gets this message, and another may be behind it.
+                # An earlier `receive` gets this message. Do not time out yet, since the next
+                # message may be there for this call.
                 left_s = math.inf
             elif left_s <= 0:
                 return await self._store(wait, _time_up_text(wait))
@@ -201,7 +205,12 @@ class Waits:
             await self._steps.store_notes(scope, note)
 
     async def _becomes_quiet(self, within_s: float) -> bool:
-        """Return whether all branches wait. A `task.map` goes on, since it occupies no job."""
+        """
+        Return whether all branches have come to wait within *within_s*.
+
+        A running `task.map` prevents the suspension. It occupies no job, so the run may as well go
+        on.
+        """
         traffic = self._steps.traffic
 
         def are_all_waiting() -> bool:
@@ -242,9 +251,10 @@ class Waits:
 
     async def _take_suspension_back(self) -> None:
         """
-        Have the task run again at once, since its handler has cancelled a wait while it was sent.
+        Make the task ready again, since its wait was cancelled during the request to suspend.
 
-        The node may have released the claim, or be about to. Repeating the request settles that.
+        The node may have released the claim already, or be about to. So repeat the request to learn
+        its outcome, and if the task is suspended, send a deadline that has passed.
         """
         with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
             if await self._request_suspension():
@@ -273,7 +283,7 @@ class Waits:
 
 
 def _seconds(duration: object, name: str) -> float:
-    """Return a duration in seconds. One such as `deadline - now` is negative in a later run."""
+    """Return a duration in seconds, or 0 if it is negative, as `deadline - now` can become."""
     given = duration.total_seconds() if isinstance(duration, timedelta) else duration
     if isinstance(given, int | float) and -math.inf < given < 0:
         return 0
@@ -287,7 +297,7 @@ def _seconds(duration: object, name: str) -> float:
 
 
 def _unix_ms(moment: datetime) -> int:
-    """Return a deadline in ms. Python reads a time without a zone in this program's."""
+    """Return a deadline in Unix ms. A time without a zone is read in this program's time zone."""
     try:
         seconds = moment.timestamp()
     except (ValueError, OverflowError, OSError):

@@ -1,4 +1,4 @@
-"""The warning of a time without a zone, which the node reads in its own and not the program's."""
+"""Warns if the node would read a time without a zone differently from this program."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _DAYS_MAX: Final = 1_000
 
 
 class ZoneCheck:
-    """Compares the two zones once for each day that a time names, and warns at most once."""
+    """Compares the node's and the program's UTC offsets once per date, and warns at most once."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
@@ -33,7 +33,8 @@ class ZoneCheck:
             day = text.partition("T")[0]
             if day not in self._compared_days and _is_time_field(name):
                 put_newest(self._compared_days, day, None, _DAYS_MAX)
-                # An older node cannot say, and an invalid time is refused by the call itself.
+                # An older node cannot report its offset. An invalid time is refused later, by the
+                # operation that it was passed to.
                 with suppress(MeshError, ValueError, OverflowError, OSError):
                     await self._compare(name, text)
 
@@ -64,7 +65,7 @@ def _naive_times(operation: str, args: Mapping[str, Any]) -> Iterator[tuple[str,
 
 
 def _is_time_field(name: str) -> bool:
-    """Whether the node parses this field; any other keeps the text."""
+    """Whether the node parses the field *name* as a time. Other fields are stored as text."""
     from mesh.worknode.kinds import BUILT_IN_KINDS  # noqa: PLC0415 - slow to import
 
     fields = (field for kind in BUILT_IN_KINDS.values() for field in kind.fields)
