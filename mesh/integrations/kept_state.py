@@ -6,9 +6,9 @@ attribute that has changed during the call, beside the result, and a later run p
 
     {"$kept": {"reply": "shop 3fa2c1d0 2", "order": [5, 0], "values": {"total": …}}, "result": …}
 
-The frameworks start the calls of a reply together, some of them in threads. So a value carries its
-*order*, and never replaces a later one. Before a tool is really called, the values of the stored
-calls beside it are put back, so that it continues from them.
+The frameworks start the tool calls of one model reply together, some of them in threads. So a value
+carries its *order*, and never replaces a later one. Before a tool is really called, the values that
+other calls of the same reply have stored are put back, so that the tool continues from them.
 """
 
 from __future__ import annotations
@@ -45,13 +45,14 @@ class _Value(TypedDict):
     """Without `data`, the attribute or key was deleted."""
 
     data: NotRequired[Any]
-    #: It is still the object with which the run began, and which the handler may hold too.
+    #: Whether the value is still the object with which the run began. The handler may hold that
+    #: object too, so it is restored in place.
     is_original: NotRequired[bool]
 
 
 class _Record(TypedDict):
     reply: str
-    #: The length of the line, and a count within the run.
+    #: Sorts the records: the number of steps in the line, and then a counter within the run.
     order: list[int]
     values: dict[str, _Value]
 
@@ -68,7 +69,7 @@ def names_to_keep(keep: object) -> tuple[str, ...]:
 
 
 class KeptState:
-    """The object that all tools of a run get, and the names of what is kept of it."""
+    """The object that all tools of a run share, and the names of its attributes that are kept."""
 
     def __init__(self, shared: Any, names: tuple[str, ...]) -> None:
         self.shared = shared
@@ -77,7 +78,8 @@ class KeptState:
         #: The order of the value that each attribute has now.
         self._orders: dict[str, list[int]] = {}
         self._count = itertools.count()
-        #: For each running call, the values that a later run has without that call's record.
+        #: For each running call, the values that a later run would have without that call's record.
+        #: The call stores only the values that differ from these.
         self._baselines: dict[object, dict[str, str]] = {}
 
     @classmethod
@@ -103,7 +105,7 @@ class KeptState:
     async def tool_step(
         self, run: AgentRun, request: int, name: str, tool: str, work: Callable[[], Awaitable[Any]]
     ) -> Any:
-        """Call *work* as the step *name*. The reply to *request* has ordered that call."""
+        """Call *work* as the step *name*. The model asked for it in its reply to *request*."""
         call = partial(self._call, f"{run.label} {request}", tool, work)
         outcome = await run.tool_step(name, call)
         if not _has_record(outcome):
@@ -147,9 +149,11 @@ class KeptState:
 
     def _tell_calls_beside(self, name: str, text: str) -> None:
         """
-        Make a stored value the baseline of the other calls, which may put the earlier one back.
+        Make a newly stored value the baseline of the parallel calls.
 
-        The calls around this one must store the value too, since a later run may skip their inside.
+        If one of them changes the attribute back, it then stores that change. The enclosing calls
+        keep their baselines: they must store the value too, since a later run may skip the steps
+        inside them.
         """
         for call, baseline in list(self._baselines.items()):
             if call not in _CALLS.get():

@@ -247,7 +247,7 @@ class _Events:
     Attributes:
         account: Gets all responses, also those of a retry, a selector of tools or a tool.
         tool: The name of the step's tool; empty for a model request.
-        namespace: That of the graph task in which the step lies.
+        namespace: The namespace of the graph task that contains the step.
         writes_before: How many writes that graph task had made when the step began.
         error: One that must reach the handler, although middleware has made a message of it.
     """
@@ -293,7 +293,7 @@ def _events_of(request: object, provider: str) -> _Events:
 
 
 def _count_of_writes() -> int:
-    """Return how often the caller's graph task has written to the state, as far as that shows."""
+    """Return how often the caller's graph task has written to the state; 0 if that is unknown."""
     send = get_config().get("configurable", {}).get("__pregel_send")
     return len(getattr(send, "__self__", ()))
 

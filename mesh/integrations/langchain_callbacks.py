@@ -1,4 +1,4 @@
-"""LangChain's callbacks as calls in the session's event loop, and the meter that uses them."""
+"""Runs LangChain's callbacks in the session's event loop, and counts spending through them."""
 
 from __future__ import annotations
 
@@ -25,11 +25,12 @@ class Work(NamedTuple):
 
 class callback:  # noqa: N801 - a decorator
     """
-    Make a callback of a method that returns `Work`, or None.
+    Turn a method that returns `Work` or None into a LangChain callback.
 
-    LangChain sends the events of synchronous and of async code to the same method. It gives a plain
-    method a thread of the executor that tools need too, and ignores the errors of a coroutine in
-    synchronous code. So the callback is a coroutine function only for a coroutine that looks it up.
+    LangChain sends the events of synchronous and of async code to the same method, and neither kind
+    of method suits both. In async code, a plain method takes a thread from the executor that tools
+    need too. In synchronous code, the errors of a coroutine are ignored. So this descriptor returns
+    a coroutine function if a coroutine looks it up, and a plain function otherwise.
     """
 
     def __init__(self, method: Callable[..., Work | None]) -> None:
@@ -38,7 +39,8 @@ class callback:  # noqa: N801 - a decorator
     def __get__(self, handler: object, _kind: type | None = None) -> Callable[..., Any]:
         def blocking(*args: Any, **kwargs: Any) -> None:
             work = self._method(handler, *args, **kwargs)
-            # An async node that calls a model's `invoke` is blocking the session's event loop.
+            # If an async node has called a model's `invoke`, this is the thread of the session's
+            # event loop. Waiting for that loop would deadlock, so skip the work.
             if work is not None and work.journal.can_block:
                 work.journal.perform(work.call)
 
@@ -64,7 +66,7 @@ class Account(NamedTuple):
     Where a model's responses are counted.
 
     Attributes:
-        provider: Whose prices apply; empty if the response is to say so.
+        provider: The provider whose prices apply; if empty, it is inferred from the response.
         flag: Why the task needs a flag if a stop refuses a request; empty if nothing is lost.
     """
 

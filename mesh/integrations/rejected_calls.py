@@ -1,9 +1,10 @@
 """
 The check before a resumed agent's next request.
 
-A framework checks a tool call before it reaches the call's step. If a resumed run rejects a stored
-call, as for a parameter that a deployment has added, the model hears that the call has failed, and
-orders its effect again. So with `replay=True` the task fails before the model is asked.
+A framework validates a tool call before it reaches the call's step. A resumed run may reject a call
+that an earlier run has completed, for example because the tool has gained a parameter. The model
+would then be told that the call has failed, and would request the same effect again. So with
+`replay=True` the task fails before the model is asked.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from mesh.integrations.agent_run import AgentRun, current_steps, request_name, t
 
 
 class OrderedCalls:
-    """The tool calls that one run's replies have ordered."""
+    """The tool calls that the model has requested in one run of an agent."""
 
     def __init__(self) -> None:
         #: The tool of each call that has not been checked, by the call's request and position.
@@ -43,7 +44,11 @@ class OrderedCalls:
         return await work()
 
     def check(self, run: AgentRun) -> None:
-        """In the step of an unstored request: refuse it if a stored call was not reached."""
+        """
+        Refuse a new model request if this run has not reached a stored tool call.
+
+        Call this inside the request's step.
+        """
         steps = current_steps()
         around = _running_step().parent
         assert around is not None
@@ -61,7 +66,7 @@ class OrderedCalls:
 
 
 def check_rejection_in_step() -> None:
-    """Refuse a rejection inside a tool's step, if an earlier run has stored steps in that call."""
+    """Fail the run if the current tool call, which was rejected, has unreached stored steps."""
     steps = current_steps()
     step = _running_step()
     if steps.missed_in(step):

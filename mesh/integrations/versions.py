@@ -11,7 +11,8 @@ import re
 from importlib import metadata
 from typing import Final
 
-#: By distribution, the oldest version that was seen to work. The extras ask for the tested ones.
+#: By distribution, the oldest version that was seen to work. This package's extras require the
+#: versions that are tested.
 OLDEST: Final = {
     "langchain": "1.5.3",
     "langgraph": "1.3.6",

@@ -7,10 +7,10 @@ become questions.
 
 | Module | Job |
 | --- | --- |
-| `run` | One run of a graph: where its records lie, and how it goes on |
-| `nodes` | The scope of a node's own steps and questions, and whose bill a response is |
+| `run` | One run of a graph: where its records are stored, and how it resumes |
+| `nodes` | The scope of a node's steps and questions, and the run that pays for a response |
 | `checkpoints`, `cells` | The checkpointer, and the form in which a conversation is stored once |
-| `interrupts` | The questions for which an interrupt stands |
+| `interrupts` | The questions that are asked for an interrupt |
 | `streams` | The chunks of the nodes that a resumed graph skips |
 """
 
@@ -159,7 +159,7 @@ class DurableGraph(Runnable[Any, Any]):
                     return
 
     def astream_events(self, *_: Any, **__: Any) -> NoReturn:
-        """LangChain's own would end the run at the first stored chunk, without an error."""
+        """Refuse the call. LangChain's method would silently end at the first stored chunk."""
         raise UsageError(
             "a durable graph has no astream_events or astream_log",
             hint='use astream, as with stream_mode=["updates", "messages"]',

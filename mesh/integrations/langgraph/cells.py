@@ -15,16 +15,17 @@ import json
 from itertools import chain
 from typing import Any, Final, TypeAlias
 
-#: A short value inside a list of one member, or the name of a long value's last cell.
+#: Either a short value, wrapped as `[value]`, or the name of a long value's last cell.
 Packed: TypeAlias = list[Any] | str
 #: New cells as they are stored: the name of the cell before them, and then their members.
 Chain: TypeAlias = list[Any]
 
-#: The longest JSON that is repeated instead of being named. A guess.
+#: A value whose JSON has at most this length is stored inline, and not in cells. A guess.
 _SHORT_CHARACTERS_MAX: Final = 100
-#: A text that grows stores its last piece again. A guess.
+#: A long text is cut into pieces of this size. If it grows, only its last piece is stored again. A
+#: guess.
 _PIECE_CHARACTERS: Final = 1_000
-#: What comes before the first cell of a chain.
+#: The names that stand in for the predecessor of a chain's first cell. They give the value's type.
 _LIST: Final = "list"
 _DICTIONARY: Final = "dictionary"
 _TEXT: Final = "text"
@@ -40,7 +41,7 @@ class Cells:
         self._packed: dict[str, str] = {}
 
     def pack(self, value: Any, new: list[Chain]) -> Packed:
-        """Return what stands for *value*, and append the cells that were lacking to *new*."""
+        """Return the packed form of *value*, and append any newly created cells to *new*."""
         text = json.dumps(value)
         if len(text) <= _SHORT_CHARACTERS_MAX or not isinstance(value, list | dict | str):
             return [value]

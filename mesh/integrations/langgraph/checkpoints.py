@@ -1,8 +1,8 @@
 """
-A checkpointer whose every change is a JSON record, from which another run builds it again.
+A checkpointer that stores each change as a JSON record, from which a later run rebuilds it.
 
 LangGraph's own serializer imports and calls what a checkpoint names, and other members can write a
-checkpoint. So values have the stored form of `objects` instead.
+checkpoint. So values are serialized by `mesh.integrations.objects` instead.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ add_class(
 )
 add_class(Counter, content=dict, instance=Counter)
 add_class(OrderedDict, content=dict, instance=OrderedDict)
-#: A stored name must not choose any other function.
+#: The only factories that a stored `defaultdict` may name, since any member can write that name.
 _FACTORIES: Final = {it.__name__: it for it in (list, set, dict, int, float, str)}
 add_class(
     defaultdict,
@@ -64,10 +64,10 @@ _loop.PregelLoop._put_checkpoint_fut = _NothingToStore()  # type: ignore[assignm
 
 class Place(NamedTuple):
     """
-    Whose checkpoints these are.
+    The thread and the graph to which a checkpoint belongs.
 
     Attributes:
-        thread: None for the run's own thread, whose id may be another in each run of the handler.
+        thread: None for the run's own thread, whose id may differ between runs of the handler.
         namespace: Empty for the outermost graph.
     """
 
@@ -84,8 +84,8 @@ class Change:
     A checkpoint, or the writes of one graph task.
 
     Attributes:
-        head: What says where the values belong.
-        values: In the stored form of `objects`.
+        head: The record's other keys, which say where the values belong.
+        values: The values, as `objects.stored` returns them.
         task_id: The graph task whose writes these are; None for a checkpoint.
     """
 
@@ -101,7 +101,7 @@ class _Entry(NamedTuple):
 
 
 class Checkpoints:
-    """What the records of one conversation add up to. Only one thread may change it."""
+    """One conversation's checkpoints, built from its records. Only one thread may change them."""
 
     def __init__(self) -> None:
         self._cells = Cells()
@@ -148,7 +148,7 @@ class Checkpoints:
         return list(self._entries)
 
     def ids(self, place: Place) -> list[str]:
-        """Return the ids of checkpoints in their stored order, which no machine's clock decides."""
+        """Return the checkpoint ids in stored order. Sorting them would depend on clocks."""
         return list(self._entries.get(place, ()))
 
     def read(self, place: Place, checkpoint_id: str, thread_id: str) -> CheckpointTuple | None:
@@ -333,7 +333,8 @@ class Saver(BaseCheckpointSaver[int]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> Change:
-        # Unlike LangGraph's checkpointers, this one stores no value of *config*, such as a key.
+        # Unlike LangGraph's checkpointers, this one does not copy the values of *config* into the
+        # metadata, since they may include an API key.
         values = checkpoint["channel_values"]
         changed = {name: it for name, it in new_versions.items() if name in values}
         head = {
@@ -363,7 +364,12 @@ class Saver(BaseCheckpointSaver[int]):
 
 
 def _are_kept(writes: Sequence[tuple[str, Any]]) -> bool:
-    """A node that has raised runs again, unless its own error goes to an `error_handler`."""
+    """
+    Whether to store a node's *writes*.
+
+    An error is not stored, so that the node runs again. The exception is an error that goes to an
+    `error_handler`, unless it is a stop or a cancellation.
+    """
     written = dict(writes)
     error = written.get("__error__")
     if not isinstance(error, BaseException):

@@ -1,4 +1,4 @@
-"""The questions to a person for which a graph's `interrupt` stands, and the value that it gets."""
+"""Turns a graph's `interrupt` into questions to a person, and the answers into its result."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ add_class(Refusal, content=str.__str__, instance=Refusal)
 
 @frozen
 class Interview:
-    """The questions of one interrupt, which lie in *part*."""
+    """Asks the questions of one interrupt, as steps inside *part*."""
 
     journal: Journal
     part: Scope

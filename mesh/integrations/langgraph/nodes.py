@@ -25,7 +25,7 @@ from mesh.api.sdk.step_scopes import Scope
 from mesh.integrations.langchain_callbacks import Account, Listener, Meter, Work, callback
 from mesh.integrations.langgraph.streams import messages_in
 
-#: The key in a config's metadata under which a run of a graph has the key of its step.
+#: The metadata key in a config whose value is the step key of the graph's run.
 GRAPH_KEY: Final = "mesh_graph"
 _NAMESPACE: Final = "langgraph_checkpoint_ns"
 
@@ -36,7 +36,7 @@ class Graph:
     What the nodes of one run of a graph share.
 
     Attributes:
-        namespaces: Those of the subgraphs whose checkpoints are stored.
+        namespaces: The namespaces of the subgraphs whose checkpoints are stored.
         parts: The parts whose writes have not been stored, by the ids of their graph tasks.
     """
 
@@ -52,8 +52,8 @@ class Node:
     A running graph task.
 
     Attributes:
-        is_stored: Its graph has checkpoints. Otherwise its id is new in each run, and `scope` is
-            that of the code which has called its graph.
+        is_stored: Whether its graph has checkpoints. If not, the graph task gets a new id in each
+            run, and `scope` is the scope of the code that has called the graph.
     """
 
     graph: Graph

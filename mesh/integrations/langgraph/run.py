@@ -45,7 +45,7 @@ _creating: Final = threading.Lock()
 #: LangGraph's channels that say which nodes run next.
 _EDGE_PREFIX: Final = "branch:to:"
 _SENDS: Final = "__pregel_tasks"
-#: How the result of a step `thread` begins.
+#: The start of the JSON that a `thread` step stores. That step links a run to the previous one.
 _LINK_START: Final = '{"graph": '
 
 
@@ -81,7 +81,7 @@ class Runs(Nodes):
 
     @property
     def predecessors(self) -> dict[str, str]:
-        """For each stored run's key, that of the run before it, or else its thread's name."""
+        """Maps each stored run's key to the previous run's key, or else to its thread's name."""
         if self._predecessors is None:
             texts = (it for it in self.journal.results.values() if it.startswith(_LINK_START))
             links = (it for it in map(json.loads, texts) if it.keys() == {"graph", "follows"})
@@ -89,14 +89,18 @@ class Runs(Nodes):
         return self._predecessors
 
     def end_of_thread(self, key: str) -> str:
-        """Return the last run after *key*. The handler may have skipped it, with a stored step."""
+        """
+        Return the key of the last stored run on the thread of *key*, or *key* if none follows it.
+
+        The handler may not have called that run this time, if the run is inside a stored step.
+        """
         successors = {earlier: later for later, earlier in self.predecessors.items()}
         while key in successors:
             key = successors.pop(key)
         return key
 
     def runs_before(self, key: str) -> list[str]:
-        """Return the keys of the earlier runs on the thread of the run *key*, the first first."""
+        """Return the keys of the earlier runs on the thread of the run *key*, the oldest first."""
         remaining = self.predecessors.copy()
         keys = []
         while (key := remaining.pop(key)) in remaining:
@@ -106,7 +110,7 @@ class Runs(Nodes):
 
 class GraphRun:
     """
-    Its coroutines run in the session's event loop.
+    One call of a durable graph. Its coroutines run in the session's event loop.
 
     Attributes:
         graph: The user's graph, with this run's checkpointer.
@@ -188,7 +192,7 @@ class GraphRun:
         return number
 
     def history(self) -> list[Any]:
-        """Return the states that earlier runs of the task have stored of this run, in order."""
+        """Return this graph run's states, as stored by the task's earlier runs, oldest first."""
         own = len(self.checkpoints.ids(ROOT)) - self._earlier_checkpoints
         return list(self.graph.get_state_history(self.config, limit=own))[::-1] if own else []
 
@@ -199,7 +203,11 @@ class GraphRun:
             await self._answer(self.graph.get_state(self.config).interrupts)
 
     def _require_pending_nodes(self) -> None:
-        """LangGraph drops the work of a node that a deployment has removed, and ends normally."""
+        """
+        Raise Fail if the last checkpoint continues at a node that the graph no longer has.
+
+        LangGraph would drop that node's work, and end normally.
+        """
         last = self.graph.checkpointer.get_tuple(self.config)
         if self._is_stored or last is None:
             return
@@ -282,7 +290,7 @@ class GraphRun:
 
     @property
     def is_intact(self) -> bool:
-        """Whether `checkpoints` has exactly what the line has of this run's thread."""
+        """Whether `checkpoints` matches the records that the line has for this run's thread."""
         return self._is_loaded and self._refusal is None
 
 
