@@ -4,9 +4,10 @@ Batches: the tasks of one `m.map`.
 No item stands for a batch. Each task records it in a hidden register, with its creation, so a batch
 needs no right beyond CREATE. Its cancellation is a member of a hidden set of the tasks' parent.
 
-A task's key has its input's position, or with `by_input` a digest of its input. A batch of the
-first sort is known by its first task. One of the second is a member of another set of the parent,
-which also has its latest size, since a call with fewer inputs creates no task that could record it.
+A task's key contains its input's position, or with `by_input` a digest of its input. A batch by
+position is recognized by the key of its first task. A batch by input is recorded in another hidden
+set of the parent. That record also has the batch's latest size, since a call with fewer inputs
+creates no task that could store it.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """
 The suspension of a task whose run has ended at `task.sleep` or `task.receive`.
 
-The node that releases the claim records until when the task waits, and what the task had by then.
-**The suspension lasts only while nothing else happens to the task.** A message ends it if the task
-receives. So do a claim, a change of status, and a step that arrives late, since the task may then
-have another line. Every node derives that on read, so waking a task takes no write, and cannot lift
-a stop. A needless waking is harmless: the handler replays its steps, and waits again.
+The node that releases the claim records until when the task waits, and how many attempts, status
+changes, steps and messages the task has so far. **The suspension lasts only while nothing else
+happens to the task.** A message ends it if the task waits in `receive`. A claim, a change of status
+or a step that arrives late ends any suspension, since the task may then have another line. Every
+node derives that on read, so waking a task takes no write, and cannot lift a stop. A needless
+waking is harmless: the handler replays its steps, and waits again.
 
 Older nodes know only the field `not_before`, so a suspension is *shown* there. That write is dated
 just after the field's previous one, so that a person's deferral wins against it even across a
@@ -45,7 +46,7 @@ class Suspension(NamedTuple):
 
 
 def suspension_of(record: Worknode, state: TaskState) -> Suspension | None:
-    """Return the suspension that nothing has ended yet, except perhaps the time."""
+    """Return the task's suspension, unless an event has ended it. Its deadline may have passed."""
     if _SUSPENSION not in record.cells:
         return None
     match _recorded(record):
@@ -57,7 +58,8 @@ def suspension_of(record: Worknode, state: TaskState) -> Suspension | None:
         return None
     for name, measure in _progress(record, state, is_receiving=is_receiving).items():
         known = had.get(name)
-        # A node that has less is only waiting for entries, and must not run the task without them.
+        # Only a higher count ends the suspension. A lower one means that this node still lacks some
+        # entries, and it must not run the task without them.
         if not isinstance(known, int) or measure > known:
             return None
     return Suspension(until_ms, is_receiving)
@@ -99,7 +101,7 @@ def is_shown(record: Worknode) -> bool:
 
 
 def is_endless(key: CellKey, cells: Mapping[CellKey, Cell]) -> bool:
-    """Whether a field is a `not_before` that only older nodes are to read, and no person."""
+    """Whether a field is the `not_before` of an endless wait, which is not shown to people."""
     cell = cells.get(key) if key == _NOT_BEFORE else None
     return isinstance(cell, RegisterCell) and cell.value == instant_value(ENDLESS_MS)
 
@@ -132,7 +134,7 @@ def clearing_writes(task: WorknodeId, record: Worknode) -> list[Write]:
 
 
 def _backdated_ms(record: Worknode) -> int:
-    """Return the earliest time at which a write replaces those that this node has."""
+    """Return the earliest timestamp at which a new write wins over both current registers."""
     cells = (record.cells.get(key) for key in (_SUSPENSION, _NOT_BEFORE))
     stamps = [cell.hlc for cell in cells if isinstance(cell, RegisterCell)]
     creations = [creation.hlc for creation in record.creates.values()]

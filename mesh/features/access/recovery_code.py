@@ -1,5 +1,5 @@
 """
-Revoking with the recovery code, which outranks whatever a replaced founder has given.
+Revoking with the recovery code, which can also end the grants of a replaced founder.
 
 The recovery key has one log. If two nodes appended to it concurrently, it would fork, and the code
 would be used up. So only the node that has recovered the mesh signs, and only after a sync.
@@ -144,7 +144,7 @@ async def revoke_with_code(
 
 
 async def _sync(node: Node, leaving: Collection[NodeKey]) -> None:
-    """Fetch what one of the other members has, if there are any besides those *leaving*."""
+    """Sync with one other member. Do nothing if all other members are *leaving*."""
     others = set(current_members(node.replica, node.hellos())) - {node.node_key, *leaving}
     if not others:
         return

@@ -2,8 +2,8 @@
 Whom a revocation is meant to remove, and who stays in spite of it.
 
 A member has an *admission*, the grant that it got from its ticket, and may have *added grants* from
-`mesh grant`. Each of them keeps it in the mesh. Revoking an inviter ends its invitees' admissions,
-but not what other members have added.
+`mesh grant`. Any one of these grants keeps the member in the mesh. Revoking an inviter ends its
+invitees' admissions, but not the grants that other members have added for them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class StayingMember(MemberRef):
 @define
 class Reach:
     """
-    The members that have joined through some grants, directly or through each other.
+    The members that have joined through certain grants, directly or through another such member.
 
     Attributes:
         added: The added grants of those invitees that have joined in no other way.
@@ -58,12 +58,16 @@ def is_in_force(ledger: Ledger, act: AuthorityEntry, now_ms: int) -> bool:
 
 
 def issuer_of(ledger: Ledger, act: AuthorityEntry) -> NodeKey:
-    """Return the member that has issued a grant; for an admission, its ticket."""
+    """Return the member that has issued a grant or, for an admission, has issued the ticket."""
     return (ledger.links.acts[act.header.leaf] if is_admission(act) else act).header.author
 
 
 def reach_of(node: Node, grants: Iterable[bytes]) -> Reach:
-    """Follow *grants* through tickets and added grants. Cost: O(authority entries) a generation."""
+    """
+    Find the members that have joined through *grants*, following tickets and added grants.
+
+    Cost: O(authority entries) for each generation of invitations.
+    """
     entry_store = node.replica.entry_store
     ledger = entry_store.ledger
     reach = Reach()
@@ -97,9 +101,10 @@ def worth_revoking(
     node: Node, grants: Iterable[AuthorityEntry], since_ms: int | None, *, as_root: bool
 ) -> list[bytes]:
     """
-    Return those of *grants* that are in force, and that *node* or, *as_root*, anyone may revoke.
+    Return those of *grants* that are in force and that *node* may revoke.
 
-    With *since_ms*, revoked grants are included, since their cutoff then moves back.
+    With *as_root*, the recovery key signs, and may revoke any grant. With *since_ms*, revoked
+    grants are included, since their cutoff then moves back.
     """
     ledger = node.replica.entry_store.ledger
     now = node.now()
@@ -152,8 +157,10 @@ def leftovers(ledger: Ledger) -> set[NodeKey]:
     """
     Return the members whose admissions were all revoked, and those whom only they have invited.
 
-    An added grant keeps them in: one that the revoker had not seen, or might not revoke. Authority
-    entries do not say what their authors had seen, so the two cases look alike.
+    Such a member still has access if it has an added grant that the revoker had not seen, or was
+    not allowed to revoke. Authority entries do not say what their authors had seen, so the two
+    cases look alike.
+
     Cost: O(grants) for each generation of invitations.
     """
     sound = {*ledger.links.roots, *filter(ledger.is_keeper, ledger.members())}

@@ -101,9 +101,10 @@ class RevokeResult(Impact):
     on: Scope | None
     since: str | None
     out: list[MemberRef]
-    #: Those of `out` that go with a revoked member, and had joined with a reusable ticket.
+    #: The members in `out` that had joined with a reusable ticket, and are removed together with a
+    #: revoked member.
     fleet_machines: list[MemberRef]
-    #: The target and those that have joined through it, as far as they keep their access.
+    #: The members that keep their access, among the target and those that have joined through it.
     staying: list[StayingMember]
     remains: str | None
     outdated: list[MemberRef]

@@ -13,7 +13,7 @@ from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.principals import display_name
 from mesh.operations.context import Context
 
-#: An answer and its record are one entry, which one grant must cover.
+#: An answer and its approval record are written in one entry, so one grant must allow both.
 _NEEDED: Final = APPROVE | COMMENT
 #: How many approvers a question names.
 NAMED_MAX: Final = 10
@@ -50,7 +50,7 @@ def approver_names(context: Context, task: WorknodeId) -> list[str]:
 
 
 def keeper_name(context: Context) -> str:
-    """Name the member that can give any role: the founder, or the one that has recovered it."""
+    """Name the member that can give any role: the founder, or the one that recovered the mesh."""
     ledger = context.node.replica.entry_store.ledger
     keeper = next(filter(ledger.is_keeper, ledger.members()), None)
     return "a coordinator" if keeper is None else display_name(context, keeper)

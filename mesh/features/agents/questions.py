@@ -11,10 +11,11 @@ is given up, it is *withdrawn* by a comment that older nodes take for an answer 
 at once. For a step question, that counts as none.
 
 A yes from a member with APPROVE comes with an *approval*: a record that names the question and its
-text, in a namespace that replicas of every release guard with that permission. A comment needs only
-COMMENT, and its author chooses the name in it.
+text, in a namespace that replicas of every release guard with that permission. The answer's comment
+alone would prove nothing, since it needs only COMMENT, and its author chooses the name in it.
 
-An imported question or answer has its time in the comment. It is history, and reaches no run.
+An imported question or answer is recognized by the time (`at`) in its comment. It is only history,
+and no run reads it.
 """
 
 from __future__ import annotations
@@ -81,7 +82,8 @@ class Terms(TypedDict, total=False):
     """
     What only a step question has: that it takes just yes or no, and when it is closed.
 
-    With `approver`, a yes needs APPROVE. While it is open, `approvers` names members that have it.
+    With `approver`, a yes needs APPROVE. While the question is open, `approvers` names members that
+    have that permission.
     """
 
     confirmation: bool
@@ -140,7 +142,7 @@ class Thread:
 
     @property
     def action(self) -> str:
-        """The text that the call has passed."""
+        """The question's text as the handler has passed it, without the `ASKED_AGAIN` suffix."""
         return self.question["text"].removesuffix(ASKED_AGAIN)
 
     @property

@@ -304,7 +304,8 @@ async def answer(context: Context, args: AnswerArgs) -> Answered:
         context.warn("an answer grants no files; `mesh review TASK --approve` does")
     only = _chosen(context, task_id, args["question"])
     if only is not None and only.is_overdue(context.node.now().wall_ms):
-        # No node has been running to close it. An approver without WRITE leaves that to others.
+        # No node was running at the deadline, so close the question now. An approver without WRITE
+        # cannot, and leaves that to another node.
         with suppress(Denied):
             await record_answer(context, task_id, None, only=only)
         raise Precondition(
@@ -343,7 +344,7 @@ def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread |
 async def _answer_confirmation(
     context: Context, task_id: WorknodeId, thread: Thread, text: str
 ) -> None:
-    """The guard on protected effects decides who may say yes."""
+    """Record a yes or no. `mesh.features.policy.protected_effects` decides who may say yes."""
     if (word := yes_or_no(text)) is None:
         raise UsageError(
             f"{text!r:.60} does not answer a confirmation",

@@ -193,7 +193,8 @@ async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
         for write in batch
         if isinstance(write, Create) or write.node not in plan.refused
     ]
-    # The guard would refuse the rest of such a task's changes too.
+    # Drop the writes that would change an input. The guard would refuse them, and with them the
+    # task's other changes.
     replica = context.node.replica
     kept = [it for it in writes if not (isinstance(it, SetRegister) and changes_input(replica, it))]
     if len(kept) < len(writes):
@@ -221,7 +222,7 @@ async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
 
 
 def _dated(write: Write, now_ms: int) -> Write:
-    """Give a question or an answer a time, which marks it as imported: it then reaches no run."""
+    """Give a question or an answer a time. That marks it as imported, so that no run reads it."""
     if not isinstance(write, Append) or not isinstance(write.value, tuple):
         return write
     comment = to_json(write.value)

@@ -43,7 +43,8 @@ KIND: Final = "alert"
 _SHUTDOWN_REASON: Final = NODE_STOPS
 #: The field of a node's profile with the wall time of its last announced stop.
 _STOPPED: Final = "_stopped_ms"
-#: How long a stop waits for its announcement, and how long the rest of it may take. Estimates.
+#: How long a stopping node waits for its announcement to be written, and how long it may then take
+#: to stop. Estimates.
 _ANNOUNCE_S_MAX: Final = 2.0
 _STOPPING_MS: Final = 2_000
 _ORDER: Final = b"worknode-mesh alert order"
@@ -83,7 +84,8 @@ def down_peers(node: Node) -> Iterator[Problem]:
 
 def _is_expected(view: PeerView, views: Sequence[PeerView], heard_ms: int, now_ms: int) -> bool:
     """Whether this node's own links explain a peer's silence since the wall time *heard_ms*."""
-    # It may have come back since, and been heard only through other peers.
+    # A goodbye counts only if the peer was not heard long after it. The peer may have restarted,
+    # and been heard only through other peers.
     is_last_word = view.last_seen_ms > heard_ms - 1_000 * DOWN_S
     has_stopped = view.parting.endswith(_SHUTDOWN_REASON) and is_last_word
     # A new member sends no heartbeat while it downloads the state, and then starts its node.
@@ -100,7 +102,7 @@ def _has_announced_stop(node: Node, member: NodeKey) -> bool:
 
 
 async def announce_stop(node: Node) -> None:
-    """Tell the members without a link that this node stops in good order. Its peers see that."""
+    """Record a clean stop for the members without a link to this node. Its peers get a goodbye."""
     now = node.now()
     if not node.beats.links or is_ephemeral(node.replica, node.node_key):
         return

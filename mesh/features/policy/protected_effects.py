@@ -1,8 +1,9 @@
 """
-The guard on a yes, the brake, hard budgets, rates and inputs.
+The guard on writes that confirm, lift the brake, or change a hard budget, a rate or an input.
 
-It refuses a caller whom the command for an effect refuses, whichever operation has made the writes.
-Only the writer's node applies these rules. The manual's page on security has their table.
+A caller that may not cause such an effect with its dedicated command may not cause it through any
+other operation either. Only the writer's node applies these rules. The manual's page on security
+lists them in a table.
 """
 
 from __future__ import annotations
@@ -64,7 +65,8 @@ def _check_comment(context: Context, task: WorknodeId, comment: Json) -> None:
         case {"type": "answer"} if threads := threads_of(context.node.replica, task):
             _check_answer(context, task, comment, threads)
         case {"type": "question", "step": str()} if not is_imported(comment):
-            # Under a call's key, the yes to any other text would reach that call.
+            # Otherwise a caller could ask a harmless question under the key of a step, and that
+            # step would get the yes.
             if context.operation != "steps_question":
                 raise Denied(
                     "only a task's run can ask a question that belongs to one of its steps",
@@ -100,7 +102,8 @@ def _may_write(context: Context, task: WorknodeId) -> bool:
 
 
 def _check_yes(context: Context, task: WorknodeId, confirmations: list[Thread]) -> None:
-    # Only `answer` is told that its caller is a handler, which otherwise passes for a script.
+    # Only the operation `answer` is told if its caller is a handler. In any other operation, a
+    # handler looks like a person's script, so require a sure sign of a person there.
     if context.is_from_run or not is_person(context, surely=context.operation != "answer"):
         raise Denied(
             "only a person can confirm this, not a handler, a worker's command or a coding agent",

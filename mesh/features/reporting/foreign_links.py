@@ -2,7 +2,7 @@
 `blocks` links whose authors may not write what they block.
 
 Such a link is stored on the blocking item, so a member that is limited to one project can hold up
-another. It counts all the same, and people are told who has made it.
+another project. The link still blocks, but people are told who has made it.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def with_foreign_link(
 
 
 def _may_write(context: Context, entry: int, item: WorknodeId) -> bool:
-    """Whether the author of an entry may write *item*, or might under the entry's own grant."""
+    """Whether an entry's author may write *item* now, or could with the grant that it used then."""
     replica = context.node.replica
     author = replica.table.authors[entry]
     used = replica.entry_store.ledger.authority(replica.table.leaves[entry], author)

@@ -21,7 +21,7 @@ STILL_MEMBER: Final = "still_member"
 
 @define
 class _Cache:
-    """What follows from one digest of the authority lanes."""
+    """Results that stay valid while the digest of the authority lanes equals `root`."""
 
     root: bytes = b""
     leftovers: set[NodeKey] = field(factory=set)

@@ -10,7 +10,7 @@ from mesh.worknode.steps import final_line
 
 
 def left_unread(replica: Replica, task: WorknodeId) -> list[Message]:
-    """Return them, the oldest first; none for a task that is still open."""
+    """Return the unread messages of a task, the oldest first; none if the task is still open."""
     if not has_messages(replica.store, task) or not replica.store.task_state(task).is_ended:
         return []
     line = final_line(replica, task, confirmation_steps(replica, task))

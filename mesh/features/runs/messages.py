@@ -25,14 +25,15 @@ from mesh.worknode.stage import END_STAGES
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
 
-#: The messages of one task, and their size. Each run replays those that it has taken, and they
-#: leave half of the room for steps free. Guesses.
+#: The limits on the number and total size of one task's messages. Each run replays the messages
+#: that the task has taken. They are stored as steps, and these limits leave half of the room for
+#: other steps. Guesses.
 MESSAGES_MAX: Final = 1_000
 MAILBOX_CHARACTERS_MAX: Final = 8 * 1024 * 1024
 
 
 class Sent(TypedDict):
-    """The task that has a message; `is_new` is false if it had the message's key before."""
+    """The recipient of a message. `is_new` is false if it already had a message with that key."""
 
     id: str
     short: str

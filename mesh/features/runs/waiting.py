@@ -67,7 +67,7 @@ def _next_message(replica: Replica, task: WorknodeId, taken: str) -> Message | N
 
 
 async def suspend(context: Context, args: StepsSuspendArgs) -> Suspended:
-    """Suspend the caller's task. A run may repeat this, also with the terms of further waits."""
+    """Suspend the caller's task. A run may repeat this request to include further waits."""
     task = resolve(context.node.replica, args["node"])
     # Several waits of one run arrive together, and only the first may release the claim.
     async with lock_of(context, task):
@@ -91,7 +91,8 @@ async def _suspend(context: Context, task: WorknodeId, args: StepsSuspendArgs) -
     writes: list[Write] = []
     is_latest = replica.store.task_state(task).highest_attempt == args["attempt"]
     if is_latest and claim in {ClaimState.HELD, ClaimState.RELEASED}:
-        # If another line has overtaken the caller's, the next run finds out what that waits for.
+        # If another line has overtaken the caller's, record no suspension. The next run continues
+        # that line, and finds out what it waits for.
         must_wait = not is_due and _is_continued(replica, task, args)
         wanted = Suspension(until_ms, args["receiving"]) if must_wait else None
         writes += _writes_for(context, task, wanted)

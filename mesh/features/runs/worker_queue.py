@@ -381,7 +381,7 @@ class _Waiter:
 
 
 def _is_only_a_step(event: Event | Reset) -> bool:
-    """A busy task stores many steps, and none of them makes a task ready."""
+    """Whether *event* only reports a stored step. That is frequent, and makes no task ready."""
     return isinstance(event, Event) and event.type == "node.updated" and is_step_change(event.data)
 
 

@@ -1,4 +1,4 @@
-"""The start of a `map`: how its key has begun, and what earlier calls have left unfinished."""
+"""The start of a `map`: checks its `by_input` against earlier calls, and finds unfinished tasks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesh.worknode.stage import END_STAGES
 from mesh.worknode.store import Store
 from mesh.worknode.text import id_text
 
-#: The batches whose programs are remembered. A forgotten one counts as abandoned.
+#: The most batches whose waiting process is remembered. A forgotten batch counts as abandoned.
 _AWAITED_MAX: Final = 10_000
 _OTHERS_MAX: Final = 100
 
@@ -90,7 +90,7 @@ async def begin(context: Context, args: ValuesBeginArgs) -> Beginning | None:
 
 
 def _check_way(store: Store, parent: WorknodeId, key: str, *, by_input: bool) -> bool:
-    """Return whether the batch has begun. Raises Conflict if it has only in the other way."""
+    """Return whether the batch has begun. Raises Conflict if its *by_input* was the opposite."""
     first = worknode_id(parent, CLASS_SHARED, shared_key(f"map:{key}:0"))
     began_by_position = store.exists(first) or is_spent(store, first)
     began_by_input = is_by_input(store, parent, key)

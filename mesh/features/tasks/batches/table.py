@@ -90,7 +90,7 @@ def _page_row(context: Context, index: Index, task: WorknodeId, stage: Stage | N
     replica = context.node.replica
 
     def preview(text: str | None) -> str | None:
-        # A secret that is cut in two could no longer be found.
+        # Redact before shortening, since a secret that is cut in two would not be recognized.
         text = redacted(replica, text)
         if text is None or len(text) <= _PREVIEW_CHARACTERS_MAX:
             return text
@@ -173,5 +173,5 @@ def _row(context: Context, index: Index, task: WorknodeId) -> table_formats.Row:
         reason=_reason(context, task, stage),
         cost_usd=_cost_usd(index, task),
     )
-    # Once it is escaped, a secret can no longer be found.
+    # Redact before the row is formatted, since an escaped secret would not be recognized.
     return redacted(replica, row)

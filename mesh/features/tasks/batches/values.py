@@ -110,7 +110,8 @@ class _Kept:
 async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
     response = CreatedMany(created=[], differs=False, refusal=None)
     common = {"session": context.session or None, "answer": "short" if context.is_short else None}
-    # A map ends at a pruned task, so nobody would read the results of new tasks before it.
+    # A map ends at a pruned task, and nobody would read the results of new tasks before that one.
+    # So if the request has a pruned task, handle only that task.
     tasks = [it for it in args["tasks"] if _is_pruned(context, it[1])][:1] or args["tasks"]
     async with context.node.one_entry():
         for title, more in tasks:

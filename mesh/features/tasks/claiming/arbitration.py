@@ -23,7 +23,8 @@ from mesh.swarm.permits import Verdict
 
 #: A task that another node is taking is passed over for this long. By then its claim has arrived.
 _TAKEN_S: Final = 1.0
-#: How long an unused permit may wait for room in the node's inbox. It lapses otherwise.
+#: How long the return of an unused permit waits for room in the node's inbox. If there is no room
+#: by then, the permit is left to lapse.
 _WITHDRAW_S_MAX: Final = 1.0
 
 
@@ -43,7 +44,7 @@ class TakenElsewhere:
 
 @frozen
 class Permit:
-    """Whether an arbiter was awaited, and the nodes that it keeps from claiming the task."""
+    """Whether this node has waited for an arbiter, and which nodes will not claim the task."""
 
     was_awaited: bool
     barred: tuple[NodeKey, ...] = ()
@@ -52,9 +53,9 @@ class Permit:
 @asynccontextmanager
 async def permitted(context: Context, task: WorknodeId) -> AsyncIterator[Permit]:
     """
-    Ask the arbiter of *task*, if the task has a rate or some other claimant has no link to here.
+    Ask the arbiter of *task*, if the task has a rate or another asker has no link to this node.
 
-    The body of the `async with` writes the claim. If it does not, the permit is returned.
+    The body of the `async with` writes the claim. If it writes none, the permit is withdrawn.
 
     Raises:
         Conflict: The arbiter has said no.
@@ -73,7 +74,8 @@ async def permitted(context: Context, task: WorknodeId) -> AsyncIterator[Permit]
         yield Permit(was_awaited=True)
         return
     try:
-        # A limit on agents is checked after the wait, since the claims of other tasks count too.
+        # Below a limit on concurrent claims, other nodes' claims on other tasks count too. So bar
+        # no node, and let the confirmation wait for all of them before the limit is checked.
         yield Permit(was_awaited=True, barred=() if node.tasks.is_limited(task) else advice.barred)
     finally:
         if node.replica.store.task_state(task).highest_attempt < attempt:

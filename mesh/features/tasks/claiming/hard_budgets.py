@@ -87,7 +87,7 @@ async def show_budgets(context: Context, args: BudgetShowArgs) -> list[BudgetVie
 
 
 def with_waits_for_people(context: Context, views: list[BudgetView]) -> list[BudgetView]:
-    """Take the time at which work resumes from each budget whose tasks all wait for a person."""
+    """Clear `resumes_at` in each budget whose tasks all wait for a person, and name one task."""
     node = context.node
     store = node.replica.store
     now_ms = node.now().wall_ms

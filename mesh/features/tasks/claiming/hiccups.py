@@ -1,8 +1,8 @@
 """
 What a hiccup (`mesh.swarm.hiccups`) means for one task: whether a loop waits before starting it.
 
-Claims by a command go on, as do takeovers, a lasting member's share under `when_apart=share`, and
-the tasks that no other node can know.
+A hiccup does not hold back claims by a command, takeovers, a permanent member's share under
+`when_apart=share`, or tasks that no other node can know.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ WORKS_ALONE: Final = (
     "may run twice; to prevent that, set when_apart=share on the swarm, or add a second hub"
 )
 _POLL_S: Final = 0.1
-#: The rows of a `map` without a key have keys all the same, with a random part.
+#: The task keys of a `map` that was given no key. Their middle part is random, so no other node can
+#: create the same tasks.
 _KEYLESS_ROW: Final = re.compile(rb"map:[0-9a-f]{24}:\d+")
 
 
@@ -56,7 +57,8 @@ def waits(node: Node, hiccup: Hiccup, task: WorknodeId) -> bool:
     store = replica.store
     holder = store.task_state(task).holder
     if holder is not None:
-        # This node's claims since the hiccup began have passed this rule.
+        # A takeover may go on. So may a claim that this node has made during the hiccup, since that
+        # claim has already passed this check.
         is_own = replica.author_of(holder.at) == node.node_key
         if not is_own or milliseconds(holder.hlc) > hiccup.began.wall_ms:
             return False
@@ -67,7 +69,7 @@ def waits(node: Node, hiccup: Hiccup, task: WorknodeId) -> bool:
 
 
 def holds_back(node: Node, hiccup: Hiccup | None, task: WorknodeId) -> bool:
-    """Like `waits`, for a loop that would start *task* otherwise."""
+    """Like `waits`, but also record that the task was held back, for `warn_if_alone`."""
     if hiccup is None or not waits(node, hiccup, task):
         return False
     node.services.get(_HeldBack).has_happened = True

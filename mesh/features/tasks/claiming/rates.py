@@ -64,7 +64,7 @@ class Turns:
 
 
 def next_room_s(node: Node) -> float:
-    """Return the time until a rate that was found reached may have room; infinite if none was."""
+    """Return the time until a rate that was found full may have room; infinite if none was."""
     return min(Starts.of(node).next_room_s(), node.services.get(Turns).next_s())
 
 
@@ -73,7 +73,7 @@ class ReachedRates:
     """The rates that have no room at this moment. Do not keep it across an await."""
 
     context: Context
-    #: Whether a rate also counts while this node waits for its turn.
+    #: Whether a rate also counts as reached while its arbiter has told this node to wait.
     heeds_turns: bool = True
     _rooms: dict[Rate, int] = field(factory=dict)
     _by_item: dict[WorknodeId, Rate | None] = field(factory=dict)

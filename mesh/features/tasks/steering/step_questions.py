@@ -5,8 +5,9 @@ A yes lets a program act, so a doubtful answer never counts as yes. A yes counts
 has given it to that question alone, before its deadline. If people on different machines have said
 yes and no, the answer is no.
 
-A call that wants an approver counts a yes only with its approval, and only for the call's own text.
-The call decides that, and not the stored question, which any member with COMMENT can write.
+For a call with `approver=True`, a yes counts only if it has an approval for the call's own text.
+The call decides whether an approval is needed. The stored question cannot, since any member with
+COMMENT can write it.
 """
 
 from __future__ import annotations
@@ -255,8 +256,8 @@ def is_answered(node: Node, task: WorknodeId) -> bool:
     """
     Return whether a task is still stopped for step questions that have all been closed.
 
-    An approver without WRITE cannot resume the task. And if two machines each close one question,
-    each sees the other's still open.
+    This happens if an approver without WRITE has answered, since it cannot resume the task. It also
+    happens if two machines each close one question, and each sees the other question still open.
     """
     asked = {stop.text for stop in node.tasks.stops(task) if isinstance(stop, stops.Asked)}
     threads = threads_of(node.replica, task)
