@@ -14,7 +14,11 @@ if TYPE_CHECKING:
 
 
 def confirm(app: App, args: Mapping[str, Any]) -> None:
-    """Raise Precondition if a person at a shell prompt says no. Others get the node's warning."""
+    """
+    Ask a person at a shell prompt to confirm, and raise Precondition unless they say yes.
+
+    Any other caller is not asked, and only gets the node's warning.
+    """
     if args.get("node") or "batch" in args or app.is_json:
         return
     if not (sys.stdin.isatty() and is_typed_at_prompt()):

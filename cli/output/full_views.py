@@ -1,9 +1,10 @@
 """
-The results that commands get from handlers which can also answer briefly.
+The full result types of the handlers that can also give a short answer.
 
-Such a handler declares the keys of its short answer. Unless the caller asks for that, the result
-has the keys of `WorknodeView` too. The classes are final, so that testing for a key tells them
-apart. Import this module only for annotations, since it loads the features.
+Such a handler declares only the keys of its short answer. Unless the caller asks for the short
+answer, the result also has the keys of `WorknodeView`. The classes are final, so that mypy can
+narrow a union of them by testing for a key. Import this module only for annotations, since it loads
+the features.
 """
 
 from __future__ import annotations

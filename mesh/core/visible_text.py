@@ -1,10 +1,10 @@
 """
-Users' text as a person is to read it: nothing in it steers the terminal, or reorders it unseen.
+Makes users' text safe to display, so that it cannot control the terminal or reorder itself.
 
-A right-to-left override shows `0003$` as `$3000`, so such controls are spelled out. Arabic and
-Hebrew need none of them, except the *marks*, which act like a letter of no width. A mark stays in a
-line that has right-to-left letters, unless it is inside a number. The web UI's `visible.js` has the
-same rules.
+A right-to-left override shows `0003$` as `$3000`, so directional controls are spelled out, as in
+`<U+202E>`. Arabic and Hebrew need only the directional *marks*, which act like letters of zero
+width. So a mark is kept in a line that has right-to-left letters, unless it is inside a number. The
+web UI's `visible.js` has the same rules.
 """
 
 from __future__ import annotations

@@ -226,7 +226,7 @@ class Membership:
         return target.node or None
 
     def member_of(self, target: Target) -> NodeKey:
-        """Return a target's peer. For a bare address, that is a peer which has it too, if any."""
+        """Return a target's peer. For an address without a key, find a peer with that address."""
         if target.node:
             return target.node
         peers = (it for it in self.targets.values() if it.node)

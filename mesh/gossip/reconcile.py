@@ -243,7 +243,8 @@ class Reconcile:
             if header.lane == LANE_AUTHORITY:
                 entries.append(data)
             elif session.catch_up.is_listed:
-                # Otherwise the peer's rows, which are still to come, name this entry.
+                # Request the entry again. If the peer has not listed its logs yet, there is no
+                # need, since that list will include the entry.
                 effects += self.gap(link, header.author, header.lane, header.seq + 1, now)
         return Reconciled(effects, entries=tuple(entries))
 

@@ -91,7 +91,7 @@ class Target:
     failing_since_ms: int | None = None
     #: It has been heard through others since then, so it is neither dead nor cut off.
     is_heard: bool = False
-    #: A dial has failed even so; see `mesh.gossip.undialable`.
+    #: A dial has failed although the peer was heard; see `mesh.gossip.undialable`.
     is_undialable: bool = False
 
     @property

@@ -7,7 +7,9 @@ the network has changed, and the others are dialled too.
 
 A member counts as undialable only if it was heard well after one dial had failed, and a later dial
 failed too. A member that is dead or beyond a partition is not heard, and keeps the usual backoff.
-The same holds for an address that came without a key, as in a ticket, once a member has named it.
+
+An address that came without a key, as in a ticket, can become undialable too, once a member is
+known to have that address.
 """
 
 from __future__ import annotations

@@ -273,7 +273,8 @@ class Views:
         )
         effects = self._send_addresses(link, now)
         regions = self._regions(now)
-        # The links that were offered lately are about to close, or their peers need them.
+        # Skip the links that this node has lately offered to close. They are about to close, or
+        # their peers need them.
         links = self._not_offered(self._dispensable(now), now)
         if len(regions) <= ALL_PAIRS_MAX or len(links) <= LINKS_KEPT_MAX:
             return effects

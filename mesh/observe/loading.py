@@ -14,7 +14,8 @@ def collector_paused() -> Iterator[None]:
 
     Imports create many objects and no garbage, so the collections that they trigger free nothing.
     """
-    # Also if another thread has paused it. Disabling it again could come after that thread's end.
+    # Do nothing if the collector is off, even if another thread has only paused it. That thread may
+    # enable it at any moment, and disabling it after that would leave it off.
     if not gc.isenabled():
         yield
         return
@@ -22,8 +23,9 @@ def collector_paused() -> Iterator[None]:
     try:
         yield
     finally:
-        # This moves the new objects to the oldest generation, which spares them two scans. It would
-        # also release what the program has frozen itself, as a server does before it forks.
+        # Freezing and unfreezing moves the new objects to the oldest generation, which spares them
+        # two scans. Skip this if the program has frozen objects itself, as a server does before it
+        # forks, since those would be unfrozen too.
         if not gc.get_freeze_count():
             gc.freeze()
             gc.unfreeze()

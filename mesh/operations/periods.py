@@ -1,4 +1,4 @@
-"""The warning of a period such as `1M`, which other programs read as a month."""
+"""Warns about a period such as `1M`, which means a minute here and a month in other programs."""
 
 from __future__ import annotations
 

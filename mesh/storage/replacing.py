@@ -42,9 +42,10 @@ def replacing(
         path: The file. Its folder must exist.
         mode: The permissions. By default a file keeps its own, and a new one follows the umask.
         is_durable: Whether the new content must survive a power failure.
-        draft_name: For a folder whose readers go by names. A leftover of that name is deleted.
-            By default the name is unique, and begins with that of the file.
-        dir_fd: An open folder in which *path* is a name.
+        draft_name: The draft's name, for a folder in which file names have a meaning. An existing
+            file of that name is deleted. By default the name is unique, and begins with the name of
+            *path*.
+        dir_fd: The descriptor of the folder to which *path* is relative.
 
     Raises:
         OSError: The file is unchanged, unless only the last sync has failed.

@@ -1,8 +1,8 @@
 """
 The messages of `mesh.swarm.arbiters`. None is signed.
 
-There is no feature bit: earlier releases ignore them, and would ask to be upgraded. A peer that
-sends `Askers` understands them all.
+There is no feature bit for them. Earlier releases ignore these messages, but would ask to be
+upgraded if they saw an unknown bit. A peer that sends `Askers` understands them all.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ from mesh.core.inputs import RateCount
 from mesh.core.limits import PEERS_MAX
 from mesh.swarm.permits import RETRY_MS_MAX, Ruling, Verdict
 
-#: The nodes that a question may pass, with its asker. An estimate: twice the diameter of a mesh of
-#: a thousand nodes.
+#: The most nodes on a question's path, including its asker. An estimate: twice the diameter of a
+#: mesh of a thousand nodes.
 PATH_MAX: Final = 16
-#: The rates of one question. Those of a task further out are checked only against the log. A guess.
+#: The most rates in one question. If a task has more, the outermost ones are checked only against
+#: the asker's log. A guess.
 COUNTS_MAX: Final = 16
 
 
@@ -64,7 +65,7 @@ class Question:
 
 @frozen
 class Answer:
-    """The answer to question *number*. *path* is the rest of the way back, to its first node."""
+    """The answer to question *number*. *path* has the nodes still to visit, the asker first."""
 
     path: tuple[NodeKey, ...]
     number: int

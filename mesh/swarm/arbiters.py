@@ -1,13 +1,15 @@
 """
 Arbiters: before a claim, a node asks the one node that decides who may make it.
 
-A task's arbiter is the asker (`mesh.swarm.askers`) that wins a rendezvous hash of the task. That is
-the hash which selects tasks, so the claimant is usually its own arbiter. Below a rate, the hash is
-of the outermost item that has a rate, so that one node counts all starts (`mesh.swarm.permits`).
+A task's arbiter is the asker (`mesh.swarm.askers`) that wins a rendezvous hash of the task. Nodes
+select their tasks by the same hash, so the claimant is usually its own arbiter. For a task below a
+rate, the outermost item that has a rate is hashed instead, so that one node counts all starts
+(`mesh.swarm.permits`).
 
-A question follows the arbiter's heartbeats backwards, and its answer retraces its path. A question
-that finds no way comes back, and goes to the next asker in rank. An arbiter that has not answered
-is *silent*: it is passed over, and probed, until it has answered in time.
+A question travels back along the route on which the arbiter's heartbeats arrive, and the answer
+retraces the question's path. If a question cannot be forwarded, it returns to its asker, which
+tries the next node in the hash's ranking. An arbiter that has not answered is *silent*: it is
+skipped, and probed, until it answers in time.
 
 All this is soft state, and advisory. Without an answer a node claims all the same, and replay
 chooses the winner. Each side of a partition has its own arbiters.
@@ -32,7 +34,8 @@ from mesh.swarm.permits import Permits, Ruling, Verdict
 from mesh.swarm.shares import weight
 
 #: The longest wait for an answer. It is long, since the wait is what slows an overloaded mesh down.
-#: With the wait for a rival, it stays below the time after which a caller gives up on its node.
+#: Added to the wait for a rival's claim, it stays below the time after which a caller gives up on
+#: its node.
 ANSWER_MS_MAX: Final = 10_000
 #: The least time between two probes of a silent arbiter. A guess.
 PROBE_MS: Final = 2_000
@@ -61,7 +64,7 @@ class _Asked:
 
 @define
 class Arbiters:
-    """One node's part as an asker, as an arbiter, and on the way between others."""
+    """One node's roles: it asks arbiters, serves as one, and forwards other nodes' questions."""
 
     beats: Beats
     askers: KnownAskers
@@ -83,7 +86,7 @@ class Arbiters:
         self.askers.closed(link)
 
     def has_unlinked_asker(self) -> bool:
-        """Whether some node may claim without this node's being able to ask it directly."""
+        """Whether some live asker has no direct link to this node."""
         return not self.askers.live.issubset(self.beats.links.values())
 
     def local(self, item: SeekWork | Consult | Withdraw, now: Now) -> list[Effect]:
@@ -131,7 +134,7 @@ class Arbiters:
         return effects
 
     def _begin(self, question: Question, item: Consult | None, due_ms: int) -> list[Effect]:
-        """Send a question of this node, and await its answer. Return nothing if it has no way."""
+        """Send this node's question, and record it as open. Return no effects without a route."""
         if (link := self._way(question)) is None:
             return []
         self._last_number += 1

@@ -1,8 +1,9 @@
 """
 Askers: the nodes that are known to ask an arbiter before they claim, and to answer as one.
 
-A node says so when it first looks for work. Each node tells each peer, once, of the askers that
-are alive. Released nodes pass nothing on, so a node hears only of askers that a question can reach.
+A node becomes an asker when it first looks for work. Each node tells each peer, once, of the askers
+that are alive. Nodes of earlier releases do not forward this list, so a node hears only of askers
+that a question can reach.
 """
 
 from __future__ import annotations
@@ -30,15 +31,15 @@ class KnownAskers:
     """One node's knowledge of the askers."""
 
     beats: Beats
-    #: Whether this node is one.
+    #: Whether this node is an asker.
     is_asker: bool = False
-    #: The others that are alive, as of the last `review`.
+    #: The other askers that are alive, as of the last `review`.
     live: frozenset[NodeKey] = frozenset()
     #: The links whose peers pass questions on.
     capable: dict[int, NodeKey] = field(factory=dict)
-    #: At most `PEERS_MAX`, the one named least recently first.
+    #: The askers that peers have named, the least recently named first. At most `PEERS_MAX`.
     _named: dict[NodeKey, None] = field(factory=dict)
-    #: What each link has been told.
+    #: For each link, the askers that its peer has been told about.
     _told: dict[int, frozenset[NodeKey]] = field(factory=dict)
     _review_ms: int = 0
     _changed_ms: int = 0
@@ -82,7 +83,8 @@ class KnownAskers:
             self.live = live
             self._changed_ms = now.mono_ms
         known = live | {self.beats.signer.public} if self.is_asker else live
-        # A peer is also told what it has said itself, which shows it that this node is capable.
+        # A peer is also told about the askers that it has named itself. That shows it that this
+        # node forwards questions.
         for link, told in self._told.items():
             if news := known - told:
                 yield link, Askers(tuple(sorted(news))[:PEERS_MAX])

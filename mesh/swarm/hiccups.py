@@ -2,12 +2,13 @@
 Hiccups: the time for which a node that has lost its hub expects it back.
 
 When a hub stalls or restarts, each of its workers is alone, and would soon start the tasks of all
-the others. So a *hiccup* begins when a node loses its last link, or all its peers have let a
-confirmation time out, if it heard other nodes through them. Its loops then start few tasks; see
-`mesh.features.tasks.claiming.hiccups`. A mesh in which all nodes were linked has no hiccups.
+the others. So a *hiccup* begins when a node loses contact with peers through which it heard other
+nodes: its last link closes, or all its peers let a confirmation time out. The node's loops then
+start few tasks; see `mesh.features.tasks.claiming.hiccups`. A mesh in which all nodes were linked
+has no hiccups.
 
-The hiccup ends soon after a link is back, or sooner if those nodes are heard. Otherwise it ends
-when its allowance is used, since the hub may never return.
+The hiccup ends soon after contact is back, or as soon as those other nodes are heard again. Since
+the hub may never return, it also ends when its time allowance (`WAIT_BEATS_MAX`) is used up.
 """
 
 from __future__ import annotations
@@ -35,13 +36,13 @@ class Hiccup:
     """One loss of contact. Times are monotonic."""
 
     began: Now
-    #: When its allowance is used.
+    #: When its time allowance is used up.
     limit_ms: int
     #: The nodes that were heard through others, and those of them that were idle or writing.
     beyond: set[NodeKey]
     active: set[NodeKey]
     lost_ms: int
-    #: When contact was back; None while there is none.
+    #: When contact was restored; None while there is no contact.
     back_ms: int | None = None
 
     @property

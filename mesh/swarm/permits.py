@@ -2,8 +2,9 @@
 Permits: what an arbiter has promised, and whose turn it is below a rate.
 
 A permit lets one node claim one attempt at a task. It is *open* until that claim arrives, and
-lapses if none does. Below a rate, the arbiter counts its open permits, and the starts of the last
-period: those that it has permitted or those in the asker's log, whichever are more.
+lapses if none does. For a task below a rate, the arbiter adds its open permits to the starts of the
+last period. It counts those starts both by its own permits and by the asker's log, and takes the
+larger number.
 
 Nodes that find a rate full wait in line, and each is told when to ask again. Otherwise the arbiter
 and its neighbours would take every start.
@@ -25,13 +26,13 @@ from mesh.swarm.confirmations import RIVAL_MS_MAX
 
 #: A permit lapses after this time, which outlasts its holder's wait for a rival.
 PERMIT_MS: Final = RIVAL_MS_MAX + 5_000
-#: Open permits, and the starts that are remembered for one rate. An estimate: twenty jobs on each
-#: of `PEERS_MAX` nodes. Beyond this, the oldest is forgotten.
+#: The most open permits, and the most starts that are remembered for one rate. An estimate: twenty
+#: jobs on each of `PEERS_MAX` nodes. Beyond this, the oldest is forgotten.
 PERMITS_MAX: Final = 20_480
 #: Rates that one arbiter counts. Beyond this, the one asked for least recently is forgotten.
 RATES_MAX: Final = 256
-#: The bounds of the time after which a refused node asks again. Those ahead of it may leave the
-#: line, so it does not sleep until a distant turn. Guesses.
+#: The bounds of the time after which a refused node asks again. The upper bound lets a node notice
+#: that those ahead of it have left the line. Guesses.
 RETRY_MS_MIN: Final = 100
 RETRY_MS_MAX: Final = 10_000
 #: A node loses its place if it leaves its turn unused for this long. Idle workers look each second.
@@ -73,7 +74,8 @@ class _Rate:
     starts_ms: deque[int] = field(factory=lambda: deque(maxlen=PERMITS_MAX))
     #: The waiting nodes in order, and when each is to ask again. At most `PEERS_MAX`.
     line: dict[NodeKey, int] = field(factory=dict)
-    #: The room at the last question, and since when there has been any, in monotonic ms.
+    #: How many more starts the rate allowed at the last question, and since when it has allowed
+    #: any, in monotonic ms.
     room: int = 0
     room_since_ms: int | None = None
 
@@ -168,8 +170,8 @@ class Permits:
                 del self._open[task]
                 for subtree in permit.subtrees:
                     starts_ms = self._rate(subtree).starts_ms
-                    # Claims may arrive out of order. A start that is dated later errs on the safe
-                    # side.
+                    # Claims may arrive out of order. Keep the times ascending by dating such a
+                    # start later, which can only make the rate stricter.
                     starts_ms.append(max(permit.given.wall_ms, starts_ms[-1] if starts_ms else 0))
             elif now.mono_ms >= permit.given.mono_ms + PERMIT_MS:
                 del self._open[task]

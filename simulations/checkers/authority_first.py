@@ -102,7 +102,7 @@ def _applies(host: Host, owed: _Owed) -> bool:
 
 
 def _settle(host: Host, owed: _Owed, delivered: Sequence[Header]) -> None:
-    """Strike the lanes that the host has or was sent, and those that have forked or ended."""
+    """Remove from *owed* the lanes that the host has or was sent, or that have forked or ended."""
     ports = host.running.replica.port, owed.peer.running.replica.port
     sent = {it.author: it.seq for it in delivered if it.lane == LANE_AUTHORITY}
     for author, row in list(owed.rows.items()):

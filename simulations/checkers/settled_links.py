@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 #: The time that links get to settle, and the time for which they are then watched.
 _SETTLE_S: Final = 120.0
 _WATCH_S: Final = 60.0
-#: The promised dials of one host in that time. It is not derived from the product's interval, so
-#: that a change there fails here.
+#: The most dials that one host may make while it is watched. This is not derived from the product's
+#: interval, so that a change of that interval fails this check.
 _DIALS_MAX: Final = 2
 
 
