@@ -343,6 +343,7 @@ class _Listener(BaseCallbackHandler):
     ) -> None:
         metadata = metadata or {}
         node = metadata.get("langgraph_node", "")
+        namespace = metadata.get("langgraph_checkpoint_ns")
         events = _EVENTS.get()
         if events is None:
             if (".before_" in node or ".after_" in node) and _is_in_task_without_durable():
@@ -350,10 +351,7 @@ class _Listener(BaseCallbackHandler):
                     f"{node} calls a model outside the steps of MeshMiddleware, so that call is "
                     f"not counted, and each resumed run repeats it; {_USE_DURABLE}"
                 )
-        elif events.tool and metadata.get("langgraph_checkpoint_ns") not in {
-            None,
-            events.namespace,
-        }:
+        elif events.tool and namespace not in {None, events.namespace}:
             warn_once(
                 f"tool {events.tool!r} runs a sub-agent whose requests and tools are not stored, "
                 f"so an interrupted sub-agent repeats them; {_USE_DURABLE}"

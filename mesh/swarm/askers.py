@@ -82,7 +82,9 @@ class KnownAskers:
         if live != self.live:
             self.live = live
             self._changed_ms = now.mono_ms
-        known = live | {self.beats.signer.public} if self.is_asker else live
+        known = live
+        if self.is_asker:
+            known = live | {self.beats.signer.public}
         # A peer is also told about the askers that it has named itself. That shows it that this
         # node forwards questions.
         for link, told in self._told.items():

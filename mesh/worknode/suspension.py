@@ -108,7 +108,9 @@ def is_endless(key: CellKey, cells: Mapping[CellKey, Cell]) -> bool:
 
 def deferral_ms(record: Worknode) -> int:
     """Return the time until which a caller has deferred an item; 0 if none has."""
-    return 0 if is_shown(record) else _not_before_ms(record) or 0
+    if is_shown(record):
+        return 0
+    return _not_before_ms(record) or 0
 
 
 def suspension_writes(

@@ -28,10 +28,12 @@ def with_foreign_link(
     replica = context.node.replica
     for blocker in blockers:
         row = context.node.tasks.row(blocker)
-        cell = (
-            replica.store.cell(blocker, (NS_PLAIN, "blocks", SET)) if row and row.blocks else None
-        )
-        for dot, (_, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
+        if not (row and row.blocks):
+            continue
+        cell = replica.store.cell(blocker, (NS_PLAIN, "blocks", SET))
+        if not isinstance(cell, DotCell):
+            continue
+        for dot, (_, value) in cell.dots.items():
             target = node_of(value)
             if target is None or target not in (task, *ancestors_of(replica.store, task)):
                 continue

@@ -65,7 +65,10 @@ class Cells:
             following = _digest(name + json.dumps(member))
             if following not in self._cells:
                 self._cells[following] = (name, member)
-                lacking += [member] if lacking else [name, member]
+                if not lacking:
+                    # A chain begins with the name of the cell before it.
+                    lacking.append(name)
+                lacking.append(member)
             name = following
         if lacking:
             new.append(lacking)

@@ -103,8 +103,11 @@ class Runs(Nodes):
         """Return the keys of the earlier runs on the thread of the run *key*, the oldest first."""
         remaining = self.predecessors.copy()
         keys = []
-        while (key := remaining.pop(key)) in remaining:
-            keys.append(key)
+        previous = remaining.pop(key)
+        # The first run's predecessor is the thread's name, which has no predecessor itself.
+        while previous in remaining:
+            keys.append(previous)
+            previous = remaining.pop(previous)
         return keys[::-1]
 
 

@@ -52,7 +52,9 @@ class _Awaited:
 
     def is_awaited(self, parent: WorknodeId, key: str, *, besides: str | None) -> bool:
         owner = self.owners.get((parent, key))
-        process = None if owner in {None, besides} else read_process(owner or "")
+        if owner is None or owner == besides:
+            return False
+        process = read_process(owner)
         return process is not None and is_running(process)
 
 

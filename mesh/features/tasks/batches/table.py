@@ -66,7 +66,8 @@ async def page(context: Context, args: BatchPageArgs) -> Page:
     limit = args["limit"]
     offset = args["offset"]
     if offset >= len(listed):
-        offset = max(0, len(listed) - 1) // limit * limit
+        last_page = max(0, len(listed) - 1) // limit
+        offset = last_page * limit
     index = await current_index(context.node)
     slices = query_slices(context.node)
     rows = []

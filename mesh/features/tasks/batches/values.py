@@ -112,7 +112,8 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
     common = {"session": context.session or None, "answer": "short" if context.is_short else None}
     # A map ends at a pruned task, and nobody would read the results of new tasks before that one.
     # So if the request has a pruned task, handle only that task.
-    tasks = [it for it in args["tasks"] if _is_pruned(context, it[1])][:1] or args["tasks"]
+    pruned = [it for it in args["tasks"] if _is_pruned(context, it[1])]
+    tasks = pruned[:1] or args["tasks"]
     async with context.node.one_entry():
         for title, more in tasks:
             arguments = {**more, **common, "title": title} if isinstance(more, dict) else more

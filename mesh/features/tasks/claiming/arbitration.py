@@ -65,7 +65,8 @@ async def permitted(context: Context, task: WorknodeId) -> AsyncIterator[Permit]
     rates = rates_on(node.replica.store, task)[:COUNTS_MAX] if has_others else []
     if rates and is_free(context, task):
         rates = []
-    if not rates and not (has_others and node.arbiters.has_unlinked_asker()):
+    must_ask = bool(rates) or (has_others and node.arbiters.has_unlinked_asker())
+    if not must_ask:
         yield Permit(was_awaited=False)
         return
     attempt = node.replica.store.task_state(task).highest_attempt + 1

@@ -46,7 +46,9 @@ class _HeldBack:
 def awaited_hiccup(node: Node) -> Hiccup | None:
     """Return the present hiccup, if it has cut this node off from a node that works."""
     hiccup = node.hiccups.current(node.now())
-    if hiccup is None or hiccup.active or any(map(node.tasks.claims.count, hiccup.beyond)):
+    if hiccup is None:
+        return None
+    if hiccup.active or any(map(node.tasks.claims.count, hiccup.beyond)):
         return hiccup
     return None
 
