@@ -9,6 +9,7 @@ would then be told that the call has failed, and would request the same effect a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any
@@ -53,7 +54,8 @@ class OrderedCalls:
         around = _running_step().parent
         assert around is not None
         missed = steps.missed_in(around)
-        if any(f"{run.label}: {request_name(1)}" in name for name in missed):
+        first_request = re.compile(re.escape(f"{run.label}: {request_name(1)}") + r"(?!\d)")
+        if any(map(first_request.search, missed)):
             # The run goes on from a checkpointer's state, which has the results of its calls.
             return
         for (request, position), tool in self._unchecked.items():

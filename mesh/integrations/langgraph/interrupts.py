@@ -20,6 +20,8 @@ _REFUSALS: Final = frozenset({"no", "n", "false"})
 #: A question has at most 64 KiB. Each argument is cut first, so that a long one hides no other.
 _QUESTION_CHARACTERS_MAX: Final = 15_000
 _ARGUMENT_CHARACTERS_MAX: Final = 4_000
+#: An argument of this length, such as an amount or an address, is never cut.
+_SHORT_CHARACTERS_MAX: Final = 200
 _DECLINED: Final = "A person has declined this call."
 
 
@@ -64,7 +66,7 @@ class Interview:
 
     async def _decide(self, action: Any, allowed: list[str]) -> dict[str, str]:
         """Return a decision for `HumanInTheLoopMiddleware`."""
-        arguments = {name: _argument(value) for name, value in action["args"].items()}
+        arguments = _shortened(action["args"])
         call = f"{action['name']} with {_json(arguments)}"
         # The middleware's own description only repeats the call.
         description = action.get("description", "")
@@ -113,9 +115,16 @@ def _decisions_in(schema: dict[str, Any]) -> list[str]:
     return [schema["properties"]["type"]["const"]]
 
 
-def _argument(value: object) -> object:
-    text = _text(value)
-    return value if len(text) <= _ARGUMENT_CHARACTERS_MAX else _cut(text, _ARGUMENT_CHARACTERS_MAX)
+def _shortened(arguments: dict[str, object]) -> dict[str, object]:
+    """Cut the long arguments, which share the room that three of them may take."""
+    long_count = sum(len(_text(it)) > _SHORT_CHARACTERS_MAX for it in arguments.values())
+    share = 3 * _ARGUMENT_CHARACTERS_MAX // max(3, long_count)
+    characters_max = max(share, _SHORT_CHARACTERS_MAX)
+    shortened = {}
+    for name, value in arguments.items():
+        text = _text(value)
+        shortened[name] = value if len(text) <= characters_max else _cut(text, characters_max)
+    return shortened
 
 
 def _cut(text: str, characters_max: int) -> str:

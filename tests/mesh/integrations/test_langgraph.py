@@ -390,6 +390,18 @@ def test_a_call_with_long_arguments_can_be_approved(desk):
     assert desk.refunds == [100_000] and "96,000 characters not shown" in desk.questions[0]
 
 
+def test_many_long_arguments_hide_no_amount(desk):
+    from langchain.agents.middleware import HumanInTheLoopMiddleware
+
+    def pay(*, a: str, b: str, c: str, d: str, e: str, amount: int):
+        """Pay an amount."""
+
+    graph = agent(pay, middleware=[HumanInTheLoopMiddleware({"pay": True})])
+    notes = dict.fromkeys("abcde", "x" * 5_000)
+    desk.finish(asking(graph, "invoke", plan([call("pay", **notes, amount=3000)])))
+    assert '"amount": 3000' in desk.questions[0]
+
+
 def test_a_no_in_words_is_false_also_after_a_resume(desk):
     from langgraph.types import interrupt
 
