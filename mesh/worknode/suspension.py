@@ -32,8 +32,9 @@ from mesh.worknode.steps import STEPS
 from mesh.worknode.task_state import TaskState, is_status_change
 from mesh.worknode.text import Json, from_json, instant_value, to_json
 
-#: The end of a wait without a timeout: the start of the year 2999.
-ENDLESS_MS: Final = 32_472_144_000_000
+#: The end of a wait without a timeout: a moment on the first day of the year 2999. It is not
+#: midnight, since people defer a task until that date to park it, and that must stay a deferral.
+ENDLESS_MS: Final = 32_472_144_061_137
 _SUSPENSION: Final[CellKey] = (NS_PLAIN, SUSPENSION, REGISTER)
 _NOT_BEFORE: Final[CellKey] = (NS_PLAIN, "not_before", REGISTER)
 
