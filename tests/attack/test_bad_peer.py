@@ -147,9 +147,9 @@ async def test_a_node_under_one_bad_peers_load_keeps_working(
         genesis = alpha.replica.entry_store.read(1)
         mesh = Mesh(signer, genesis)
         keys = ChannelKeys.create(signer, alpha.mesh_id)
-        hello = _hello(alpha)
         async with open_node(tmp_path / "b", listen=LOOPBACK, mdns=False) as beta:
             await converge(alpha, beta)
+            hello = _hello(alpha)
             before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
             payloads = messages(signer, mesh, leaf, alpha.node_key)
             async with trio.open_nursery() as nursery:
@@ -173,6 +173,8 @@ async def test_a_node_under_one_bad_peers_load_keeps_working(
 
 
 def _hello(node: Node) -> bytes:
+    # With another authority root, the node would take no pushed data before the peer's rows.
+    auth_root, _ = node.replica.port.roots()
     return encode_message(
-        Hello(1, 1, 0, "bad", 1, bytes(32), bytes(32), (None, None), (), "", wall_ms())
+        Hello(1, 1, 0, "bad", 1, auth_root, bytes(32), (None, None), (), "", wall_ms())
     )
