@@ -4,6 +4,7 @@ import ast
 import re
 from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 INTERFACES = ("tests/cli", "tests/mesh/api")
 #: These decide when a test runs and how its commands start, but not what it checks.
@@ -17,6 +18,10 @@ HARNESS = (
 )
 #: The same for these helpers, which find the processes that a test has to end.
 HARNESS_NAMES = frozenset({"_has_children", "_is_node_of", "is_process_of"})
+#: The same for these markers. With any of them, a test still runs in CI.
+HARNESS_MARKERS = ("pytest.mark.full", "pytest.mark.new_interpreter", "pytest.mark.quick")
+#: A test is the same after a name that it imports has moved within one of these packages.
+MOVABLE = ("mesh.", "tests.")
 #: Here, only fixtures matter to what a test checks. The rest chooses plugins, profiles and seeds.
 MAIN_CONFTEST = Path("tests/conftest.py")
 
@@ -51,26 +56,87 @@ def has_changed_file(old, new, path):
 
 @cache
 def _lost(old, new, path):
-    """Return the names of a file's top-level statements that *new* lacks; "" for unnamed ones."""
-    if (new / path).exists() and (new / path).read_bytes() == (old / path).read_bytes():
-        return set()
-    lost = _statements(old / path) - _statements(new / path)
+    """
+    Return the names of a file's top-level statements that *new* lacks; "" for unnamed ones.
+
+    A statement has only moved if another file of *new* has gained it.
+    """
+    lost = _missing(old / path, new / path)
+    if lost:
+        lost -= _gained(old, new)
     if path == MAIN_CONFTEST:
-        lost = {(name, text) for name, text in lost if "fixture'" in str(text)}
-    return {name for name, _ in lost} - HARNESS_NAMES
+        lost = {statement for statement in lost if "fixture'" in statement.code}
+    return {statement.name for statement in lost} - HARNESS_NAMES
 
 
+@cache
+def _gained(old, new):
+    """Return the statements that any test file of *new* has, and the same file of *old* lacks."""
+    gained = set()
+    for file in new.glob("tests/**/*.py"):
+        gained |= _missing(file, old / file.relative_to(new))
+    return gained
+
+
+def _missing(file, other):
+    """Return the statements of *file* that *other* lacks."""
+    if other.exists() and other.read_bytes() == file.read_bytes():
+        return set()
+    return _statements(file) - _statements(other)
+
+
+class Statement(NamedTuple):
+    """A top-level statement, apart from the file in which it stands."""
+
+    name: str
+    code: str
+    #: The imports that it uses, except those from `MOVABLE` packages.
+    imports: frozenset[str]
+    #: The file's markers, if the statement is a test. They can take it out of the tiers.
+    markers: frozenset[str]
+
+
+@cache
 def _statements(path):
-    found = set()
-    for node in ast.parse(path.read_text() if path.exists() else "").body:
-        if isinstance(node, ast.ImportFrom):
-            # A test is the same after one of the product's names has moved to another module.
-            source = "" if node.module.startswith("mesh.") else node.module
-            found |= {("", f"{source} {ast.dump(name)}") for name in node.names}
-        else:
-            found.add((getattr(node, "name", ""), ast.dump(node)))
-    # A marker that is added to a whole file can take its tests out of the tiers.
-    return found | {("", any("pytestmark" in text for _, text in found))}
+    if not path.exists():
+        return set()
+    imports, markers, nodes = {}, frozenset(), []
+    for node in ast.parse(path.read_text()).body:
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            imports |= _fixed_imports(node)
+        elif isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "pytestmark":
+            listed = getattr(node.value, "elts", [node.value])
+            markers = frozenset(map(ast.dump, _without_harness(listed)))
+        elif not _is_docstring(node):
+            nodes.append(node)
+    return {_statement(node, imports, markers) for node in nodes}
+
+
+def _statement(node, imports, markers):
+    name = getattr(node, "name", "")
+    if hasattr(node, "decorator_list"):
+        node.decorator_list = _without_harness(node.decorator_list)
+    words = {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}
+    used = frozenset(imports[word] for word in words if word in imports)
+    if not name.startswith("test_"):
+        markers = frozenset()
+    return Statement(name, ast.dump(node), used, markers)
+
+
+def _fixed_imports(node):
+    """Return the full name of each name that *node* imports, unless its source may move."""
+    prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+    if prefix.startswith(MOVABLE) and node.module != "mesh":
+        return {}
+    return {alias.asname or alias.name: prefix + alias.name for alias in node.names}
+
+
+def _without_harness(markers):
+    return [marker for marker in markers if ast.unparse(marker) not in HARNESS_MARKERS]
+
+
+def _is_docstring(node):
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
 
 
 @cache
