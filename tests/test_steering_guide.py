@@ -8,8 +8,8 @@ import pytest
 
 from tests.cli.machine import ROOT
 from tests.mesh.worker.git.projects import ENVIRONMENT, landed_titles, sh
-from tests.mesh.worker.git.test_commands import wait_until
 from tests.test_manual import Reader, reader
+from tests.waiting import wait_until
 
 __all__ = ["reader"]
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]
@@ -71,7 +71,7 @@ def test_each_command_prints_what_the_guide_shows(reader: Reader, monkeypatch) -
                 printed = without_ids((reader.folder / "printed").read_text())
                 for line in re.findall(r"(?m)^[^$\n].*", without_ids(block)):
                     assert line in printed
-                wait_until(effect)
+                wait_until(effect, within_s=120)
         finally:
             mesh.run("pause", "/", "--now")
             mesh.run("drain")

@@ -19,8 +19,9 @@ import click
 from attrs import define, field
 
 from tests.acceptance import nat
-from tests.acceptance.machine import REPOSITORY, wait_until
+from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import INTERFACE, Host, Lan, run
+from tests.waiting import wait_until
 
 #: The public machine `vm` has this name, with an address in each family.
 NAME = "relay.example.org"
@@ -117,7 +118,7 @@ class Internet:
 
     def listens(self, host: Host, port: int) -> None:
         words = [*host.prefix, "ss", "-Hltn", f"sport = {port}"]
-        wait_until(f"port {port}", lambda: subprocess.check_output(words), within_s=30)
+        wait_until(lambda: subprocess.check_output(words), f"port {port}", within_s=30)
 
     def start_nginx(self) -> Path:
         """Run the guide's configuration on `vm`, and return its private certificate."""

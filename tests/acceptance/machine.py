@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ from mesh.observe.processes import inspect_process
 from mesh.storage import Home
 from tests.cli.forked import run_mesh
 from tests.killing import kill
+from tests.waiting import wait_until
 
 REPOSITORY: Final = Path(__file__).resolve().parents[2]
 COMMAND_S_MAX: Final = 90.0
@@ -215,18 +216,11 @@ def _is_node_of(pid: int, path: Path) -> bool:
 # -- waiting ------------------------------------------------------------------------------------
 
 
-def wait_until(
-    what: str, condition: Any, *, within_s: float, poll_s: float = 0.05, on_failure: Any = None
-) -> float:
-    """Wait for *condition* and return the seconds taken; fail after *within_s*."""
+def seconds_until(condition: Callable[[], object], what: str, **options: Any) -> float:
+    """Wait for *condition*, and return the seconds taken."""
     began_s = time.monotonic()
-    while True:
-        if condition():
-            return time.monotonic() - began_s
-        if time.monotonic() - began_s > within_s:
-            details = "" if on_failure is None else f": {on_failure()}"
-            raise AssertionError(f"{what}: not within {within_s:g} s{details}")
-        time.sleep(poll_s)
+    wait_until(condition, what, pause_s=0.05, **options)
+    return time.monotonic() - began_s
 
 
 def are_equal(machines: Sequence[Machine]) -> bool:
@@ -250,9 +244,9 @@ def describe(machines: Sequence[Machine]) -> str:
 
 def wait_equal(machines: Sequence[Machine], *, within_s: float) -> float:
     """Wait until all machines have the same state, and return the seconds taken."""
-    return wait_until(
-        f"{machines} equal",
+    return seconds_until(
         lambda: are_equal(machines),
+        f"{machines} equal",
         within_s=within_s,
-        on_failure=lambda: describe(machines),
+        details=lambda: describe(machines),
     )

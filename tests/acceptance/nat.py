@@ -10,8 +10,8 @@ from contextlib import suppress
 
 from attrs import define, field
 
-from tests.acceptance.machine import wait_until
 from tests.acceptance.netns import INTERFACE, Host, run
+from tests.waiting import wait_until
 
 SSHD = "/usr/sbin/sshd"
 #: The router forwards only what a machine behind it has begun.
@@ -112,7 +112,7 @@ class SshServer:
         words = (SSHD, "-D", "-f", self.folder / "sshd_config", "-E", log, *options)
         self._process = subprocess.Popen([*self.host.prefix, "sh", "-c", script, "sh", *words])
         wait_until(
-            "sshd", lambda: "listening" in log.read_text(), within_s=30, on_failure=log.read_text
+            lambda: "listening" in log.read_text(), "sshd", within_s=30, details=log.read_text
         )
 
     def stop(self) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.cli.machine import ROOT, Machine
+from tests.waiting import wait_until
 
 MANAGER: Final = "/usr/lib/systemd/systemd"
 GROUPS: Final = Path("/sys/fs/cgroup")
@@ -104,11 +105,8 @@ def systemd(folder: Path) -> Iterator[ManagedMachine]:
 
 def _wait(unshare: int, runtime: Path) -> int:
     """Wait until systemd is ready, and return the pid of the namespace's first process."""
-    deadline_s = time.monotonic() + READY_S_MAX
     children = Path(f"/proc/{unshare}/task/{unshare}/children")
-    while not (runtime / "systemd" / "private").exists():
-        assert time.monotonic() < deadline_s, "systemd has not started"
-        time.sleep(0.05)
+    wait_until((runtime / "systemd" / "private").exists, "systemd", within_s=READY_S_MAX)
     return int(children.read_text().split()[0])
 
 

@@ -8,8 +8,9 @@ import pytest
 
 from capability.ticket import decode_ticket
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import describe, wait_equal, wait_until
+from tests.acceptance.machine import describe, wait_equal
 from tests.acceptance.netns import INTERFACE, NETWORK, run
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns]
 
@@ -43,10 +44,10 @@ def test_a_machine_with_a_new_address_is_found_again(network: Networks, away_s: 
     assert {row["title"] for row in a.call("list")} == {"while b moved", "by b, moving"}
     # Either `a` finds `b` by mDNS, or `b` dials `a`.
     wait_until(
-        "linked",
         lambda: [peer["state"] for peer in a.status()["peers"]] == ["connected"],
+        "linked",
         within_s=MOVE_S_MAX,
-        on_failure=lambda: describe([a, b]),
+        details=lambda: describe([a, b]),
     )
     named = {host for host, _ in decode_ticket(b.mesh("invite")["ticket"]).addresses}
     assert named == {NEW_ADDRESS, a.address}

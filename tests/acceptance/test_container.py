@@ -17,9 +17,9 @@ import pytest
 import mesh
 from mesh.api.socket.client import is_served
 from mesh.storage.home import Home
-from tests.acceptance.machine import wait_until
 from tests.acceptance.systemd import skip_reason
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
 
@@ -115,7 +115,7 @@ class Sidecar:
         claim = f"import mesh, os; m = mesh.connect(); m.__enter__().claim({bait!r}); os._exit(0)"
         environment = {**os.environ, "MESH_HOME": str(self.machine.home)}
         subprocess.run([sys.executable, "-c", claim], cwd=ROOT, env=environment, check=True)
-        wait_until("it is", lambda: self.machine.ok("show", bait)["stage"] == "ready", within_s=60)
+        wait_until(lambda: self.machine.ok("show", bait)["stage"] == "ready", "it is")
         self.machine.ok("cancel", bait)
 
     def finish(self) -> None:
@@ -129,7 +129,7 @@ def sidecar(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Sidecar]
         pytest.skip(reason)
     built = Sidecar(tmp_path, request.param)
     try:
-        wait_until("it runs", lambda: request.param == "guide" or built.calls(), within_s=60)
+        wait_until(lambda: request.param == "guide" or built.calls(), "it runs")
         yield built
     finally:
         built.worker.kill()
@@ -151,7 +151,7 @@ def test_a_worker_in_another_container_keeps_its_claim_across_a_restart(sidecar:
 @pytest.mark.parametrize("sidecar", ["python", "command"], indirect=True)
 def test_the_task_of_a_killed_container_is_offered_again(sidecar: Sidecar) -> None:
     sidecar.worker.kill()
-    wait_until("it is offered", lambda: sidecar.stage() == "ready", within_s=60)
+    wait_until(lambda: sidecar.stage() == "ready", "it is offered")
 
 
 @pytest.mark.parametrize("sidecar", ["guide"], indirect=True)

@@ -10,8 +10,9 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.acceptance.conftest import Machines
-from tests.acceptance.machine import Machine, describe, wait_equal, wait_until
+from tests.acceptance.machine import Machine, describe, wait_equal
 from tests.ports import free_address
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
 
@@ -121,10 +122,10 @@ def test_peer_of_another_mesh_is_rejected(machine: Machines) -> None:
 
     b.mesh("up", *LOOPBACK, "--peer", address)
     wait_until(
-        "the address is named with the reason",
         lambda: any("another mesh" in dial["last_error"] for dial in b.status()["dials"]),
+        "the address is named with the reason",
         within_s=5,
-        on_failure=lambda: describe([b]),
+        details=lambda: describe([b]),
     )
     assert [dial["address"] for dial in b.status()["dials"]] == [address]
     assert "connected" not in peer_rows(b, "state")
@@ -166,9 +167,7 @@ def test_entries_from_a_fast_clock_are_deferred_then_applied(
     b.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(HOUR_MS)})
     node = b.call("create", title="from the future")["id"]
     assert b.call("show", node=node)["title"] == "from the future"
-    wait_until(
-        "parked", lambda: a.status()["parked"] > 0, within_s=60, on_failure=lambda: describe([a, b])
-    )
+    wait_until(lambda: a.status()["parked"] > 0, "parked", details=lambda: describe([a, b]))
     assert state_of(a) == before
     skews = {machine.name: machine.status()["clock"]["skew_ms"] for machine in (a, b)}
     # A measured skew includes the delay of its message, which cannot be longer than this.
@@ -187,10 +186,10 @@ def test_entries_from_a_fast_clock_are_deferred_then_applied(
         b.down()
     a.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(HOUR_MS - behind_ms)})
     wait_until(
-        "drained",
         lambda: a.status()["parked"] == 0,
+        "drained",
         within_s=60 + 2 * elapsed_s,
-        on_failure=lambda: describe([a, b]),
+        details=lambda: describe([a, b]),
     )
     if waits:
         assert a.call("show", node=node)["title"] == "from the future"

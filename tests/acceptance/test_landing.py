@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -16,6 +16,7 @@ from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import form_mesh
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1_200)]
 
@@ -69,13 +70,6 @@ def started(
             process.kill()
 
 
-def wait_for(what: str, condition: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + 600
-    while not condition():
-        assert time.monotonic() < deadline_s, what
-        time.sleep(0.5)
-
-
 def create_tasks(host: Host) -> dict[str, str]:
     """Create a tree of dependencies, in which some tasks also need a neighbour."""
     ids: dict[str, str] = {}
@@ -122,20 +116,22 @@ def test_every_task_lands_once_and_every_commit_passes(
         work = ("work", "--worktree", "--land", "main", *options, "--", "sh", "-c", AGENT)
         workers = {host: stack.enter_context(started(host, clones[host], *work)) for host in hosts}
 
-        wait_for("the first tasks", lambda: done() >= 7)
+        wait_until(lambda: done() >= 7, "the first tasks", within_s=600)
         ben.drop()
         time.sleep(PARTITION_S / 6)
         (ledger / "hang-cleo").touch()
         named = ledger / "hanging"
-        wait_for("a task on cleo", lambda: named.exists() and named.read_text())
+        wait_until(lambda: named.exists() and named.read_text(), "a task on cleo", within_s=600)
         cut_s, hanging = time.monotonic(), named.read_text().strip()
-        wait_for("a checkpoint", lambda: anna.attempt("diff", ids[hanging]).code == 0)
+        wait_until(
+            lambda: anna.attempt("diff", ids[hanging]).code == 0, "a checkpoint", within_s=600
+        )
         time.sleep(5)
         workers[cleo].kill()
         cleo.kill()
         time.sleep(max(0, cut_s + PARTITION_S * 5 / 6 - time.monotonic()))
         ben.pass_all()
-        wait_for("all tasks", lambda: done() == TASKS)
+        wait_until(lambda: done() == TASKS, "all tasks", within_s=600)
         wait_equal([anna, ben], within_s=120)
         assert workers[anna].poll() is None and workers[ben].poll() is None
 

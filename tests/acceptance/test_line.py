@@ -6,7 +6,8 @@ import pytest
 
 from tests.acceptance import random_writes
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import Machine, describe, wait_equal, wait_until
+from tests.acceptance.machine import Machine, describe, wait_equal
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns]
 
@@ -27,7 +28,7 @@ def test_the_ends_of_a_line_converge(network: Networks) -> None:
     b.up()
     for end in (a, c):
         end.mesh("join", b.mesh("invite")["ticket"], "--name", end.name)
-    wait_until("b is linked to both", lambda: peers_of(b) == {"a", "c"}, within_s=JOIN_S_MAX)
+    wait_until(lambda: peers_of(b) == {"a", "c"}, "b is linked to both", within_s=JOIN_S_MAX)
 
     node = a.call("create", title="from one end")["id"]
     took_s = wait_equal(hosts, within_s=PASS_ON_S_MAX)

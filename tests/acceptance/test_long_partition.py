@@ -13,8 +13,9 @@ import pytest
 from mesh.storage import Home
 from mesh.storage.log import Log
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import describe, wait_equal, wait_until
+from tests.acceptance.machine import describe, seconds_until, wait_equal
 from tests.acceptance.netns import INTERFACE, Host
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns]
 
@@ -100,17 +101,17 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
     a.plug_in()
     for cut in range(1, cuts + 1):
         step = len(at_a) + cut * WRITES // (cuts + 1)
-        wait_until("the sync progresses", lambda: _entries(a) >= step, within_s=60, poll_s=0.0)  # noqa: B023
+        wait_until(lambda: _entries(a) >= step, "the sync progresses", pause_s=0.0)  # noqa: B023
         a.unplug()
         assert _entries(a) >= stored, "no progress is lost"
         stored = _entries(a)
         a.plug_in()
     # The states can be equal before the logs are: an overwritten value changes no state hash.
-    took_s = wait_until(
-        "both nodes store every entry",
+    took_s = seconds_until(
         lambda: all(_stores(host, sizes.keys()) for host in hosts),
+        "both nodes store every entry",
         within_s=CONVERGE_S_MAX,
-        on_failure=lambda: describe(hosts),
+        details=lambda: describe(hosts),
     )
     took_s += wait_equal(hosts, within_s=CONVERGE_S_MAX - took_s)
     used = _link_bytes(a) - link_bytes

@@ -16,9 +16,10 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.internet import GUIDE, NAME, NGINX, TINYPROXY
-from tests.acceptance.machine import wait_equal, wait_until
+from tests.acceptance.machine import wait_equal
 from tests.acceptance.test_reach import found, join
 from tests.tiers import SUMMARY
+from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.netns,
@@ -84,7 +85,7 @@ def arrives(first, second):
 
 
 def result_of(host, task):
-    wait_until("done", lambda: host.call("show", node=task)["stage"] == "done", within_s=90)
+    wait_until(lambda: host.call("show", node=task)["stage"] == "done", "done", within_s=90)
     return json.dumps(host.call("show", node=task))
 
 
@@ -117,14 +118,14 @@ def test_the_relays_answer_shortens_a_takeover_and_its_own_death_does_not(intern
 
     relay.kill()
     silent_s = time.monotonic() + 6 * 2
-    wait_until("six heartbeats", lambda: is_offered() or time.monotonic() > silent_s, within_s=60)
+    wait_until(lambda: is_offered() or time.monotonic() > silent_s, "six heartbeats")
     assert not is_offered()
     assert "cannot use the relay" in network_problem(laptop)
     start_relay(internet)
     arrives(laptop, desk)
     desk.kill()
     # Silence would take 24 heartbeats.
-    wait_until("the task is offered", is_offered, within_s=20 * 2)
+    wait_until(is_offered, "the task is offered", within_s=20 * 2)
 
 
 def test_two_nats_and_a_python_agent_behind_a_proxy(internet):
@@ -199,7 +200,7 @@ def test_everything_works_between_closed_networks_and_the_relay_reads_nothing(in
 
     agent = start_agent(internet, corp, laptop.mesh("invite")["ticket"])
     caller = internet.start(laptop, sys.executable, "-c", CALLER)
-    wait_until("a question", lambda: desk.mesh("questions"), within_s=90, poll_s=0.5)
+    wait_until(lambda: desk.mesh("questions"), "a question", within_s=90, pause_s=0.5)
     desk.mesh("answer", "Ask", "blue")
     assert caller.wait() == 0
     agent.terminate()
@@ -208,12 +209,7 @@ def test_everything_works_between_closed_networks_and_the_relay_reads_nothing(in
     laptop.mesh("create", "Talk")
     mesh = (sys.executable, "-m", "cli")
     internet.start(desk, *mesh, "work", "--", "sh", "-c", "echo live line; sleep 600", cwd=tmp_path)
-    wait_until(
-        "a live log",
-        lambda: "live line" in laptop.attempt("logs", "Talk").out,
-        within_s=60,
-        poll_s=1,
-    )
+    wait_until(lambda: "live line" in laptop.attempt("logs", "Talk").out, "a live log", pause_s=1)
 
     corp.up("--no-mdns")
     laptop.mesh("backup", "--no-files", str(tmp_path / "backup"))
@@ -222,7 +218,7 @@ def test_everything_works_between_closed_networks_and_the_relay_reads_nothing(in
     shutil.rmtree(laptop.path)
     laptop.mesh("restore", str(tmp_path / "backup"))
     laptop.up()
-    wait_until("writable", lambda: not laptop.status()["blocked"], within_s=60)
+    wait_until(lambda: not laptop.status()["blocked"], "writable")
     arrives(laptop, desk)
 
     tcpdump.terminate()
@@ -238,8 +234,8 @@ def test_write_arrives_after_a_restart_a_move_and_a_sleep(internet, record_prope
 
     def wait_for_the_loss(*hosts):
         wait_until(
-            "noticed",
             lambda: all(it.status()["tunnels"][0]["problem"] for it in hosts),
+            "noticed",
             within_s=30,
         )
 
@@ -256,7 +252,9 @@ def test_write_arrives_after_a_restart_a_move_and_a_sleep(internet, record_prope
     pid = laptop.process
     os.kill(pid, signal.SIGSTOP)
     internet.move(laptop)
-    wait_until("absent", lambda: "not connected to it" in desk.text("peers"), within_s=90, poll_s=1)
+    wait_until(
+        lambda: "not connected to it" in desk.text("peers"), "absent", within_s=90, pause_s=1
+    )
     os.kill(pid, signal.SIGCONT)
     figures["sleep"] = arrives(laptop, desk)
     record_property(SUMMARY, f"seconds to sync: { ({k: round(s, 1) for k, s in figures.items()}) }")

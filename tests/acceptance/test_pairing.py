@@ -13,8 +13,9 @@ from collections.abc import Callable
 import pytest
 
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import REPOSITORY, wait_equal, wait_until
+from tests.acceptance.machine import REPOSITORY, wait_equal
 from tests.acceptance.netns import Host
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
@@ -68,7 +69,7 @@ def test_pairing_admits_a_machine_after_code_comparison(network: Networks) -> No
     joining = Terminal(b, "join", "--name", "carl")
     assert "acme" in joining.until("join it?")
     joining.type("y")
-    wait_until("a receives the request", has_join_request(a), within_s=WAIT_S_MAX)
+    wait_until(has_join_request(a), "a receives the request", within_s=WAIT_S_MAX)
     shown = " ".join(a.text("status").split())
     assert "wants to join" in shown and "mesh approve carl" in shown, shown
     approving = Terminal(a, "approve", "carl")
@@ -81,4 +82,4 @@ def test_pairing_admits_a_machine_after_code_comparison(network: Networks) -> No
     assert (joining.end(), approving.end()) == (0, 0)
     wait_equal([a, b], within_s=WAIT_S_MAX)
     assert [row["title"] for row in b.call("list")] == ["plan"]
-    wait_until("the request is gone", lambda: not has_join_request(a)(), within_s=WAIT_S_MAX)
+    wait_until(lambda: not has_join_request(a)(), "the request is gone", within_s=WAIT_S_MAX)

@@ -6,7 +6,8 @@ import shutil
 
 import pytest
 
-from tests.acceptance.machine import wait_equal, wait_until
+from tests.acceptance.machine import wait_equal
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(300)]
 
@@ -39,7 +40,7 @@ def test_members_behind_nat_join_and_work_through_a_public_one(internet):
     def through():
         return {peer["name"]: peer["through"] for peer in desk.status()["peers"]}.get("laptop")
 
-    wait_until("the founder's heartbeat", through, within_s=40)
+    wait_until(through, "the founder's heartbeat", within_s=40)
     assert through()["name"] == "vm"
     status, doctor = desk.text("status"), desk.text("doctor")
     assert "through vm" in status and "offline" not in status
@@ -57,7 +58,7 @@ def test_restored_node_hears_from_a_member_that_it_cannot_reach(internet, tmp_pa
     shutil.rmtree(laptop.path)
     laptop.mesh("restore", str(tmp_path / "saved"))
     laptop.up()
-    wait_until("writable", lambda: not laptop.status()["blocked"], within_s=60)
+    wait_until(lambda: not laptop.status()["blocked"], "writable")
     laptop.call("create", title="after the restore")
     wait_equal([laptop, vm, desk], within_s=30)
     assert not desk.status()["forks"]

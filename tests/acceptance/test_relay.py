@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance import nat
-from tests.acceptance.machine import wait_equal, wait_until
+from tests.acceptance.machine import wait_equal
 from tests.acceptance.test_landing import started
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
 from tests.released.release import release_environment
 from tests.tiers import SUMMARY
+from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.netns,
@@ -78,10 +79,10 @@ def land_a_task(anna, ben, folder):
     work = ("work", "--worktree", "--land", "main", *options, "--", "sh", "-c", "echo hi > hello")
     with started(anna, landing, "land", "main", *options), started(ben, working, *work):
         wait_until(
-            "landed",
             lambda: anna.call("list", kind="task")[0]["stage"] == "done",
+            "landed",
             within_s=180,
-            poll_s=0.5,
+            pause_s=0.5,
         )
     assert landed_titles(landing, "mesh/main") == ["Greet"]
 
@@ -116,10 +117,9 @@ def test_machines_behind_nat_work_together_and_recover(internet, tmp_path, recor
     server.host.drop()
     server.stop()
     wait_until(
-        "noticed",
         lambda: all(host.status()["tunnels"][0]["problem"] for host in (anna, ben)),
-        within_s=60,
-        poll_s=0.5,
+        "noticed",
+        pause_s=0.5,
     )
     assert relay in ben.attempt("doctor").out
     server.start()
@@ -138,7 +138,7 @@ def test_machines_behind_nat_work_together_and_recover(internet, tmp_path, recor
 
     # A killed node leaves no login behind.
     ben.kill()
-    wait_until("no ssh", lambda: not nat.processes(ben, "ssh"), within_s=30)
+    wait_until(lambda: not nat.processes(ben, "ssh"), "no ssh", within_s=30)
 
 
 @pytest.mark.slow
@@ -158,10 +158,9 @@ def test_both_machines_sleep_while_the_host_holds_their_ports(internet):
     for pid in stale:
         os.kill(pid, signal.SIGKILL)
     wait_until(
-        "own ports",
         lambda: [host.status()["tunnels"][0]["port"] for host in (anna, ben)] == ports,
-        within_s=60,
-        poll_s=0.5,
+        "own ports",
+        pause_s=0.5,
     )
 
 

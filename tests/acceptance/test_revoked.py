@@ -6,8 +6,9 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import describe, wait_equal, wait_until
+from tests.acceptance.machine import describe, wait_equal
 from tests.acceptance.test_three_machines import form_mesh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
@@ -37,10 +38,10 @@ def test_writes_before_revocation_stay_valid_and_later_ones_are_rejected(
     a.call("create", title="meanwhile")
     c.pass_all()
     wait_until(
-        "c knows that it is revoked",
         lambda: c.status()["revoked"],
+        "c knows that it is revoked",
         within_s=HEAL_S_MAX,
-        on_failure=lambda: describe(hosts),
+        details=lambda: describe(hosts),
     )
     wait_equal([a, b], within_s=HEAL_S_MAX)
     for host in (a, b):

@@ -15,9 +15,10 @@ import pytest
 from mesh.features.imports.sample import sample_tracker
 from tests import outside_data
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import REPOSITORY, wait_equal, wait_until
+from tests.acceptance.machine import REPOSITORY, wait_equal
 from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(240)]
 
@@ -70,11 +71,7 @@ def wait_done(host: Host, todo: Sequence[str]) -> list[dict[str, Any]]:
         return sum(host.call("backlog").values())
 
     wait_until(
-        "all done",
-        lambda: not remaining(),
-        within_s=ALL_DONE_S_MAX,
-        poll_s=0.5,
-        on_failure=remaining,
+        lambda: not remaining(), "all done", within_s=ALL_DONE_S_MAX, pause_s=0.5, details=remaining
     )
     shown = [host.call("show", node=task) for task in todo]
     assert {task["status"] for task in shown} == {"completed"}
@@ -98,7 +95,7 @@ def test_all_tasks_complete_despite_a_crash_and_a_partition(
     todo = backlog_on(hosts, tmp_path)
     first, second, third = hosts
     with workers(hosts, "sleep 1") as running:
-        wait_until("work has begun", lambda: first.call("agents"), within_s=20)
+        wait_until(lambda: first.call("agents"), "work has begun", within_s=20)
         running[2].kill()
         third.kill()
         second.drop()

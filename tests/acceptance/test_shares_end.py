@@ -9,7 +9,8 @@ import time
 import pytest
 
 from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
-from tests.acceptance.machine import wait_equal, wait_until
+from tests.acceptance.machine import wait_equal
+from tests.waiting import wait_until
 
 #: Logs each task. It hangs on a task called "long".
 WORKER = """
@@ -54,7 +55,7 @@ class Swarm:
         return self.hub.call("create", title=title, under="/Batch")["id"]
 
     def wait_for(self, title):
-        wait_until(f"{title} runs", lambda: title in self.started(), within_s=60)
+        wait_until(lambda: title in self.started(), f"{title} runs")
 
     def started(self):
         return self._ledger.read_text().split()
@@ -79,7 +80,7 @@ def test_a_new_member_leaves_a_killed_one_only_what_that_may_know(swarm):
     old.kill()
     unclear = swarm.create("unclear")
     overdue_s = time.monotonic() + KEEPALIVE_TIMEOUT_MS / 1000 + 2
-    wait_until("its heartbeat is overdue", lambda: time.monotonic() > overdue_s, within_s=30)
+    wait_until(lambda: time.monotonic() > overdue_s, "its heartbeat is overdue", within_s=30)
     swarm.create("later")
     new = swarm.add("new")
     swarm.wait_for("later")
@@ -98,7 +99,7 @@ def test_down_gives_the_share_back_and_names_the_claim_that_stays(swarm):
     task = swarm.create("next")
     assert "still holds 1 of the tasks" in old.attempt("down").err
     os.kill(swarm.workers[old].pid, signal.SIGKILL)
-    wait_until("it is free", lambda: task in str(swarm.hub.call("ready")), within_s=30)
+    wait_until(lambda: task in str(swarm.hub.call("ready")), "it is free", within_s=30)
     swarm.hub.down()
     old.mesh("up", *OPTIONS)
     assert not old.mesh("ready"), "alone, it leaves the work to the others"
@@ -108,6 +109,6 @@ def test_down_without_a_peer_keeps_the_share_and_says_how_to_end_it(swarm):
     old = swarm.add_busy()
     old_id = old.status()["node_id"][:8]
     swarm.hub.down()
-    wait_until("it is alone", lambda: old.call("peers")[0]["state"] != "connected", within_s=30)
+    wait_until(lambda: old.call("peers")[0]["state"] != "connected", "it is alone", within_s=30)
     said = old.attempt("down").err
     assert "keeps its share" in said and f"mesh forget {old_id} --everywhere" in said

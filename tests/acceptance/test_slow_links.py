@@ -8,10 +8,10 @@ import time
 import pytest
 
 from mesh.replica.bootstrap.sender import BOOTSTRAP_ENTRIES_MIN
-from tests.acceptance.machine import wait_until
 from tests.acceptance.netns import INTERFACE, run
 from tests.acceptance.test_mesh_relay import start_relay
 from tests.tiers import SUMMARY
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(900)]
 ROUTES = ["direct", "relay"]
@@ -109,7 +109,7 @@ def test_a_file_arrives(internet, tmp_path, route, directions, timed):
         def is_listed(receiver=receiver, name=name):
             return name in [it["name"] for it in receiver.mesh("file", "list", "Survey")]
 
-        wait_until("the file is listed", is_listed, within_s=120)
+        wait_until(is_listed, "the file is listed", within_s=120)
         fetches.append(pair.mesh(receiver, "file", "get", f"Survey/{name}", copy))
     assert [fetch.wait() for fetch in fetches] == [0] * len(content)
     assert {name: (tmp_path / f"{name}.copy").read_bytes() for name in content} == content

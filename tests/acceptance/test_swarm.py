@@ -7,7 +7,8 @@ from functools import partial
 
 import pytest
 
-from tests.acceptance.machine import REPOSITORY, wait_until
+from tests.acceptance.machine import REPOSITORY
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(400)]
 
@@ -50,8 +51,8 @@ def test_five_agents_find_each_other_by_mdns_and_share_a_backlog(network, tmp_pa
             command = [*host.prefix, "env", *variables, sys.executable, "agent.py", host.name]
             agents.append(stack.enter_context(subprocess.Popen(command, cwd=tmp_path)))
             stack.callback(agents[-1].kill)
-        wait_until("all have joined", lambda: is_connected(hub, 5), within_s=120, poll_s=0.5)
-        wait_until("all meet", lambda: all(is_connected(it, 5) for it in hosts), within_s=120)
+        wait_until(lambda: is_connected(hub, 5), "all have joined", within_s=120, pause_s=0.5)
+        wait_until(lambda: all(is_connected(it, 5) for it in hosts), "all meet", within_s=120)
         hub.call("done", node=start, session="person")
         assert [agent.wait(120) for agent in agents] == [0] * 5
     results = [hub.call("show", node=task)["result"] for task in tasks]

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.acceptance.systemd import ManagedMachine, skip_reason, systemd
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
 
@@ -22,14 +21,6 @@ done = subprocess.run([sys.executable, "-m", "cli", "--home", sys.argv[1], "read
 print("claimed", done.returncode, flush=True)
 time.sleep(600)
 """
-
-
-def until(condition: Callable[[], Any], what: str, seconds: float = 60.0) -> Any:
-    deadline_s = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < deadline_s, f"not within {seconds:g} s: {what}"
-        time.sleep(0.2)
-    return found
 
 
 def data_of(node: ManagedMachine, *arguments: str) -> Any:
@@ -60,9 +51,9 @@ def test_a_node_and_its_agent_are_back_after_a_kill_and_after_a_stop(tmp_path: P
         unit = installed["name"]
         assert node.ok("service", "status")["active"]
         node.ok("spawn", "--name", "builder", "--", sys.executable, "-c", _AGENT, str(node.home))
-        first = until(lambda: holder(node), "the agent works")
+        first = wait_until(lambda: holder(node), "the agent works")
         node.systemctl("kill", "--signal=KILL", "--kill-whom=main", unit)
-        second = until(
+        second = wait_until(
             lambda: holder(node, other_than=first), "node and agent are back after a kill"
         )
         assert node.systemctl("show", "--property=NRestarts", "--value", unit) == "1"
@@ -71,6 +62,6 @@ def test_a_node_and_its_agent_are_back_after_a_kill_and_after_a_stop(tmp_path: P
         # Everything that the node started has ended with it.
         assert node.inside("test", "-e", f"/proc/{second}").returncode == 1
         node.systemctl("start", unit)
-        until(lambda: holder(node, other_than=second), "they are back after a stop")
+        wait_until(lambda: holder(node, other_than=second), "they are back after a stop")
         node.ok("service", "remove")
         assert not Path(installed["file"]).exists()

@@ -19,10 +19,11 @@ import pytest
 
 from tests.acceptance.conftest import Networks
 from tests.acceptance.netns import Host
-from tests.acceptance.test_landing import started, wait_for
+from tests.acceptance.test_landing import started
 from tests.acceptance.test_three_machines import wait_linked
 from tests.cli.commands.test_bridge import hive
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
+from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.netns,
@@ -81,7 +82,7 @@ class Team:
             now = {title: task["stage"] for title, task in self.tasks().items()}
             return stages.items() <= now.items()
 
-        wait_for(f"the stages {stages}", are_reached)
+        wait_until(are_reached, f"the stages {stages}", within_s=600)
         return self.tasks()
 
     def deliver_the_goal(self) -> None:
@@ -157,7 +158,11 @@ def test_with_the_bridge_both_sides_take_tasks(team: Team, tmp_path: Path) -> No
 
     team.deliver_the_goal()
     tasks = team.wait_for_stages(**{"Task row-0": "done", "Task row-1": "done"})
-    wait_for("both rows", lambda: not sql("SELECT id FROM tasks WHERE status != 'completed'"))
+    wait_until(
+        lambda: not sql("SELECT id FROM tasks WHERE status != 'completed'"),
+        "both rows",
+        within_s=600,
+    )
     assert sql("SELECT id FROM tasks ORDER BY id") == [("row-0",), ("row-1",)]
     assert sorted(landed_titles(team.origin)) == [f"Task {ours}", "price", "total"]
     assert team.landed_files() == {"shared", "src/price.py", "src/total.py", f"src/{ours}.py"}

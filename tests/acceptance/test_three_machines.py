@@ -9,8 +9,9 @@ import pytest
 
 from tests.acceptance import random_writes
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import are_equal, describe, wait_equal, wait_until
+from tests.acceptance.machine import are_equal, describe, seconds_until, wait_equal
 from tests.acceptance.netns import Host
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
@@ -37,11 +38,11 @@ def form_mesh(hosts: list[Host]) -> None:
 
 def wait_linked(hosts: list[Host], *, within_s: float = JOIN_S_MAX) -> float:
     """Wait until each host is connected to and in sync with all others; return the seconds."""
-    return wait_until(
-        "all linked",
+    return seconds_until(
         lambda: all(linked(host) == len(hosts) - 1 for host in hosts) and are_equal(hosts),
+        "all linked",
         within_s=within_s,
-        on_failure=lambda: describe(hosts),
+        details=lambda: describe(hosts),
     )
 
 
@@ -73,10 +74,10 @@ def partition_and_heal(
     print(f"{3 * random_writes.WRITES_PER_SIDE} writes in {time.monotonic() - began_s:.1f} s")
     assert all(side.acknowledged >= random_writes.WRITES_PER_SIDE for side in sides)
     wait_until(
-        "the cut is noticed",
         lambda: not any(map(connected, hosts)),
+        "the cut is noticed",
         within_s=DETECT_S_MAX,
-        on_failure=lambda: describe(hosts),
+        details=lambda: describe(hosts),
     )
     print(f"cut noticed after {time.monotonic() - began_s:.1f} s")
     assert len({host.status()["state_hash"] for host in hosts}) == len(hosts)

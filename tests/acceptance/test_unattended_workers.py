@@ -26,10 +26,11 @@ from attrs import define, field
 from mesh.observe.processes import has_variable
 from tests.acceptance import netns
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import REPOSITORY, CallFailed, wait_equal, wait_until
+from tests.acceptance.machine import REPOSITORY, CallFailed, wait_equal
 from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import form_mesh
 from tests.tiers import SEED
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow(shares=2)]
 
@@ -127,7 +128,7 @@ class Soak:
         worker = self.workers[host, COMMAND]
         worker.send_signal(number)
         assert worker.wait(60) == -number
-        wait_until("no orphans", lambda: not self.orphans(host), within_s=10)
+        wait_until(lambda: not self.orphans(host), "no orphans", within_s=10)
         self.start_worker(host)
 
     def terminate_worker(self, host: Host) -> None:
@@ -144,7 +145,7 @@ class Soak:
         self.kills.append((host.name, time.time()))
         self.workers[host, COMMAND].kill()
         self.workers[host, COMMAND].wait()
-        wait_until("no orphans", lambda: not self.orphans(host), within_s=10)
+        wait_until(lambda: not self.orphans(host), "no orphans", within_s=10)
         host.up("--beat", "1")
         self.start_worker(host)
 
@@ -252,11 +253,11 @@ def test_no_work_is_lost_or_falsely_completed(
         soak.start_worker(hosts[1], BROKEN)
         soak.run(share_s)
         wait_until(
-            "no task is stuck",
             soak.is_finished,
+            "no task is stuck",
             within_s=240,
-            poll_s=1,
-            on_failure=lambda: hosts[0].text("ready", "--explain"),
+            pause_s=1,
+            details=lambda: hosts[0].text("ready", "--explain"),
         )
         for host in hosts:
             host.mesh("drain", "--wait")

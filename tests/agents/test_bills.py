@@ -10,9 +10,9 @@ from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
 from tests.agents.billing import MODELS, Billing, has_tools, model_of
 from tests.agents.model import Text, Tokens, ToolCall, serving
-from tests.agents.test_hard_budgets import until
 from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.agents.test_sessions import confine
+from tests.waiting import wait_until
 
 __all__ = ["pytestmark", "sandbox"]
 
@@ -73,7 +73,10 @@ def test_two_models_a_cache_a_stop_and_a_resume_cost_what_was_billed(
         confine(sandbox)
         machine.ok("budget", "set", "/", "--cost", "100", "--hard")
         first = pool.submit(work)
-        until(lambda: first.done() or (not model.subagents and any(tmp_path.rglob("busy"))))
+        wait_until(
+            lambda: first.done() or (not model.subagents and any(tmp_path.rglob("busy"))),
+            within_s=150,
+        )
         assert not model.subagents
         machine.ok("pause", sandbox.task, "--now")
         first.result()

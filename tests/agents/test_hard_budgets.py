@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -17,6 +16,7 @@ from tests.agents.test_real_agents import Sandbox, pytestmark, sandbox
 from tests.agents.test_sessions import REQUEST_TOKENS, confine
 from tests.cli.machine import Machine
 from tests.mesh.worker.git.projects import sh
+from tests.waiting import wait_until
 
 __all__ = ["pytestmark", "sandbox"]
 
@@ -40,18 +40,11 @@ class Endless(Model):
             return Text("DONE: Wrote it.")
         # On a busy machine, one agent might spend it all before the last has started.
         self.begun.add(name)
-        until(lambda: len(self.begun) == JOBS)
+        wait_until(lambda: len(self.begun) == JOBS, within_s=150)
         self.requests.append(name)
         return programs.shell(
             self.agent, f"touch {name} && sleep {REQUEST_S}.0{len(self.requests)}"
         )
-
-
-def until(condition):
-    deadline_s = time.monotonic() + 150
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(1)
 
 
 def listen(machines, first_port):
@@ -119,7 +112,9 @@ def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(
             first.ok("pause", place)
         second.wait_for_sync()
         start_workers(stack, sandbox, second, places)
-        until(lambda: all((it.home / "budget-shares.json").exists() for it in machines))
+        wait_until(
+            lambda: all((it.home / "budget-shares.json").exists() for it in machines), within_s=150
+        )
         if is_apart:
             listen(machines, 7003)
         for machine, place in places.items():
@@ -128,8 +123,10 @@ def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(
         def shown():
             return [machine.ok("show", task) for task, machine in tasks.items()]
 
-        until(lambda: len(model.requests) >= LIMIT - JOBS)
-        until(lambda: all((it["wait"] or {}).get("code") == "budget" for it in shown()))
+        wait_until(lambda: len(model.requests) >= LIMIT - JOBS, within_s=150)
+        wait_until(
+            lambda: all((it["wait"] or {}).get("code") == "budget" for it in shown()), within_s=150
+        )
         print(f"{agent}: {len(model.requests)} requests for a limit of {LIMIT}")
         assert LIMIT <= len(model.requests) <= LIMIT + JOBS
         assert bool(first.ok("budget", "show", "/")[0]["out_of_reach"]) == is_apart
@@ -137,7 +134,7 @@ def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(
             listen(machines, 7001)
         model.may_finish = True
         first.ok("budget", "set", "/", f"--{unit}", str(round(1_000 * each)))
-        until(lambda: all(it["stage"] == "done" for it in shown()))
+        wait_until(lambda: all(it["stage"] == "done" for it in shown()), within_s=150)
         for task in shown():
             assert {run["outcome"] for run in task["attempts"]} == {"released", "done"}
             assert len({run["agent_session"] for run in task["attempts"]} - {None}) == 1

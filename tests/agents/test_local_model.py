@@ -9,10 +9,10 @@ import subprocess
 from tests.agents import programs
 from tests.agents.billing import has_tools
 from tests.agents.model import Model, Text, Tokens, serving
-from tests.agents.test_hard_budgets import until
 from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.cli.machine import ROOT
 from tests.mesh.worker.git.projects import sh
+from tests.waiting import wait_until
 
 __all__ = ["pytestmark", "sandbox"]
 
@@ -63,9 +63,9 @@ def test_a_chain_is_done_offline_at_no_cost_and_lands_later(sandbox, tmp_path):
                 return machine.ok("show", second)["stage"] == stage
 
             try:
-                until(lambda: has_reached("landing"))
+                wait_until(lambda: has_reached("landing"), within_s=150)
                 away.rename(origin)
-                until(lambda: has_reached("done"))
+                wait_until(lambda: has_reached("done"), within_s=150)
             finally:
                 worker.terminate()
     assert sh(origin, "git show main:second").strip() == "hello"

@@ -20,7 +20,7 @@ from tests.acceptance.machine import Caller
 from tests.bench.measure import Results, Row
 from tests.bench.workers import running_worker
 from tests.cli.machine import LOOPBACK_ONLY, Machine
-from tests.mesh.worker.git.test_commands import wait_until
+from tests.waiting import wait_until
 
 JOBS, BRAKES, METERED_S = 3, 5, 60
 AGENT = """#!/bin/sh
@@ -49,7 +49,7 @@ def run_benchmark() -> Results:
         stack.enter_context(patch.dict(os.environ, PATH=path, HOME=str(folder)))
         stack.enter_context(running_worker(far, "--jobs", str(JOBS), "--agent", "claude"))
         call, delays_s = stack.enter_context(closing(Caller(Home(near.home)))), []
-        wait_until(lambda: len([*folder.glob("claude-*")]) == JOBS)
+        wait_until(lambda: len([*folder.glob("claude-*")]) == JOBS, within_s=120)
         for runs in range(2 * JOBS, (BRAKES + 2) * JOBS, JOBS):
             began_s = time.monotonic()
             call("pause", node="/", now=True)
@@ -57,7 +57,7 @@ def run_benchmark() -> Results:
                 fcntl.flock(file, fcntl.LOCK_EX)
             delays_s.append(time.monotonic() - began_s)
             call("resume", node="/")
-            wait_until(lambda runs=runs: len([*folder.glob("claude-*")]) >= runs)
+            wait_until(lambda runs=runs: len([*folder.glob("claude-*")]) >= runs, within_s=120)
         time.sleep(30)  # Until the node has announced its worker.
         before = far.ok("status")["entries"]
         time.sleep(METERED_S)

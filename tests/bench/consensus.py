@@ -18,7 +18,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 from mesh.node.clock import wall_ms
@@ -26,6 +26,7 @@ from mesh.node.setup import init_mesh
 from tests.bench import etcd
 from tests.bench.measure import Results, Row, percentile
 from tests.bench.voter import PAUSE_S, Voter
+from tests.waiting import wait_until
 
 DECISIONS = 200
 CLAIMS = 60
@@ -36,13 +37,6 @@ KILLS = 5
 READY_S = 60.0
 #: About as many bytes as a decision writes.
 WRITTEN = bytes(200)
-
-
-def _wait_until(condition: Callable[[], bool]) -> None:
-    until_s = time.monotonic() + READY_S
-    while not condition():
-        assert time.monotonic() < until_s, "the voters did not converge"
-        time.sleep(0.05)
 
 
 def _rows(what: str, system: str, taken: list[float], target: str = "") -> list[Row]:
@@ -62,7 +56,9 @@ def _voters(folder: Path) -> list[Voter]:
         first,
         *(Voter.start(folder / name, t) for name, t in zip("bc", tickets, strict=True)),
     ]
-    _wait_until(lambda: all(voter.ask("linked") == 2 for voter in found))
+    wait_until(
+        lambda: all(voter.ask("linked") == 2 for voter in found), within_s=READY_S, pause_s=0.05
+    )
     for name in "abc":
         first.do("voters_add", who=name)
     return found
@@ -72,7 +68,9 @@ def _new_tasks(voters: list[Voter], count: int, *, is_exclusive: bool = True) ->
     """Create *count* tasks, and wait until all voters have them."""
     arguments = {"exclusive": is_exclusive}
     tasks = [voters[0].do("create", title=f"task {n}", **arguments)["id"] for n in range(count)]
-    _wait_until(lambda: all(voter.ask("has", tasks[-1]) for voter in voters))
+    wait_until(
+        lambda: all(voter.ask("has", tasks[-1]) for voter in voters), within_s=READY_S, pause_s=0.05
+    )
     return tasks
 
 
@@ -98,7 +96,9 @@ def _decisions(voters: list[Voter]) -> Iterator[Row]:
 def _restart(gone: Voter, left: list[Voter]) -> list[Voter]:
     """Restart a stopped voter."""
     voters = [Voter.start(gone.home), *left]
-    _wait_until(lambda: all(voter.ask("linked") == 2 for voter in voters))
+    wait_until(
+        lambda: all(voter.ask("linked") == 2 for voter in voters), within_s=READY_S, pause_s=0.05
+    )
     return voters
 
 

@@ -22,8 +22,8 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from mesh.observe.limits import raise_open_files_limit
-from tests.acceptance.machine import wait_until
 from tests.bench.measure import Results, Row
+from tests.waiting import wait_until
 
 MEMBERS = 100
 PROCESSES = 3
@@ -69,7 +69,7 @@ def run_benchmark() -> Results:
         for first in range(PROCESSES):
             _start(stack, "tests.bench.relay", folder, *tickets[first::PROCESSES])
         joined_s = wait_until(
-            "all members", lambda: m.ask("status")["members"] == MEMBERS, within_s=300, poll_s=2
+            lambda: m.ask("status")["members"] == MEMBERS, "all members", within_s=300, pause_s=2
         )
         time.sleep(SETTLE_S)
         before_s = _cpu_s(relay.pid)

@@ -11,7 +11,6 @@ import random
 import statistics
 import tempfile
 import time
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -20,18 +19,12 @@ from tests.acceptance.machine import Caller
 from tests.bench.measure import Results, Row
 from tests.bench.workers import cpu_s, running_worker
 from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.waiting import wait_until
 
 JOBS, INTERRUPTED = 50, 20
 #: A node that has just started is still building its index.
 SETTLE_S, MEASURED_S = 45.0, 60.0
 AGENT = 'turn=first; grep -q Redis && turn=second; touch "$0/$turn-$MESH_TASK_ID"; exec sleep 900'
-
-
-def _wait_for(condition: Callable[[], bool]) -> None:
-    deadline_s = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.01)
 
 
 def _cpu_per_minute_ms(machine: Machine) -> float:
@@ -53,14 +46,14 @@ def _measure(folder: Path, near: Machine, far: Machine) -> tuple[float, float, l
     idle_ms = _cpu_per_minute_ms(far)
     words = ("--jobs", str(JOBS), "--agent", "custom", "--", "sh", "-c", AGENT, str(folder))
     with running_worker(far, *words):
-        _wait_for(lambda: len(list(folder.glob("first-*"))) == JOBS)
+        wait_until(lambda: len(list(folder.glob("first-*"))) == JOBS, within_s=120, pause_s=0.01)
         busy_ms = _cpu_per_minute_ms(far)
         with closing(Caller(Home(near.home))) as call:
             for task in tasks[:INTERRUPTED]:
                 time.sleep(pauses.random())
                 began_s = time.monotonic()
                 call("tell", to=task, text="Use Redis", now=True)
-                _wait_for((folder / f"second-{task}").exists)
+                wait_until((folder / f"second-{task}").exists, within_s=120, pause_s=0.01)
                 delays_s.append(time.monotonic() - began_s)
     return idle_ms, busy_ms, delays_s
 

@@ -4,7 +4,6 @@ import hashlib
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
 from tests.released.mixed import converge
 from tests.released.release import ReleasedMachine
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 MB = 1_000_000
@@ -44,13 +44,6 @@ def join(author: Machine, tmp_path: Path) -> Iterator[Callable[..., Machine]]:
         machine.end()
 
 
-def wait_until(condition: Callable[[], object], seconds: float = RUN_S_MAX) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(1)
-
-
 def sha256(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
@@ -70,7 +63,9 @@ def test_a_file_survives_its_author_and_a_corrupted_copy(
     (file,) = author.ok("attach", task, "model.bin", cwd=tmp_path)
     assert file["sha256"] == sha256(tmp_path / "model.bin")
     converge(author, ben)
-    wait_until(lambda: len(ben.ok("file", "list", task)[0]["copies"]) == 3, RUN_S_MAX + megabytes)
+    wait_until(
+        lambda: len(ben.ok("file", "list", task)[0]["copies"]) == 3, within_s=RUN_S_MAX + megabytes
+    )
     author.end()
 
     stored = ben.home / "blobs" / file["sha256"]

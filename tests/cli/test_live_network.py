@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.acceptance.machine import wait_until
 from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -23,7 +23,7 @@ def test_up_changes_a_running_node_only_if_that_needs_no_restart(running, other)
     assert running.ok("up", "--advertise", "127.0.0.3:9", *LOOPBACK_ONLY)["pid"] == pid
     assert running.ok("invite")["addresses"][0] == "127.0.0.3:9"
     # The connected peer learns the address, and passes it on.
-    wait_until("told", lambda: "127.0.0.3:9" in other.ok("invite")["addresses"], within_s=30)
+    wait_until(lambda: "127.0.0.3:9" in other.ok("invite")["addresses"], "told", within_s=30)
 
     assert running.fails(4, "up", "--advertise", "none", "--beat", "3")["code"] == "home_in_use"
     assert running.ok("status")["advertised"] == ["127.0.0.3:9"]

@@ -10,6 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.waiting import wait_until
 
 
 @pytest.fixture
@@ -34,9 +35,7 @@ def test_one_command_revokes_a_node(two: tuple[Machine, Machine]) -> None:
     assert [item["name"] for item in shown["out"]] == ["carl"]
     run = anna.run("revoke", "carl", "--yes", "--reason", "stolen laptop")
     assert (run.returncode, run.stdout[:14]) == (0, "✓ revoked carl")
-    deadline_s = time.monotonic() + 20
-    while not carl.ok("status")["revoked"] and time.monotonic() < deadline_s:
-        time.sleep(0.1)
+    wait_until(lambda: carl.ok("status")["revoked"], within_s=20)
     error = carl.fails(6, "create", "After")
     assert "read and write access" in error["message"] and "stolen laptop" in error["message"]
     status = carl.run("status").stdout

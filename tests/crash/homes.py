@@ -18,6 +18,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import Node
 from mesh.node.setup import init_mesh, prepare_join
 from mesh.storage import Home, SqliteStore
+from tests.waiting import until
 
 LOOPBACK = (("127.0.0.1", 0),)
 #: Nodes on one machine converge in milliseconds, but a test machine may be busy.
@@ -78,9 +79,7 @@ def signer_of(home: Path) -> SeedSigner:
 
 async def wait_until_member(node: Node) -> None:
     """Return once the node may write."""
-    with trio.fail_after(AGREE_S_MAX):
-        while not node.replica.own_chain():  # noqa: ASYNC110
-            await trio.sleep(0.005)
+    await until(node.replica.own_chain, within_s=AGREE_S_MAX, pause_s=0.005)
 
 
 async def converge(*nodes: Node) -> bytes:

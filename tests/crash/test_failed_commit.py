@@ -25,6 +25,7 @@ from tests.crash.bench import LINK, Bench, running
 from tests.crash.homes import LOOPBACK, converge, disk_full, found_mesh, invite, wait_until_member
 from tests.crash.model import VisibleState
 from tests.mesh.replica.world import TODAY_MS, node_of, seed
+from tests.waiting import until
 
 REQUESTS = 6
 #: A commit of the test store takes twice as long.
@@ -185,17 +186,13 @@ async def test_a_full_disk_loses_nothing_and_shows_peers_nothing(tmp_path: Path)
                 await burst(alpha, refused, bytes_each=30_000)
                 assert [type(item) for item in refused] == [StorageError] * 8
                 assert "full" in str(refused[0])
-                with trio.fail_after(60):
-                    while alpha._parts.driver.engine is engine:  # noqa: ASYNC110
-                        await trio.sleep(0.005)
+                await until(lambda: alpha._parts.driver.engine is not engine, pause_s=0.005)
                 # Reads continue from what is on disk; a second batch may just have failed too.
                 await alpha.settled()
                 assert alpha.replica.state_hash() == agreed
                 assert beta.replica.state_hash() == agreed
                 assert alpha._parts.driver._store.last_cursor() == cursor
-            with trio.fail_after(30):
-                while alpha.status()["writing"] != "ok":  # noqa: ASYNC110
-                    await trio.sleep(0.05)
+            await until(lambda: alpha.status()["writing"] == "ok", within_s=30)
             again: list[object] = []
             await burst(alpha, again, bytes_each=30_000)
             assert not any(isinstance(item, MeshError) for item in again)

@@ -28,6 +28,7 @@ from tests.crash.homes import LOOPBACK, found_mesh, invite
 from tests.crash.rounds import ROOT
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed
 from tests.mesh.replica.world import Node as World
+from tests.waiting import until
 
 #: Longer than the slowest disk of a busy machine, shorter than any network timeout.
 ANSWER_S_MAX = 3.0
@@ -114,9 +115,7 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
         env={**os.environ, "PYTHONPATH": str(ROOT)},
     )
     try:
-        with trio.fail_after(20):
-            while node.replica.counts()["worknodes"] < 5:  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await until(lambda: node.replica.counts()["worknodes"] >= 5, within_s=20)
         child.send_signal(signal.SIGSTOP)
         yield
     finally:

@@ -17,6 +17,7 @@ import mesh
 from mesh.api import own_node
 from mesh.features.runs.claim_reaper import release_claims_of
 from mesh.worknode.text import id_bytes
+from tests import waiting
 from tests.fleet import seams
 from tests.fleet.network import HERE, PORT, REGIONS, Network, Place
 
@@ -192,9 +193,7 @@ class Fleet:
         return all(it.m.replica.store.exists(id_bytes(item.id)) for it in self.live)
 
     async def until(self, condition, within_s=300):
-        with trio.fail_after(within_s):
-            while not condition():  # noqa: ASYNC110 - no event marks it
-                await trio.sleep(0.25)
+        await waiting.until(condition, within_s=within_s, pause_s=0.25)
 
     def agrees(self):
         return len({machine.m.replica.port.roots() for machine in self.live}) == 1

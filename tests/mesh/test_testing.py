@@ -9,7 +9,7 @@ import pytest
 
 from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
 from mesh.testing import Cluster
-from tests.acceptance.machine import wait_until
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -92,7 +92,7 @@ def test_two_clusters_stay_apart_and_leave_nothing_behind():
         home = one.home("a")
     assert not home.exists() and len(os.listdir("/dev/fd")) <= descriptors  # noqa: PTH208
     threads = threading.enumerate
-    wait_until("no node", lambda: all(it.name != "mesh node" for it in threads()), within_s=60)
+    wait_until(lambda: all(it.name != "mesh node" for it in threads()), "no node")
 
 
 def peers_of(cluster, name):
@@ -103,7 +103,7 @@ def peers_of(cluster, name):
 def arrival_s(cluster, source, target, title):
     began_s = time.monotonic()
     create(cluster, source, title)
-    wait_until(f"{title} arrives", lambda: title in titles(cluster, target), within_s=60)
+    wait_until(lambda: title in titles(cluster, target), f"{title} arrives")
     return time.monotonic() - began_s
 
 
@@ -120,7 +120,7 @@ def test_nodes_behind_nat_meet_only_through_their_hub_and_with_its_delay():
         assert arrival_s(cluster, "a", "b", "x") >= 0.3
         assert [peers_of(cluster, name) for name in "ab"] == [["hub"], ["hub"]]
         cluster.link("a", "b")
-        wait_until("a direct link", lambda: peers_of(cluster, "a") == ["b", "hub"], within_s=60)
+        wait_until(lambda: peers_of(cluster, "a") == ["b", "hub"], "a direct link")
 
 
 @pytest.mark.full
@@ -130,7 +130,7 @@ def test_a_silent_cut_is_noticed_only_by_a_timeout_and_loses_nothing():
         assert peers_of(cluster, "a") == ["b"]
         create(cluster, "a", "x")
         arrival_s(cluster, "b", "a", "y")
-        wait_until("the link times out", lambda: not peers_of(cluster, "b"), within_s=60)
+        wait_until(lambda: not peers_of(cluster, "b"), "the link times out")
         assert titles(cluster, "b") == "y"
         cluster.heal()
         cluster.converge()

@@ -25,13 +25,14 @@ import time
 from functools import partial
 from pathlib import Path
 
-from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX
+from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.released import refund_agent, release, replaying_agents
 from tests.released.home import HERE, IMPORTED, archived_file
 from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
+from tests.waiting import wait_until
 
 SAMPLES = HERE / LATEST
 HOME = RECORDED_IN / "home"
@@ -692,7 +693,7 @@ def _leave_replaying_agents(laptop, ids):
     run_python("-c", REPLAYING_AGENTS)
     titles = (*replaying_agents.SWARMS, *replaying_agents.TITLES)
     ids |= {task["title"]: task["id"] for task in laptop.ok("list") if task["title"] in titles}
-    _wait_until(lambda: all(laptop.ok("show", ids[it]).get("stage") != "running" for it in titles))
+    wait_until(lambda: all(laptop.ok("show", ids[it]).get("stage") != "running" for it in titles))
     asking = [title for title in replaying_agents.TITLES if not title.endswith("killed")]
     _require_stages(laptop, ids, **dict.fromkeys(asking, "needs_answer"))
 
@@ -737,9 +738,9 @@ def _race_with_a_runner(laptop, ids):
 def _plan_goals(laptop, ids):
     _run_script(laptop, GOALS, ids)
     for _ in SUBTASKS:
-        _wait_until(lambda: laptop.ok("ready", "--under", ids["reached"]))
+        wait_until(lambda: laptop.ok("ready", "--under", ids["reached"]))
         laptop.ok("done", laptop.ok("ready", "--under", ids["reached"])[0]["id"])
-    _wait_until(lambda: laptop.ok("show", ids["reached"])["stage"] == "done")
+    wait_until(lambda: laptop.ok("show", ids["reached"])["stage"] == "done")
     _require_stages(laptop, ids, proposed="review", reviewed="review")
 
 
@@ -775,7 +776,7 @@ def _stop_workers(laptop, ids):
         words = [sys.executable, "-m", "cli", "--home", member.home, *work]
         with subprocess.Popen(words, env=os.environ | release_environment(LATEST)) as worker:
             try:
-                _wait_until(lambda: "on spare has paused" in laptop.run("health").stdout)
+                wait_until(lambda: "on spare has paused" in laptop.run("health").stdout)
                 member.ok("comment", ids["stalled"], "Log in first")
                 member.ok("sync", "--wait")
                 member.ok("down")
@@ -796,17 +797,10 @@ def _join(laptop, name, *terms):
     return member
 
 
-def _wait_until(condition):
-    deadline = time.monotonic() + RUN_S_MAX
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
-
-
 def _wait_for_logs(laptop, ids):
     """Attempt logs are attached in the background, once the mesh has a second member."""
     tasks = [ids[name] for name in ("landed", "broken", "bundled")]
-    _wait_until(lambda: all("attempt-1.log" in laptop.run("file", "list", t).stdout for t in tasks))
+    wait_until(lambda: all("attempt-1.log" in laptop.run("file", "list", t).stdout for t in tasks))
 
 
 def _add_members(laptop, ids):
@@ -887,7 +881,7 @@ def _write_pruned_home():
             try:
                 keeper.ok("prune", "--older-than", "0s", "--yes")
                 absent.ok("up", "--advertise", "none", *LOOPBACK_ONLY)
-                _wait_until(lambda: keeper.run("show", ids["reopened"]).returncode == 0)
+                wait_until(lambda: keeper.run("show", ids["reopened"]).returncode == 0)
                 keeper.ok("archive", keeper.ok("create", "Dropped", "--key", "dropped")["id"])
                 keeper.ok("prune", "--older-than", "0s", "--yes")
                 keeper.ok("prune", "--older-than", "30d", "--daily", "--yes")

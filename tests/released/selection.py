@@ -15,9 +15,18 @@ HARNESS = (
     "tests/released/release.py",
     "tests/slow_tier.py",
     "tests/tiers.py",
+    "tests/waiting.py",
 )
-#: The same for these helpers, which find the processes that a test has to end.
-HARNESS_NAMES = frozenset({"_has_children", "_is_node_of", "is_process_of"})
+#: The same for these helpers, which find the processes that a test has to end, or only wait.
+HARNESS_NAMES = {"_has_children", "_is_node_of", "is_process_of"}
+HARNESS_NAMES |= {
+    "converge",
+    "eventually",
+    "until",
+    "wait_equal",
+    "wait_until",
+    "wait_until_member",
+}
 #: The same for these markers. With any of them, a test still runs in CI.
 HARNESS_MARKERS = ("pytest.mark.full", "pytest.mark.new_interpreter", "pytest.mark.quick")
 #: A test is the same after a name that it imports has moved within one of these packages.
@@ -113,7 +122,9 @@ def _statements(path):
 
 
 def _statement(node, imports, markers):
-    name = getattr(node, "name", "")
+    name = (
+        ast.unparse(node.targets[0]) if isinstance(node, ast.Assign) else getattr(node, "name", "")
+    )
     if hasattr(node, "decorator_list"):
         node.decorator_list = _without_harness(node.decorator_list)
     words = {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}

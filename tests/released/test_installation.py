@@ -18,6 +18,7 @@ from mesh.node.clock import OFFSET_VARIABLE
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
 from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_3
 from tests.released.sample import AGENTS, unpack
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 
@@ -59,13 +60,6 @@ def laptop(request, tmp_path):
     installation = Installation(tmp_path, request.param)
     yield installation
     installation.end()
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + RUN_S_MAX
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 def service_command(path):

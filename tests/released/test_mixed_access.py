@@ -3,10 +3,10 @@
 import pytest
 
 import mesh
-from tests.bench.capacity.nodes import wait_until
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.mixed import converge
 from tests.released.release import ReleasedMachine
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(400)]
 

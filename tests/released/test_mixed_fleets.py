@@ -7,9 +7,10 @@ import trio
 
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.features.access.runners import admit_runners, bodies, runs
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import ReleasedMachine
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
@@ -53,9 +54,11 @@ async def test_a_member_that_has_admitted_2000_is_revoked(tmp_path):
             await mesh.close("anna")  # It receives the entries faster in bulk.
             await admit_runners(scaler, 2_000, written)
             anna = await mesh.open("anna")
-            with trio.fail_after(300):
-                while anna.node.replica.port.roots() != scaler.node.replica.port.roots():  # noqa: ASYNC110
-                    await trio.sleep(1)
+            await until(
+                lambda: anna.node.replica.port.roots() == scaler.node.replica.port.roots(),
+                within_s=300,
+                pause_s=1,
+            )
             early = await released("early")
             before = await agreed_hash(anna, early)
             await mesh.close("scaler")  # So it gets the whole revocation with a refusal.

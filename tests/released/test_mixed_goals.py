@@ -6,8 +6,8 @@ import pytest
 
 from mesh.api.socket import client
 from mesh.storage.home import Home
-from tests.mesh.worker.git.test_commands import wait_until
 from tests.released.mixed import converge, mixed_mesh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 PLAN = json.dumps([{"title": "Part", "acceptance_criteria": "It works", "files": ["a"]}])
@@ -53,5 +53,5 @@ def test_only_a_node_that_holds_the_budget_approves_an_unattended_plan(tmp_path)
         assert old.ok("breakdown", "approval")["required"]
         old.ok("claim", goal)
         old.ok("done", goal, "--subtasks", PLAN)
-        wait_until(lambda: old.ok("show", "/Goal/Part")["stage"] == "ready")
+        wait_until(lambda: old.ok("show", "/Goal/Part")["stage"] == "ready", within_s=120)
         converge(new, old)

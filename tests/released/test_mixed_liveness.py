@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_files import wait_until
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin
 from tests.released.mixed import converge, mixed_mesh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 MESH = Path(sys.executable).with_name("mesh")

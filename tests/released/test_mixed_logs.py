@@ -1,23 +1,14 @@
 """A released node lists, copies, reads and deletes the logs of a pack one by one."""
 
-import time
-
 import pytest
 
-from tests.cli.machine import RUN_S_MAX
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import SINCE_0_2
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 #: The output is long enough for a member of 0.3.0 or later to keep only the result.
 COMMAND = ("sh", "-c", "seq 2000; echo $MESH_TASK_ID")
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + RUN_S_MAX
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
 
 
 @pytest.mark.parametrize("release", SINCE_0_2)

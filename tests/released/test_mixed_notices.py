@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from tests.mesh.features.monitoring.receivers import receivers
 from tests.released.mixed import converge, mixed_mesh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 #: Less than the delay of the second in rank.
@@ -25,10 +24,7 @@ def test_a_failure_on_a_released_node_is_told_once(tmp_path):
         task = old.ok("create", "Upgrade @channel", "--set", "max_retries=0")["id"]
         old.ok("claim", task, "--session", "agent")
         old.ok("fail", task, "--session", "agent", "--reason", "no libfoo")
-        deadline = time.monotonic() + WAIT_S_MAX
-        while not (got.posts and got.mails):
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+        wait_until(lambda: got.posts and got.mails, within_s=WAIT_S_MAX)
         converge(new, old)
     ((post,), (mail,)) = got.posts, got.mails
     assert post["node"] == "new" and "@channel" not in post["text"]

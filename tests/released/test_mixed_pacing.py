@@ -3,9 +3,9 @@
 import pytest
 
 import mesh
-from tests.acceptance.machine import wait_until
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.mixed import converge, mixed_mesh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 
@@ -22,7 +22,7 @@ def test_a_slowdown_shows_on_current_nodes_and_a_released_one_stays_in_sync(tmp_
     def handler(task):
         if task.attempt == 1:
             raise RateLimitError
-        wait_until("the slowdown", lambda: "worker_slowed" in codes(third), within_s=50)
+        wait_until(lambda: "worker_slowed" in codes(third), "the slowdown", within_s=50)
         converge(new, old)
         return codes(old)
 

@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from mesh.replica.bootstrap import sender
-from tests.acceptance.machine import wait_until
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
 from tests.mesh.features.members import mesh_of
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import LATEST, ReleasedMachine
 from tests.released.test_mixed_fleets import agreed_hash
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
 #: No task ends before all six jobs have one.
@@ -69,7 +69,7 @@ def test_released_runners_share_a_batch_and_are_revoked_with_their_ticket(tmp_pa
         converge(new, runner)
         with ThreadPoolExecutor() as pool:
             workers = [pool.submit(it.run, *work, cwd=tmp_path) for it in (new, old, runner)]
-            wait_until("all are idle", lambda: idle_jobs(new) == 6, within_s=RUN_S_MAX, poll_s=0.5)
+            wait_until(lambda: idle_jobs(new) == 6, "all are idle", within_s=RUN_S_MAX, pause_s=0.5)
             new.ok("done", first)
         assert [worker.result().returncode for worker in workers] == [0, 0, 0]
         assert len(list(runs.iterdir())) == 9
@@ -79,4 +79,4 @@ def test_released_runners_share_a_batch_and_are_revoked_with_their_ticket(tmp_pa
         assert [member["name"] for member in revoked["out"]] == ["runner"]
         converge(new, old)
         assert len(old.ok("list", "--kind", "task", "--status", "completed")) == 10
-        wait_until("it is out", lambda: not runner.ok("status")["member"], within_s=RUN_S_MAX)
+        wait_until(lambda: not runner.ok("status")["member"], "it is out", within_s=RUN_S_MAX)

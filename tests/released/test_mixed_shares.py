@@ -9,9 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.acceptance.machine import wait_until
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.released.mixed import converge, mixed_mesh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
 SWARM = ("create", "Batch", "--kind", "swarm", "--set", "when_apart=share")
@@ -64,17 +64,17 @@ def test_in_a_pruned_mesh_a_worker_leaves_a_lost_machines_tasks_until_it_is_forg
         command = ["--", sys.executable, "-c", COMMAND, str(tmp_path)]
         with subprocess.Popen([*program, *command], cwd=ROOT) as worker, ExitStack() as killing:
             killing.callback(worker.kill)
-            wait_until("it works", lambda: ledger(tmp_path), within_s=60)
+            wait_until(lambda: ledger(tmp_path), "it works")
             converge(kept, lost)
             assert kept.ok("prune", "--older-than", "0s", "--yes")["done"]
             converge(kept, lost)
             os.kill(lost.pid, signal.SIGKILL)
-        wait_until("all wait", lambda: kept.ok("backlog")["later"] == 3, within_s=60)
+        wait_until(lambda: kept.ok("backlog")["later"] == 3, "all wait")
         (tmp_path / "go").touch()
         working = pool.submit(work, kept, tmp_path)
         assert "mesh forget lost --everywhere" in kept.run("report").stdout
         assert len(ledger(tmp_path)) == 1
         kept.ok("forget", "lost", "--everywhere")
-        wait_until("all have run", lambda: len(set(ledger(tmp_path))) == 4, within_s=60)
+        wait_until(lambda: len(set(ledger(tmp_path))) == 4, "all have run")
         kept.ok("release", "--force", ledger(tmp_path)[0])
         assert working.result().returncode == 0

@@ -10,10 +10,10 @@ import pytest
 import mesh
 from mesh.features.agents.questions import withdrawal_write
 from mesh.worknode.text import to_json
-from tests.bench.capacity.nodes import wait_until
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import ReleasedMachine, release_environment, release_python
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(400)]
 

@@ -3,7 +3,7 @@
 import pytest
 
 import mesh
-from tests.mesh.api.sdk.waiting import run_ready, why
+from tests.mesh.api.sdk.waiting_tasks import run_ready, why
 from tests.released.mixed import converge, mixed_mesh
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(400)]

@@ -28,6 +28,7 @@ from tests.crash.homes import (
     signer_of,
     wait_until_member,
 )
+from tests.waiting import until
 
 Frame = tuple[object, ...]
 
@@ -62,9 +63,7 @@ def disconnect(*nodes: Node) -> None:
 
 async def linked(founder: Node, *members: Node) -> None:
     """Wait until every member has reconnected to the founder, whose address all of them know."""
-    with trio.fail_after(20):
-        while len(founder._parts.links.open) < len(members):  # noqa: ASYNC110
-            await trio.sleep(0.01)
+    await until(lambda: len(founder._parts.links.open) >= len(members), within_s=20)
 
 
 async def run_together(folder: Path, *, nodes: int) -> list[tuple[Path, Path]]:
@@ -137,9 +136,7 @@ async def test_run_with_disk_errors_replays_identically(tmp_path: Path) -> None:
         await node.submit([Create(root, "task", nonce=os.urandom(16))])
         with disk_full(node), pytest.raises(StorageError):
             await node.submit([Append(root, 0, "notes", "x" * 50_000)])
-        with trio.fail_after(20):
-            while node.status()["writing"] != "ok":  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await until(lambda: node.status()["writing"] == "ok", within_s=20)
         await node.submit([Append(root, 0, "notes", "y" * 50_000)])
     assert ("commit", False) in list(frames(record / INPUTS))
     result = await replayed(home, record)

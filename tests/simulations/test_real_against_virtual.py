@@ -10,9 +10,10 @@ import pytest
 
 from mesh.node.recorder import INPUTS, frames
 from tests.acceptance.conftest import Networks, network  # noqa: F401 - a fixture
-from tests.acceptance.machine import wait_equal, wait_until
+from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
 from tests.simulations.recordings import play_recording
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
@@ -32,10 +33,10 @@ def form_mesh(hosts: Sequence[Host]) -> None:
         host.down()
         host.up("--record", str(record_of(host)))
     wait_until(
-        "all linked",
         lambda: all(connected(host) == len(hosts) - 1 for host in hosts),
+        "all linked",
         within_s=20.0,
-        on_failure=lambda: str([host.status() for host in hosts]),
+        details=lambda: str([host.status() for host in hosts]),
     )
 
 
@@ -63,10 +64,10 @@ def test_a_partition_of_real_nodes_replays_in_the_simulator(
     for host in hosts:
         write(host, numbers, shared)
     wait_until(
-        "the cut is noticed",
         lambda: not any(map(connected, hosts)),
+        "the cut is noticed",
         within_s=10.0,
-        on_failure=lambda: "still linked",
+        details=lambda: "still linked",
     )
     for host in hosts:
         host.pass_all()

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-
-import trio
 
 from capability.ids import root_worknode
 from crdt.cells import LOG, SET, DotCell
@@ -65,14 +63,6 @@ def labelled(node: Node) -> set[str]:
                 {str(v) for _, v in cell.dots.values()} if isinstance(cell, DotCell) else set()
             )
     return labels
-
-
-async def until(condition: Callable[[], bool], description: str) -> None:
-    with trio.move_on_after(HEAL_S_MAX):
-        while not condition():  # noqa: ASYNC110
-            await trio.sleep(0.02)
-        return
-    raise AssertionError(f"not within {HEAL_S_MAX} s: {description}")
 
 
 async def pair(tmp_path: Path, *names: str, count: int = 3) -> tuple[Path, ...]:

@@ -17,7 +17,8 @@ from mesh.node.repair import repair_home
 from mesh.node.restore import RestoreResult, restore_home
 from mesh.storage import Home, HomeExists
 from tests.crash.homes import converge, found_mesh
-from tests.worst.homes import pair, tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import pair, tokens, up, write
 
 
 def backed_up(home: Path, target: Path) -> Path:
@@ -30,7 +31,7 @@ def restored(file: Path, home: Path) -> RestoreResult:
 
 
 async def may_write(node: Node) -> None:
-    await until(lambda: not node.replica.writer.blocked, "it may write again")
+    await until(lambda: not node.replica.writer.blocked, "it may write again", within_s=30)
 
 
 async def test_restored_node_recovers_later_entries_before_writing(tmp_path: Path) -> None:
@@ -63,7 +64,9 @@ async def test_restored_node_does_not_write_while_the_original_does(tmp_path: Pa
             await write(original, "by the original")
             await converge(alpha, original)
         async with up(again, alpha) as copy:
-            await until(lambda: "still running" in copy.replica.writer.blocked, "it is noticed")
+            await until(
+                lambda: "still running" in copy.replica.writer.blocked, "it is noticed", within_s=30
+            )
             with pytest.raises(Precondition, match="still running"):
                 await write(copy, "too early")
         # The original is stopped permanently, and the operator confirms that.

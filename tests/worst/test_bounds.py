@@ -26,7 +26,8 @@ from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge
 from tests.mesh.replica.raw_writer import RawWriter, put
 from tests.mesh.replica.world import admit, new_mesh, node_of, seed
-from tests.worst.homes import pair, tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import pair, tokens, up, write
 
 FLOOD = 100_000
 ROOT = Path(__file__).resolve().parents[2]
@@ -82,7 +83,9 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
         env={**os.environ, "PYTHONPATH": str(ROOT)},
     )
     try:
-        await until(lambda: node.replica.counts()["worknodes"] > before + 5, "it writes")
+        await until(
+            lambda: node.replica.counts()["worknodes"] > before + 5, "it writes", within_s=30
+        )
         child.send_signal(signal.SIGSTOP)
         yield
     finally:
@@ -113,7 +116,9 @@ async def test_peer_that_stops_reading_blocks_no_other(tmp_path: Path) -> None:
             await write(alpha, "past the flood")
             await converge(alpha, gamma)
             assert tokens(gamma).count("past the flood") == 1
-            await until(lambda: _is_away(alpha, b.name), "it is not shown as connected")
+            await until(
+                lambda: _is_away(alpha, b.name), "it is not shown as connected", within_s=30
+            )
         lines = Home(a).log_path.read_text()
         assert "no message for" in lines or "takes nothing" in lines, "the reason is named"
         async with up(b, alpha) as beta:

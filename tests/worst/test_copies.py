@@ -15,14 +15,15 @@ from mesh.node.node import Node
 from mesh.node.repair import repair_home
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import converge, wait_until_member
-from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, up, write
 from tests.worst.test_damage import flip, offset_of
 
 
 async def blocked(home: Path, *peers: Node) -> str:
     """Connect to the peers until writing is blocked, and return the reason."""
     async with up(home, *peers) as node:
-        await until(lambda: bool(node.replica.writer.blocked), "the pen is stopped")
+        await until(lambda: bool(node.replica.writer.blocked), "the pen is stopped", within_s=30)
         with pytest.raises(Precondition) as caught:
             await write(node, "refused")
         assert caught.value.hint == "run `mesh doctor`"
@@ -51,7 +52,7 @@ async def test_restored_home_recovers_its_own_entries_and_resumes(tmp_path: Path
             assert expected_reason in beta.replica.writer.blocked
             assert 0 < cursor < beta.replica.next_cursor - 1, "cursors never come again"
         async with up(b, alpha) as beta:
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             assert await converge(alpha, beta) == before
             await write(beta, "and on")
             await converge(alpha, beta)
@@ -78,7 +79,7 @@ async def test_offline_writes_after_a_restore_are_signed_again(tmp_path: Path) -
         again = repair_home(Home(b))
         assert again.waits and again.aside is None, "what was set aside stays"
         async with up(b, alpha) as beta:
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             await converge(alpha, beta)
             for node in (alpha, beta):
                 present = tokens(node)
@@ -120,7 +121,7 @@ async def test_interrupted_repair_still_signs_writes_again(
         done = repair_home(Home(b))
         assert done.reason == "a repair was interrupted" and done.kept >= 4
         async with up(b, alpha) as beta:
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             await converge(alpha, beta)
             assert tokens(alpha).count("off line") == tokens(alpha).count("after the back-up") == 1
 
@@ -140,7 +141,7 @@ async def test_corruption_in_a_restored_home_needs_no_new_key(tmp_path: Path) ->
         flip(path, offset_of(path, b"a1"))
         assert repair_home(Home(b)).unreadable == 1
         async with up(b, alpha) as beta:
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             await converge(alpha, beta)
             assert tokens(alpha).count("off line") == tokens(alpha).count("after the back-up") == 1
 
@@ -172,11 +173,13 @@ async def test_recovery_waits_for_the_member_with_later_entries(tmp_path: Path) 
         assert repair_home(Home(b)).waits
         async with up(b, alpha) as beta:
             expected_reason = f"waits for c ({gamma.node_key.hex()[:8]}) to report"
-            await until(lambda: expected_reason in beta.replica.writer.blocked, "names c")
+            await until(
+                lambda: expected_reason in beta.replica.writer.blocked, "names c", within_s=30
+            )
             with pytest.raises(Precondition, match=re.escape(expected_reason)):
                 await write(beta, "too early")
         async with up(b, alpha, gamma) as beta:
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             await converge(alpha, beta, gamma)
             assert tokens(alpha).count("known to c alone") == 1
             assert "too early" not in tokens(alpha)
@@ -195,7 +198,7 @@ async def test_operator_can_accept_confirmation_from_one_member(tmp_path: Path) 
         assert "restored" in await blocked(b, alpha)
         repair_home(Home(b), accept_absent=True)
         async with up(b, alpha) as beta:
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             await write(beta, "and on")
             await converge(alpha, beta)
 
@@ -217,7 +220,7 @@ async def test_cloned_home_is_noticed_and_the_clone_catches_up(tmp_path: Path) -
         # The original is stopped permanently, and the copy replaces it with the work of both.
         assert repair_home(Home(clone)).kept
         async with up(clone, alpha) as other:
-            await until(lambda: not other.replica.writer.blocked, "it may write again")
+            await until(lambda: not other.replica.writer.blocked, "it may write again", within_s=30)
             await converge(alpha, other)
             for token in ("by the original", "by the clone, off line"):
                 assert tokens(alpha).count(token) == 1

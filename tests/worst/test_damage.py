@@ -27,7 +27,8 @@ from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_marker
 from tests.cli.machine import Machine
 from tests.crash.homes import converge, found_mesh, ticket_of
-from tests.worst.homes import checkpoint, labelled, pair, tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import checkpoint, labelled, pair, tokens, up, write
 
 PAGE = 4096
 
@@ -121,7 +122,7 @@ async def test_corruption_is_reported_and_replicated_data_is_recovered(
         before = alpha.replica.state_hash()
         with pytest.raises(Precondition, match="before it writes again"):
             await write(beta, "too early")
-        await until(lambda: not beta.replica.writer.blocked, "it may write again")
+        await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
         assert await converge(alpha, beta) == before
         await write(beta, "and on")
         await converge(alpha, beta)
@@ -153,7 +154,7 @@ async def test_unreplicated_entries_survive_nearby_corruption(tmp_path: Path) ->
     flip(path, offset_of(checkpoint(b), b"b0"))
     assert repair_home(Home(b)).kept >= 12
     async with up(a) as alpha, up(b, alpha) as beta:
-        await until(lambda: not beta.replica.writer.blocked, "it may write again")
+        await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
         await converge(alpha, beta)
         for number in range(3):
             assert tokens(alpha).count(f"off line {number}") == 1
@@ -204,7 +205,7 @@ async def test_interrupted_repair_resumes(tmp_path: Path) -> None:
     assert caught.value.hint == "run `mesh doctor --repair` again"
     assert repair_home(Home(b)).entries == done.entries
     async with up(a) as alpha, up(b, alpha) as beta:
-        await until(lambda: not beta.replica.writer.blocked, "it may write again")
+        await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
         await converge(alpha, beta)
     assert path.read_bytes() != damaged != good
 
@@ -307,7 +308,7 @@ async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, t
             left = decode_set_aside(store.meta(META_STRANDED) or b"")
             assert [entry.id for entry in left] == [entries[0].id, entries[2].id]
     async with up(a) as alpha, up(b, alpha) as beta:
-        await until(lambda: not beta.replica.writer.blocked, "it may write again")
+        await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
         await converge(alpha, beta)
 
 

@@ -25,7 +25,8 @@ from mesh.storage import Home, SqliteStore
 from mesh.storage.wal import wal_of
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge
-from tests.worst.homes import copy_home, pair, tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import copy_home, pair, tokens, up, write
 
 ROOT = Path(__file__).resolve().parents[2]
 DISK_BYTES = 3 * 1024 * 1024
@@ -95,9 +96,13 @@ async def test_full_disk_refuses_writes_loses_nothing_and_recovers(
                 count, error = await _fill(beta)
                 assert "full" in error.message or "disk" in error.message
                 assert str(home) in f"{error.message} {error.hint}" and "space" in error.hint
-                await until(lambda: beta.status()["writing"] != "ok", "the node says so")
+                await until(
+                    lambda: beta.status()["writing"] != "ok", "the node says so", within_s=30
+                )
                 assert {f"b{n}" for n in range(3)} <= set(tokens(beta)), "reads go on"
-            await until(lambda: beta.status()["writing"] == "ok", "it goes on by itself")
+            await until(
+                lambda: beta.status()["writing"] == "ok", "it goes on by itself", within_s=30
+            )
             await write(beta, "after")
             await beta.seal()
             await converge(alpha, beta)
@@ -162,7 +167,7 @@ async def test_slow_fsync_does_not_stall_heartbeats(
 
     async with up(a) as alpha, up(b, alpha) as beta:
         await converge(alpha, beta)
-        await until(lambda: bool(alpha._parts.links.open), "linked")
+        await until(lambda: bool(alpha._parts.links.open), "linked", within_s=30)
         monkeypatch.setattr(SqliteStore, "commit", slow)
         links = set(alpha._parts.links.open), set(beta._parts.links.open)
         assert links[0] and links[1]

@@ -5,11 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-import time
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -29,7 +26,8 @@ from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge, ticket_of, wait_until_member
 from tests.crash.rounds import ROOT
 from tests.ports import free_address
-from tests.worst.homes import copy_home, labelled, pair, tokens, until, up, write
+from tests.waiting import until, wait_until
+from tests.worst.homes import copy_home, labelled, pair, tokens, up, write
 
 
 async def duplicated_home(tmp_path: Path) -> tuple[Path, Path, Path, Path]:
@@ -63,7 +61,11 @@ def total(node: Node) -> int:
 
 async def wait_for_reissue(node: Node, *peers: Node) -> None:
     await wait_until_member(node)
-    await until(lambda: not node.replica.reissue.is_active, "the work of the old key is reissued")
+    await until(
+        lambda: not node.replica.reissue.is_active,
+        "the work of the old key is reissued",
+        within_s=30,
+    )
     await converge(node, *peers)
 
 
@@ -73,7 +75,7 @@ async def test_writes_of_a_duplicated_home_are_reissued_under_a_new_key(tmp_path
     async with up(a) as alpha, up(c, alpha) as gamma:
         # A and C each have one branch; once they connect, everyone knows of the fork.
         await converge(alpha, gamma)
-        await until(lambda: bool(alpha.replica.forked()), "the fork is proven")
+        await until(lambda: bool(alpha.replica.forked()), "the fork is proven", within_s=30)
         assert "by the original" not in tokens(alpha), "nothing after the fork counts"
         old = Home(copy).seed()
         async with up(copy, alpha):
@@ -137,7 +139,7 @@ async def test_rekey_waits_for_every_member_before_reissuing_stranded_writes(
         async with up(copy, alpha) as other:
             await wait_until_member(other)
             await converge(other, alpha)
-            await until(lambda: bool(other.replica.reissue.synced), "it has met A")
+            await until(lambda: bool(other.replica.reissue.synced), "it has met A", within_s=30)
             assert other.replica.reissue.is_active
             assert other.status()["stranded"] == {
                 "entries": len(other.replica.reissue.entries),
@@ -206,7 +208,7 @@ async def test_future_dated_log_is_ended_and_reissued(
         )
         await run()
         if is_sent:
-            await until(lambda: alpha.replica.counts()["parked"] > 0, "parked")
+            await until(lambda: alpha.replica.counts()["parked"] > 0, "parked", within_s=30)
             assert "from the future" not in tokens(alpha)
         rekey_home(Home(b), await ticket_of(alpha), wall_ms())
         async with up(b, alpha) as beta:
@@ -264,7 +266,7 @@ async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.Monk
         for stop in (2, 15, 30):
             async with up(b, alpha) as beta:
                 reissue = beta.replica.reissue
-                await until(lambda: reissue.done >= stop, "some are said again")  # noqa: B023
+                await until(lambda: reissue.done >= stop, "some are said again", within_s=30)  # noqa: B023
                 assert reissue.is_active
         async with up(b, alpha) as beta:
             await wait_for_reissue(beta, alpha)
@@ -323,7 +325,9 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
             machine.ok("create", title)
             machine.ok("update", machine.ok("list")[0]["id"], "--set", f"priority={len(title) % 5}")
         a.ok("up", *network_options)
-        stopped = _wait_for(lambda: [m for m in (b, copy) if m.ok("status")["blocked"]])
+        stopped = wait_until(
+            lambda: [m for m in (b, copy) if m.ok("status")["blocked"]], within_s=40
+        )
         assert len(stopped) == 1, "the copy that came second stops"
         (late,) = stopped
         doctor = late.run("doctor")
@@ -336,13 +340,13 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
         assert Path(done["old_key"]).exists()
         assert "BAD  old key" in late.run("doctor").stdout
         late.ok("up", *LOOPBACK_ONLY)
-        _wait_for(lambda: _titles(a) == ["by b", "by its copy"])
+        wait_until(lambda: _titles(a) == ["by b", "by its copy"], within_s=40)
         for machine in (a, b, copy):
-            _wait_for(lambda: _titles(machine) == ["by b", "by its copy"])  # noqa: B023
+            wait_until(lambda: _titles(machine) == ["by b", "by its copy"], within_s=40)  # noqa: B023
             assert machine.ok("status")["forked"] == []
-        _wait_for(lambda: "old key" not in late.run("doctor").stdout)
+        wait_until(lambda: "old key" not in late.run("doctor").stdout, within_s=40)
         late.ok("create", "and on")
-        _wait_for(lambda: "and on" in _titles(b))
+        wait_until(lambda: "and on" in _titles(b), within_s=40)
     finally:
         for machine in (a, b, copy):
             machine.end()
@@ -360,12 +364,3 @@ def test_doctor_reports_a_future_dated_log(tmp_path: Path) -> None:
 
 def _titles(machine: Machine) -> list[str]:
     return sorted(row["title"] for row in machine.ok("list"))
-
-
-def _wait_for(condition: Callable[[], Any], seconds: float = 40.0) -> Any:
-    until_s = time.monotonic() + seconds
-    while time.monotonic() < until_s:
-        if result := condition():
-            return result
-        time.sleep(0.1)
-    raise AssertionError(f"not within {seconds} s")

@@ -17,7 +17,8 @@ from mesh.node.repair import repair_home
 from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import converge, ticket_of
-from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, up, write
 from tests.worst.test_copies import blocked
 from tests.worst.test_rekey import count, total, wait_for_reissue
 
@@ -40,7 +41,7 @@ async def test_home_restored_to_before_the_reissue_does_not_reissue_twice(
             if stop:
                 async with up(b, alpha) as beta:
                     reissue = beta.replica.reissue
-                    await until(lambda: reissue.done >= stop, "some are said again")
+                    await until(lambda: reissue.done >= stop, "some are said again", within_s=30)
                     assert reissue.is_active
             copy_home(b, tmp_path / "backup")
         async with up(b, alpha) as beta:
@@ -50,7 +51,7 @@ async def test_home_restored_to_before_the_reissue_does_not_reissue_twice(
         assert "restored from a copy" in await blocked(b, alpha)
         repair_home(Home(b))
         async with up(b, alpha) as beta:
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             await wait_for_reissue(beta, alpha)
             for name in (*names, "and on"):
                 assert tokens(alpha).count(name) == 1
@@ -79,7 +80,7 @@ async def test_local_row_signed_by_the_original_is_not_rewritten_by_a_new_key(
             )
     async with up(a) as alpha:
         async with up(b, alpha) as beta:
-            await until(lambda: total(alpha) > 0, "the original has sealed it")
+            await until(lambda: total(alpha) > 0, "the original has sealed it", within_s=30)
             await converge(alpha, beta)
         async with up(copy) as other:
             if is_sealed:

@@ -24,7 +24,8 @@ from mesh.storage import Home, SqliteStore
 from mesh.worknode.text import id_text
 from tests.crash.homes import converge, signer_of
 from tests.mesh.replica.altered import altered
-from tests.worst.homes import pair, until, up
+from tests.waiting import until
+from tests.worst.homes import pair, up
 
 
 def corrupt_record(home: Path, node: bytes) -> None:
@@ -80,7 +81,7 @@ async def test_node_repairs_lost_entry_table_pages_automatically(
     async with up(b) as beta, trio.open_nursery() as nursery:
         assert beta.replica.table.past.count
         nursery.start_soon(run_reaper, beta)
-        await until(lambda: not beta.replica.table.past.count, "it has read its log")
+        await until(lambda: not beta.replica.table.past.count, "it has read its log", within_s=30)
         assert beta.replica.state_hash() == before
         nursery.cancel_scope.cancel()
 
@@ -92,7 +93,7 @@ async def test_log_is_replayed_when_a_record_is_invalid(tmp_path: Path, access: 
         intact = await show(beta, node)
     corrupt_record(b, node)
     async with up(a) as alpha, up(b, alpha) as beta:
-        await until(lambda: bool(beta._parts.links.open), "linked")
+        await until(lambda: bool(beta._parts.links.open), "linked", within_s=30)
         with pytest.raises(DamagedRecord, match="cannot be read") as caught:
             if access == "read":
                 await show(beta, node)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from mesh.storage import Home
+from tests import waiting
 from tests.bench.capacity.workload import (
     AGENTS,
     KILOBYTE,
@@ -92,11 +93,8 @@ def environment(version: str) -> dict[str, str]:
 
 
 def wait_until(condition: Callable[[], object], what: str, pause_s: float = 0.2) -> None:
-    deadline_s = time.monotonic() + _WAIT_S_MAX
-    while not condition():
-        if time.monotonic() > deadline_s:
-            raise TimeoutError(f"waited {_WAIT_S_MAX} s for {what}")
-        time.sleep(pause_s)
+    """Wait as long as a large benchmark may need, at a steady pace."""
+    waiting.wait_until(condition, what, within_s=_WAIT_S_MAX, pause_s=pause_s)
 
 
 class Node:

@@ -36,11 +36,12 @@ from pathlib import Path
 
 from mesh.core.limits import BEAT_MS
 from tests.acceptance.netns import Lan, skip_reason
-from tests.acceptance.test_landing import started, wait_for
+from tests.acceptance.test_landing import started
 from tests.bench.hard_night import bill
 from tests.bench.hard_night.backlog import REQUEST_S, REQUEST_USD, RUN_USD, prepare
 from tests.bench.measure import machine
 from tests.mesh.worker.git.projects import sh
+from tests.waiting import wait_until
 from tests.weakening import FRAMEWORKS
 
 #: Longer than a dead machine keeps its claims.
@@ -96,7 +97,11 @@ class Night:
             self.stack.callback(_signal, host, signal.SIGCONT)
 
     def _agree(self, hosts):
-        wait_for("agreement", lambda: len({it.call("status")["state_hash"] for it in hosts}) == 1)
+        wait_until(
+            lambda: len({it.call("status")["state_hash"] for it in hosts}) == 1,
+            "agreement",
+            within_s=600,
+        )
 
     def landings(self):
         log = sh(self.folder / "origin.git", "git log --first-parent --format=%B main")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -15,6 +14,7 @@ from cli.client.session import find_session
 from mesh.core import sessions
 from mesh.observe.processes import inspect_process, is_running
 from tests.cli.machine import ROOT, Machine
+from tests.waiting import wait_until
 
 #: An agent that claims the best task through a shell command, then works for a long time.
 AGENT = """
@@ -53,10 +53,7 @@ def test_agents_get_separate_sessions_and_a_dead_agents_claim_is_released(runnin
         assert running.ok("ready") == []
         first.kill()
         first.wait()
-        deadline_s = time.monotonic() + 10
-        while not (ready := running.ok("ready")) and time.monotonic() < deadline_s:
-            time.sleep(0.1)
-        (free,) = ready
+        (free,) = wait_until(lambda: running.ok("ready"), within_s=10)
         assert free["title"] in {"one", "other"}
 
 

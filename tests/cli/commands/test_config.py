@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import time
 from pathlib import Path
 
 import pytest
 
 from cli.daemon import settings
 from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.waiting import wait_until
 
 
 def test_up_options_and_config_set_share_one_file(founded: Machine) -> None:
@@ -100,9 +100,7 @@ def test_backup_is_made_when_none_is_from_the_last_hour(founded: Machine, tmp_pa
     founded.ok("config", "set", "backup_folder", str(folder))
     for _ in range(2):
         founded.ok("up", *LOOPBACK_ONLY)
-        deadline_s = time.monotonic() + 20
-        while not list(folder.glob("*.backup")) and time.monotonic() < deadline_s:
-            time.sleep(0.05)
+        wait_until(lambda: list(folder.glob("*.backup")), within_s=20)
         founded.ok("down")
     (file,) = folder.glob("*.backup")
     findings = {

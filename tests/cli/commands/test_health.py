@@ -13,8 +13,8 @@ import pytest
 
 from mesh.observe.processes import identity, is_running
 from tests.cli.machine import LOOPBACK_ONLY, Machine
-from tests.cli.test_files import wait_until
 from tests.ports import free_port
+from tests.waiting import wait_until
 
 
 def _get(port: int, path: str, host: str = "localhost") -> str:

@@ -7,7 +7,6 @@ import shutil
 import signal
 import socket
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -17,17 +16,10 @@ import pytest
 from mesh.observe.processes import inspect_process
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.killing import kill
+from tests.waiting import wait_until
 
 #: Prints a line, and exits on SIGTERM.
 _WORKER = "import os, time; print('at work', os.environ['KEY'], flush=True); time.sleep(600)"
-
-
-def _until(condition: Callable[[], Any], seconds: float = 30.0) -> Any:
-    deadline_s = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < deadline_s, "timed out"
-        time.sleep(0.05)
-    return found
 
 
 def _has_ended(pid: int) -> bool:
@@ -61,7 +53,7 @@ def test_process_is_started_listed_read_and_stopped(ready: Machine, tmp_path: Pa
         os.getsid(spawned["pid"]) == spawned["pid"] and os.getpgid(spawned["pid"]) == spawned["pid"]
     )
     assert Path(f"/proc/{spawned['pid']}/cwd").readlink() == tmp_path
-    _until(lambda: "at work hunter2" in ready.ok("logs", "one")["text"])
+    wait_until(lambda: "at work hunter2" in ready.ok("logs", "one")["text"], within_s=30)
     (shown,) = ready.ok("ps")
     assert shown["command"].endswith("--token (hidden)") and "KEY" in shown["environment"]
     ready.fails(4, "spawn", "--name", "one", "--", "sleep", "9")
@@ -91,7 +83,9 @@ def test_stopping_a_process_ends_its_descendants(ready: Machine, tmp_path: Path)
     # One child leaves the process group, and one ignores SIGTERM.
     script = "setsid sleep 600 & trap '' TERM; sleep 601 & echo $! > pids; wait"
     spawned = ready.ok("spawn", "--restart", "never", "--", "sh", "-c", script, cwd=tmp_path)
-    _until(lambda: (tmp_path / "pids").exists() and (tmp_path / "pids").read_text())
+    wait_until(
+        lambda: (tmp_path / "pids").exists() and (tmp_path / "pids").read_text(), within_s=30
+    )
     marker = f"MESH_PROCESS={ready.ok('status')['node_id'][:16]}/{spawned['name']}".encode()
 
     def survivors() -> list[int]:
@@ -104,7 +98,7 @@ def test_stopping_a_process_ends_its_descendants(ready: Machine, tmp_path: Path)
                 continue
         return found
 
-    _until(lambda: len(survivors()) >= 3)
+    wait_until(lambda: len(survivors()) >= 3, within_s=30)
     ready.ok("stop", spawned["name"])
     assert survivors() == []
 
@@ -117,7 +111,7 @@ def test_failure_is_retried_and_clean_exit_is_not(ready: Machine, tmp_path: Path
         (process,) = ready.ok("ps", "--all")
         return process if process["status"] == "stopped" else None
 
-    process = _until(ended)
+    process = wait_until(ended, within_s=30)
     assert (process["exit_code"], process["restarts"], process["name"]) == (0, 1, name)
     assert (tmp_path / "tries").read_text() == "x\nx\n"
 
@@ -127,7 +121,7 @@ def test_process_is_ended_at_its_limits(ready: Machine) -> None:
     arguments = ("--restart", "never", "--memory", "100M", "--", "python3", "-c", greedy)
     ready.ok("spawn", "--name", "greedy", *arguments)
     ready.ok("spawn", "--name", "slow", "--time", "1s", "--", "sleep", "600")
-    ended = _until(
+    ended = wait_until(
         lambda: (
             (
                 found := [
@@ -136,7 +130,8 @@ def test_process_is_ended_at_its_limits(ready: Machine) -> None:
             )
             and len(found) == 2
             and found
-        )
+        ),
+        within_s=30,
     )
     assert [process["reason"] for process in ended] == [
         "it used more than 100 MiB of memory",
@@ -153,12 +148,13 @@ def test_a_killed_node_finds_its_processes_again(ready: Machine) -> None:
     # `ps` works without the node.
     assert [process["name"] for process in ready.ok("ps")] == ["kept"]
     ready.ok("up", *LOOPBACK_ONLY)
-    found = _until(
+    found = wait_until(
         lambda: (
             (now := {process["name"]: process["pid"] for process in ready.ok("ps")})
             and len(now) == 2
             and now
-        )
+        ),
+        within_s=30,
     )
     assert found["kept"] == kept["pid"] and found["lost"] not in {None, lost["pid"]}
     ready.ok("stop", "kept")
@@ -173,7 +169,9 @@ def test_externally_started_process_is_listed_and_can_be_stopped(running: Machin
         running.ok("down")
         assert not _has_ended(pid)
         running.ok("up", *LOOPBACK_ONLY)
-        assert [process["name"] for process in _until(lambda: running.ok("ps"))] == ["mine"]
+        assert [
+            process["name"] for process in wait_until(lambda: running.ok("ps"), within_s=30)
+        ] == ["mine"]
         assert running.ok("stop", "mine")["status"] == "stopped"
         assert _has_ended(pid)
     finally:
@@ -188,9 +186,10 @@ def test_unresponsive_process_is_marked_failed(ready: Machine) -> None:
         port = closed.getsockname()[1]
         health = ("--health", f"{port}/health", "--every", "1s", "--restart", "never")
         ready.ok("spawn", "--name", "deaf", *health, "--", "sleep", "600")
-        _until(lambda: ready.ok("ps")[0]["healthy"] is False)
-        process = _until(
-            lambda: [process for process in ready.ok("ps", "--all") if process["ended_at"]]
+        wait_until(lambda: ready.ok("ps")[0]["healthy"] is False, within_s=30)
+        process = wait_until(
+            lambda: [process for process in ready.ok("ps", "--all") if process["ended_at"]],
+            within_s=30,
         )[0]
     assert (process["status"], process["reason"]) == (
         "failed",
@@ -209,7 +208,9 @@ def test_sandbox_has_no_key_and_one_writable_folder(ready: Machine, tmp_path: Pa
     """
     environment = ("--env", f"PROGRAM={sys.executable}", "--env", f"PYTHONPATH={ROOT}")
     ready.ok("spawn", "--sandbox", *environment, "--", "sh", "-c", script, cwd=folder)
-    text = _until(lambda: "Made in a" in (text := ready.ok("logs", "sh")["text"]) and text)
+    text = wait_until(
+        lambda: "Made in a" in (text := ready.ok("logs", "sh")["text"]) and text, within_s=30
+    )
     assert "Read-only file system" in text and "\n0\n0\n" in text and "✓ created" in text
     assert (folder / "inside").exists() and not (tmp_path / "outside").exists()
 
@@ -223,12 +224,12 @@ def test_other_nodes_see_a_process_but_cannot_control_it(
     ticket = ready.ok("invite")["ticket"]
     other.ok("join", ticket, "--name", "second", *LOOPBACK_ONLY, "--beat", "0.2")
     ready.ok("spawn", "--", "sleep", "600")
-    (process,) = _until(lambda: other.ok("ps"))
+    (process,) = wait_until(lambda: other.ok("ps"), within_s=30)
     assert (process["name"], process["node"], process["memory_bytes"]) == ("sleep", "acme", None)
     assert "acme" in other.fails(5, "stop", "sleep")["message"]
     assert ready.pid is not None
     kill(ready.pid)
     # The process still runs, but its node is gone, so its status is unknown.
-    _until(lambda: other.ok("ps") == [])
+    wait_until(lambda: other.ok("ps") == [], within_s=30)
     assert other.ok("ps", "--all")[0]["status"] == "unknown"
     os.killpg(process["pid"], signal.SIGKILL)

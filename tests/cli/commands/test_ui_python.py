@@ -5,11 +5,11 @@ from contextlib import suppress
 import pytest
 
 import mesh
-from tests.bench.capacity.nodes import wait_until
 from tests.browser import Page
 from tests.cli.commands.test_ui import MARKUP, browser, call, driver  # noqa: F401 - fixtures
 from tests.cli.commands.test_ui_control import look
 from tests.cli.machine import LOOPBACK_ONLY
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
 

@@ -20,9 +20,9 @@ from cli.daemon.worker_service import Definition, ServiceFiles, Supervisor
 from cli.output import diagnostics
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
-from tests.mesh.worker.git.test_commands import wait_until
 from tests.mesh.worker.git.test_remote import script
 from tests.mesh.worker.project.test_bare_commands import set_up
+from tests.waiting import wait_until
 
 #: Runs each unit in an empty environment, again whenever it exits, until it is disabled.
 _MANAGER = """
@@ -49,7 +49,7 @@ def manager(tmp_path: Path) -> Iterator[dict[str, str]]:
         (unit / "on").unlink(missing_ok=True)
         with suppress(FileNotFoundError, ProcessLookupError):
             os.kill(int((unit / "pid").read_text()), signal.SIGTERM)
-    wait_until(lambda: not any(folder.glob("units/*/pid")))
+    wait_until(lambda: not any(folder.glob("units/*/pid")), within_s=120)
 
 
 @needs_systemd
@@ -73,17 +73,17 @@ def test_a_worker_waits_for_the_node_and_returns_after_an_upgrade(
 
     founded.ok("create", "first")
     founded.ok("up", *LOOPBACK_ONLY)
-    wait_until(lambda: landed_titles(origin) == ["first"])
+    wait_until(lambda: landed_titles(origin) == ["first"], within_s=120)
     assert sh(origin, "git show main:first") == "k3y"
     founded.ok("drain", "--wait")
-    wait_until(lambda: state().startswith("drained"))
+    wait_until(lambda: state().startswith("drained"), within_s=120)
     founded.ok("down")
     founded.ok("create", "second")
     founded.ok("up", *LOOPBACK_ONLY)
-    wait_until(lambda: landed_titles(origin) == ["first", "second"])
+    wait_until(lambda: landed_titles(origin) == ["first", "second"], within_s=120)
     founded.ok("down")
     founded.ok("up", *LOOPBACK_ONLY)
-    wait_until(lambda: Path(data["log"]).read_text().count("starting ---") == 3)
+    wait_until(lambda: Path(data["log"]).read_text().count("starting ---") == 3, within_s=120)
     founded.ok("service", "remove", "work-shop", **manager)
     assert founded.ok("drain")["workers"] == []
     assert not list(founded.home.glob("services/*.json"))
@@ -171,7 +171,7 @@ def test_in_a_clone_that_is_set_up_the_service_is_a_bare_worker(
     data = running.ok("service", "install", cwd=set_up(origin), **manager)
     assert data["command"] == "mesh work"
     running.ok("create", "first")
-    wait_until(lambda: landed_titles(origin) == ["first"])
+    wait_until(lambda: landed_titles(origin) == ["first"], within_s=120)
     running.ok("service", "remove", "work-shop", **manager)
 
 
@@ -187,7 +187,7 @@ def test_a_stopped_node_gets_its_service_with_the_bare_worker(
     running.ok("down")
     running.ok("service", "install", cwd=shop, **manager)
     assert running.ok("service", "status", **manager)["active"]
-    wait_until(lambda: landed_titles(origin) == ["first"])
+    wait_until(lambda: landed_titles(origin) == ["first"], within_s=120)
 
 
 @needs_systemd

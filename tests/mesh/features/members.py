@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -16,6 +16,7 @@ from mesh.node.setup import init_mesh, prepare_join
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.token_scope import tokens_of
+from tests.waiting import until
 
 LOOPBACK = (("127.0.0.1", 0),)
 WAIT_S_MAX = 60
@@ -89,13 +90,6 @@ class Members:
         for member in members:
             await member.node.seal()
         await until(lambda: len({member.node.replica.port.roots() for member in members}) == 1)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait for a condition."""
-    with trio.fail_after(WAIT_S_MAX):
-        while not condition():  # noqa: ASYNC110 - there is no event for every condition
-            await trio.sleep(0.01)
 
 
 @asynccontextmanager

@@ -19,6 +19,7 @@ from mesh.core.records import PutEvents, PutMeta, Record
 from mesh.node.driver import Driver
 from mesh.node.handshake import ChannelKeys
 from mesh.node.links import Links
+from tests.waiting import until
 
 MESH = bytes(range(32))
 
@@ -233,9 +234,7 @@ class Endpoint:
         return [i for i in self.inputs if isinstance(i, kind)]
 
     async def first(self, kind: type, number: int = 1) -> Input:
-        with trio.fail_after(30):
-            while len(self.all(kind)) < number:  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await until(lambda: len(self.all(kind)) >= number, within_s=30)
         return self.all(kind)[number - 1]
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 
-import trio
-
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
@@ -13,6 +11,7 @@ from mesh.node.setup import prepare_join
 from mesh.replica.pruning.choice import Choice, Floors, prunable
 from mesh.replica.pruning.compose import compose
 from tests.mesh.node.test_node import LOOPBACK, ticket_from
+from tests.waiting import until
 
 
 def running(home, *peers):
@@ -54,12 +53,6 @@ async def prune(keeper, items, *, horizon_ms=None, **choice):
         gone = await pruner.work(prunable(entries, floors, items))
         chosen = Choice(floors, horizon_ms or wall_ms(), gone, **choice)
         return await pruner.issue(await pruner.work(compose(entries, chosen)))
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110
-            await trio.sleep(0.01)
 
 
 async def agree(*nodes):

@@ -22,7 +22,8 @@ from mesh.storage import Home, SqliteStore, bootstrap
 from mesh.storage.bundles import pack_entries
 from tests.crash.homes import converge, found_mesh, invite
 from tests.mesh.node.test_bootstrap import bootstrapped, in_log, is_verified
-from tests.worst.homes import tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import tokens, up, write
 
 
 @pytest.fixture(autouse=True)
@@ -69,13 +70,13 @@ async def test_member_works_while_the_log_is_backfilled(
             assert not (tmp_path / "copy").exists()
             assert beta.status()["lent_by"] == alpha.node_key.hex()
             # Otherwise the sender could leave and take the only copy of the log with it.
-            await until(lambda: in_sync(beta), "it was compared")
+            await until(lambda: in_sync(beta), "it was compared", within_s=30)
             assert not in_sync(alpha)
         # If it is stopped before the log has arrived, it resumes.
         monkeypatch.setattr(backfill, "START_DELAY_MS", 0)
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a1", "a2", "b0"]
-            await until(lambda: is_verified(beta), "it has come and is checked")
+            await until(lambda: is_verified(beta), "it has come and is checked", within_s=30)
             assert in_log(beta, "loan.whole") and in_log(beta, "loan.checked")
             machines = alpha._parts.driver.engine.machines.all
             assert [
@@ -85,7 +86,7 @@ async def test_member_works_while_the_log_is_backfilled(
             assert beta.status()["lent_by"] == ""
             await write(beta, "b1")
             await converge(alpha, beta)
-            await until(lambda: in_sync(alpha), "who has all could go on alone")
+            await until(lambda: in_sync(alpha), "who has all could go on alone", within_s=30)
     with SqliteStore(Home(home).database_path) as store:
         assert store.meta(META_UNVERIFIED) is store.meta(META_BACKFILL) is None
         assert store.check() == []
@@ -104,8 +105,8 @@ async def test_false_log_is_discarded_but_own_entries_are_kept(
         monkeypatch.setattr(backfill, "START_DELAY_MS", 0)
         async with up(home) as beta:
             await write(beta, "mine")
-            await until(lambda: in_log(beta, "loan.false"), "it is found out")
-            await until(lambda: is_verified(beta), "it is thrown away")
+            await until(lambda: in_log(beta, "loan.false"), "it is found out", within_s=30)
+            await until(lambda: is_verified(beta), "it is thrown away", within_s=30)
             await converge(alpha, beta)
             assert tokens(alpha) == tokens(beta) == ["a0", "a1", "a2", "mine"]
 
@@ -117,7 +118,7 @@ async def test_entries_that_cannot_wait_for_backfill_arrive_by_repair(tmp_path: 
             await write(beta, "mine")
             # As a revocation does.
             beta.replica.entry_store.fold.fold_later({some_task(beta)})
-            await until(lambda: is_verified(beta), "the engine restarts")
+            await until(lambda: is_verified(beta), "the engine restarts", within_s=30)
             await converge(alpha, beta)
             assert tokens(beta) == ["a0", "a1", "a2", "mine"]
             assert beta.replica.entry_store.touching(some_task(beta))
@@ -139,7 +140,7 @@ async def test_departed_backfill_source_is_not_awaited(
         async with up(other) as gamma:
             await converge(alpha, gamma)
     async with up(other) as gamma, up(home, gamma) as beta:
-        await until(lambda: is_verified(beta), "the bootstrap data is discarded")
+        await until(lambda: is_verified(beta), "the bootstrap data is discarded", within_s=30)
         await converge(gamma, beta)
         assert tokens(beta) == ["a0", "a1", "a2", "mine"]
 
@@ -153,7 +154,7 @@ async def test_two_members_awaiting_the_same_log_keep_their_state(
         homes = [await bootstrapped(alpha, tmp_path / name) for name in "bc"]
     async with up(homes[0]) as beta, up(homes[1], beta) as gamma:
         await write(gamma, "c0")
-        await until(lambda: "c0" in tokens(beta), "they have met")
+        await until(lambda: "c0" in tokens(beta), "they have met", within_s=30)
         await trio.sleep(0.3)
         for node in (beta, gamma):
             assert node.replica.entry_store.reader.meta(META_BOOTSTRAP_FAILED) is None

@@ -32,7 +32,8 @@ from mesh.transport.routes import TCP_ONLY
 from tests.cli.machine import ROOT, Machine
 from tests.crash.homes import converge, found_mesh, invite
 from tests.mesh.replica.altered import altered
-from tests.worst.homes import labelled, tokens, until, up, write
+from tests.waiting import until
+from tests.worst.homes import labelled, tokens, up, write
 
 
 @pytest.fixture(autouse=True)
@@ -78,7 +79,7 @@ async def test_bootstrapped_member_works_immediately_and_verifies_the_log(tmp_pa
             assert tokens(beta) == ["a0", "a1", "a2"]
             await write(beta, "b0")
             await converge(alpha, beta)
-            await until(lambda: is_verified(beta), "it is checked")
+            await until(lambda: is_verified(beta), "it is checked", within_s=30)
             assert in_log(beta, "loan.checked") and tokens(alpha) == ["a0", "a1", "a2", "b0"]
             assert not home.joinpath("loan.check").exists()
         with SqliteStore(Home(home).database_path) as store:
@@ -194,8 +195,10 @@ async def test_false_bootstrap_state_is_rebuilt_from_the_log(tmp_path: Path) -> 
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a2", "xx"]
             await write(beta, "mine")
-            await until(lambda: in_log(beta, "loan.false"), "it is found out")
-            await until(lambda: tokens(beta) == ["a0", "a1", "a2", "mine"], "it is right")
+            await until(lambda: in_log(beta, "loan.false"), "it is found out", within_s=30)
+            await until(
+                lambda: tokens(beta) == ["a0", "a1", "a2", "mine"], "it is right", within_s=30
+            )
             await converge(alpha, beta)
             assert labelled(beta) == labelled(alpha) == {"a0", "a1", "a2", "mine"}
 
@@ -231,7 +234,7 @@ async def test_false_state_is_discarded_even_while_the_disk_fails(
             with suppress(MeshError):
                 await write(beta, "mine")
             await trio.sleep(0.01)
-        await until(lambda: is_verified(beta), "it is checked")
+        await until(lambda: is_verified(beta), "it is checked", within_s=30)
         assert "a1" in tokens(beta) and "xx" not in tokens(beta)
 
 
@@ -262,11 +265,11 @@ async def test_false_bootstrap_log_is_discarded_but_own_entries_are_kept(
         falsify(Home(home).database_path)  # type: ignore[operator]
         async with up(home) as beta:
             await write(beta, "mine")
-            await until(lambda: is_verified(beta), "it is found out")
+            await until(lambda: is_verified(beta), "it is found out", within_s=30)
             assert in_log(beta, "loan.false")
             with trio.fail_after(30):
                 await converge(alpha, beta)
-            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await until(lambda: not beta.replica.writer.blocked, "it may write again", within_s=30)
             await write(beta, "and on")
             await converge(alpha, beta)
             assert tokens(alpha) == ["a0", "a1", "a2", "and on", "mine"]

@@ -8,8 +8,9 @@ from mesh.engine import hello
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.replica.bootstrap import sender
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.node.test_bootstrap import bootstrap_home
+from tests.waiting import until
 
 
 @pytest.mark.full

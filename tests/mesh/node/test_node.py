@@ -28,6 +28,7 @@ from mesh.node.parts import replay
 from mesh.node.setup import init_mesh, prepare_join
 from mesh.storage import Home, SqliteStore
 from mesh.transport.tcp import AddressInUse
+from tests.waiting import until
 
 LOOPBACK = (("127.0.0.1", 0),)
 
@@ -74,9 +75,7 @@ async def ticket_from(node: Node) -> Ticket:
 
 
 async def converge(first: Node, second: Node) -> None:
-    with trio.fail_after(60):
-        while first.replica.state_hash() != second.replica.state_hash():  # noqa: ASYNC110
-            await trio.sleep(0.01)
+    await until(lambda: first.replica.state_hash() == second.replica.state_hash())
 
 
 def test_package_imports_lazily() -> None:
@@ -202,9 +201,7 @@ async def test_two_nodes_join_by_ticket_and_exchange_writes(tmp_path: Path) -> N
             await create(beta, "from beta")
             await create(alpha, "from alpha")
             await converge(alpha, beta)
-            with trio.fail_after(60):
-                while alpha.replica.counts()["worknodes"] < 3:  # noqa: ASYNC110
-                    await trio.sleep(0.01)
+            await until(lambda: alpha.replica.counts()["worknodes"] >= 3)
         # The other node stops and comes back on another port.
         await create(alpha, "while away")
         async with open_node(
@@ -230,9 +227,7 @@ async def test_nodes_exchange_heartbeats_and_detect_a_departed_peer(tmp_path: Pa
             assert (beat.region, beat.beat_ms) == ("eu", 100)
             assert not alpha.beats.is_lease_expired(key, lease_ms=300)
             assert alpha.status()["outdated"] == []
-        with trio.fail_after(60):
-            while not alpha.beats.is_lease_expired(key, lease_ms=300):  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await until(lambda: alpha.beats.is_lease_expired(key, lease_ms=300))
         assert (alpha.beats.last_heard_s(key, alpha.now()) or 0) >= 0.3
         assert key in alpha.beats.gone_ms
 
@@ -257,9 +252,7 @@ async def test_moved_host_advertises_its_current_addresses(
             ((_, port),) = b.listen_addresses
 
             async def move_to(host: str) -> None:
-                with trio.fail_after(60):
-                    while advertised() != [((host, port),)]:  # noqa: ASYNC110
-                        await trio.sleep(0.01)
+                await until(lambda: advertised() == [((host, port),)])
 
             def advertised() -> list[object]:
                 return [link.hello and link.hello.addresses for link in links.values()]

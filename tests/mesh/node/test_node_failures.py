@@ -23,6 +23,7 @@ from mesh.node.setup import prepare_join
 from mesh.storage import Home, SqliteStore
 from tests.mesh.node.test_node import LOOPBACK, converge, create, founded, ticket_from
 from tests.tiers import tiered
+from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -86,16 +87,12 @@ async def test_a_full_disk_refuses_writes_and_loses_nothing(
                 with pytest.raises(StorageError, match="full"):
                     await create(alpha, "refused")
             # Reads continue, and show only what is on disk.
-            with trio.fail_after(60):
-                while alpha.replica.state_hash() != before:  # noqa: ASYNC110
-                    await trio.sleep(0.01)
+            await until(lambda: alpha.replica.state_hash() == before)
             await create(beta, "meanwhile")
             await trio.sleep(1.5)
             assert disk.tries <= 12
             disk.on = False
-            with trio.fail_after(20):
-                while alpha.status()["writing"] != "ok":  # noqa: ASYNC110
-                    await trio.sleep(0.05)
+            await until(lambda: alpha.status()["writing"] == "ok", within_s=20)
             await create(alpha, "two")
             await wait_for_equal_state(alpha, beta)
             assert beta.replica.counts()["worknodes"] == 3

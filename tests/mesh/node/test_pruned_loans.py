@@ -15,10 +15,11 @@ from mesh.replica.bootstrap import backfill, sender
 from mesh.replica.pruning.blanking import EMPTY_BODY
 from mesh.storage import Home, SqliteStore
 from mesh.storage.bundles import pack_entries
-from tests.mesh.node.pruned import add_tasks, agree, finish, invited, prune, running, until
+from tests.mesh.node.pruned import add_tasks, agree, finish, invited, prune, running
 from tests.mesh.node.test_backfill import in_sync
 from tests.mesh.node.test_bootstrap import bootstrap_home, in_log
 from tests.mesh.node.test_node import founded
+from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)

@@ -23,7 +23,8 @@ from mesh.storage.blobs import BlobStore
 from mesh.worknode.redaction import secrets_of
 from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.node.pruned import add_tasks, agree, offline, prune, until
+from tests.mesh.node.pruned import add_tasks, agree, offline, prune
+from tests.waiting import until
 
 pytestmark = pytest.mark.full
 CORE = "hunter2x9q"

@@ -15,8 +15,9 @@ from mesh.core.errors import Replaced
 from mesh.features.index.service import index_of
 from mesh.features.query import activity
 from mesh.operations.timeslice import TimeSlices
-from tests.mesh.node.pruned import add_tasks, agree, invited, prune, running, until
+from tests.mesh.node.pruned import add_tasks, agree, invited, prune, running
 from tests.mesh.node.test_node import founded
+from tests.waiting import until
 
 
 def serving(home, *peers):

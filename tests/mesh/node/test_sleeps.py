@@ -8,7 +8,7 @@ import mesh
 from mesh.core.inputs import Now
 from mesh.node.sleeps import Sleeps
 from mesh.testing import Cluster
-from tests.acceptance.machine import wait_until
+from tests.waiting import wait_until
 
 HOUR_MS = 3_600_000
 
@@ -46,7 +46,7 @@ def test_runs_keep_the_rest_of_their_time_after_a_sleep():
         serving = threading.Thread(target=m.serve, args=(handle,), kwargs=options)
         serving.start()
         try:
-            wait_until("both run", lambda: len(started) == 2, within_s=30)
+            wait_until(lambda: len(started) == 2, "both run", within_s=30)
             cluster.skew("laptop", "8h")
             with pytest.raises(mesh.TaskFailed, match="max_duration, 8 s"):
                 m.result(hasty, timeout_s=30)

@@ -19,7 +19,8 @@ from mesh.core.inputs import Address, Found
 from mesh.node import parts
 from mesh.transport import discovery
 from mesh.transport.discovery import SERVICE, Announcement, Discovery, Missing, mesh_tag, read
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 MESH = bytes(range(32))
 

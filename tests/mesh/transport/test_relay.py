@@ -32,7 +32,8 @@ from mesh.transport.routes import TCP_ONLY, Routes
 from mesh.transport.tcp import DialError
 from tests.crash.homes import converge, found_mesh, ticket_of
 from tests.mesh.node.test_bootstrap import bootstrap_home
-from tests.worst.homes import LOOPBACK, until, write
+from tests.waiting import until
+from tests.worst.homes import LOOPBACK, write
 
 TOKEN = "t0ken" * 4
 ANN, BEN = SeedSigner(b"a" * 32), SeedSigner(b"b" * 32)
@@ -128,7 +129,7 @@ async def test_only_the_token_opens_a_socket_and_only_the_node_fills_its_room():
         async with await wait(url, BEN):
             with pytest.raises(DialError, match=NOT_AT_RELAY):
                 await RelayClient(url).dial(ROOM)
-        await until(lambda: not relay.sockets, "no sockets")
+        await until(lambda: not relay.sockets, "no sockets", within_s=30)
 
 
 @pytest.mark.parametrize(
@@ -164,7 +165,7 @@ async def test_callers_queue_up_to_a_limit_while_the_node_opens_its_next_socket(
                 await second.send_all(b"hello")
 
         tasks.start_soon(call)
-        await until(lambda: relay.rooms[ROOM].callers, "a queue")
+        await until(lambda: relay.rooms[ROOM].callers, "a queue", within_s=30)
         with pytest.raises(DialError, match="too many callers"):
             await RelayClient(url).dial(ROOM)
         async with await wait(url) as idle:
@@ -186,7 +187,7 @@ async def test_silent_sockets_are_closed_and_their_rooms_forgotten(monkeypatch):
     async with relay_at(idle_s_max=0.3) as (relay, url), joined(url) as (idle, caller):
         async with await wait(url, BEN) as alone:
             assert [await is_closed(it) for it in (idle, caller, alone)] == [True] * 3
-        await until(lambda: not (relay.sockets or relay.rooms), "an empty relay")
+        await until(lambda: not (relay.sockets or relay.rooms), "an empty relay", within_s=30)
 
 
 @pytest.mark.parametrize(
@@ -230,13 +231,15 @@ async def test_absent_member_is_asked_for_twice_a_minute(autojump_clock):
 async def test_nodes_that_accept_nothing_meet_at_the_tickets_relay(tmp_path, monkeypatch):
     monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     async with relay_at() as (_, url), up(found_mesh(tmp_path / "a"), url) as a:
-        await until(lambda: not a.tunnel_rows()[0]["problem"], "waiting")
+        await until(lambda: not a.tunnel_rows()[0]["problem"], "waiting", within_s=30)
         await write(a, "hello")
         home = await invited(a, tmp_path / "b")
         assert await bootstrap_home(home)
         async with up(home) as b:
             await converge(a, b)
-            await until(lambda: routes_of(a) == routes_of(b) == [str(url)], "the relay")
+            await until(
+                lambda: routes_of(a) == routes_of(b) == [str(url)], "the relay", within_s=30
+            )
             shown = [node.status() for node in (a, b)], a.hellos(), b.known_peers()
             assert TOKEN not in repr(shown)
             assert all(TOKEN in host for host, _ in member_addresses(b))
@@ -254,10 +257,18 @@ async def test_members_move_to_a_new_relay_after_the_old_one_is_gone(tmp_path):
     async with relay_at() as (relay, new), up(tmp_path / "a") as a, up(tmp_path / "b") as b:
         for node in (a, b):
             await node.change_network(relays=[new.whole])
-        await until(lambda: routes_of(a) == routes_of(b) == [str(new)], "the new relay")
+        await until(
+            lambda: routes_of(a) == routes_of(b) == [str(new)], "the new relay", within_s=30
+        )
         await b.change_network(relays=[])
-        await until(lambda: relay.sockets == 1 and not routes_of(a), "only a's idle socket")
-        await until(lambda: "needs --relay" in b.status()["peers"][0]["last_error"], "a refusal")
+        await until(
+            lambda: relay.sockets == 1 and not routes_of(a), "only a's idle socket", within_s=30
+        )
+        await until(
+            lambda: "needs --relay" in b.status()["peers"][0]["last_error"],
+            "a refusal",
+            within_s=30,
+        )
 
 
 async def test_change_of_relays_does_not_strand_a_dial_in_progress(tmp_path):
@@ -266,7 +277,9 @@ async def test_change_of_relays_does_not_strand_a_dial_in_progress(tmp_path):
         await node.find(tcp.bound_addresses(silent)[0], "ticket")
         async with await silent[0].accept():
             await node.change_network(relays=[url.whole])
-        await until(lambda: node.status()["dials"][0]["last_error"], "the dial's outcome")
+        await until(
+            lambda: node.status()["dials"][0]["last_error"], "the dial's outcome", within_s=30
+        )
         assert node.status()["dials"][0]["last_error"] != "no answer"
 
 
@@ -294,10 +307,14 @@ async def test_direct_connection_replaces_the_relay_once_it_works(tmp_path, monk
     ):
         open_ports.add(url.port)
         async with up(await invited(a, tmp_path / "b")) as b:
-            await until(lambda: routes_of(a) == routes_of(b) == [str(url)], "the relay")
+            await until(
+                lambda: routes_of(a) == routes_of(b) == [str(url)], "the relay", within_s=30
+            )
             open_ports.add(a.listen_addresses[0][1])
-            await until(lambda: routes_of(a) == routes_of(b) == ["direct"], "a direct link")
-            await until(lambda: relay.sockets == 2, "only the idle sockets")
+            await until(
+                lambda: routes_of(a) == routes_of(b) == ["direct"], "a direct link", within_s=30
+            )
+            await until(lambda: relay.sockets == 2, "only the idle sockets", within_s=30)
 
 
 async def test_relay_that_only_a_peer_has_named_is_not_dialled():
@@ -338,6 +355,6 @@ async def test_program_is_warned_of_a_wrong_token_and_of_a_lost_mesh(tmp_path, m
             async with mesh.join(await a.invite(), home=tmp_path / "b", relay="none", **local):
                 pass
     async with mesh.join(home=tmp_path / "b", relay="none", **local):
-        await until(lambda: "has reached no member" in caplog.text, "a warning")
+        await until(lambda: "has reached no member" in caplog.text, "a warning", within_s=30)
     with pytest.raises(mesh.UsageError, match="has no token"):
         mesh.init(relay=str(url))

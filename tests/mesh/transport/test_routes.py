@@ -19,7 +19,8 @@ from mesh.transport import ssh, tcp
 from mesh.transport.routes import open_routes
 from tests.crash.homes import converge, found_mesh, signer_of, ticket_of
 from tests.mesh.node.test_bootstrap import bootstrap_home
-from tests.worst.homes import LOOPBACK, until, write
+from tests.waiting import until
+from tests.worst.homes import LOOPBACK, write
 
 CLOSED_EARLY = "kex_exchange_identification: Connection closed by remote host"
 RELAY = "ssh://relay.test"
@@ -45,7 +46,9 @@ async def up(home, *relays, listen=(), peers=(), command=""):
         open_routes(relays, peers, command) as routes,
         open_node(home, listen=listen, peers=peers, mdns=False, routes=routes) as node,
     ):
-        await until(lambda: "still connecting" not in str(node.status()["tunnels"]), "logins")
+        await until(
+            lambda: "still connecting" not in str(node.status()["tunnels"]), "logins", within_s=30
+        )
         yield node
 
 
@@ -78,7 +81,9 @@ async def test_nodes_that_accept_nothing_sync_with_one_login_each(tmp_path, host
             assert await bootstrap_home(home, routes=routes)
             async with open_node(home, listen=(), mdns=False, routes=routes) as b:
                 await converge(a, b)
-                await until(lambda: routes_of(b) == ["ssh://ben@RELAY.test:2222"], "b's route")
+                await until(
+                    lambda: routes_of(b) == ["ssh://ben@RELAY.test:2222"], "b's route", within_s=30
+                )
     logins = [call.split() for call in calls(host) if call.startswith("-N")]
     assert [" ".join(login).rpartition("=none ")[2] for login in logins] == [
         "-l ann -- alias",
@@ -102,7 +107,7 @@ async def test_address_from_a_ticket_or_peer_starts_no_program(tmp_path, host, a
         async with up(found_mesh(tmp_path / "a"), RELAY, command="ssh %p") as node:
             before = calls(host)
             await node.find((address, closed.getsockname()[1]), "ticket")
-            await until(lambda: error in errors_of(node), error)
+            await until(lambda: error in errors_of(node), error, within_s=30)
             assert calls(host) == before
 
 
@@ -120,11 +125,13 @@ async def test_direct_connection_replaces_the_tunnel_once_it_works(tmp_path, mon
     async with up(found_mesh(tmp_path / "a"), RELAY, listen=LOOPBACK) as a:
         home = await invited(a, tmp_path / "b")
         async with up(home, RELAY) as b:
-            await until(lambda: routes_of(a) == routes_of(b) == [RELAY], "a tunnel")
+            await until(lambda: routes_of(a) == routes_of(b) == [RELAY], "a tunnel", within_s=30)
             # Only the rule under test is left to dial the direct address.
             b._parts.driver.engine.membership.targets.pop(a.listen_addresses[0], None)
             is_open = True
-            await until(lambda: routes_of(a) == routes_of(b) == ["direct"], "a direct link")
+            await until(
+                lambda: routes_of(a) == routes_of(b) == ["direct"], "a direct link", within_s=30
+            )
             await write(b, "hello")
             await converge(a, b)
 
@@ -143,7 +150,9 @@ async def test_port_held_by_a_dead_login_is_passed_over_and_regained(tmp_path, h
             async with up(await invited(a, tmp_path / "b"), RELAY) as b:
                 await converge(a, b)
             (host / str(port)).unlink()
-            await until(lambda: a.status()["tunnels"][0]["port"] == port, "its own port")
+            await until(
+                lambda: a.status()["tunnels"][0]["port"] == port, "its own port", within_s=30
+            )
             assert not (host / str(port + 1)).exists()
 
 
@@ -168,7 +177,7 @@ async def test_failed_login_is_reported_and_retried_unless_rejected(
         assert node.status()["tunnels"][0]["problem"] == " ".join(f"?[2J{error}".split("\n")[-2:])
         (host / "refuse").unlink()
         if logins > 1:
-            await until(lambda: not node.status()["tunnels"][0]["problem"], "a login")
+            await until(lambda: not node.status()["tunnels"][0]["problem"], "a login", within_s=30)
         else:
             await trio.sleep(0.5)
             assert sum(call.startswith("-N") for call in calls(host)) == 1
@@ -200,9 +209,9 @@ async def test_dial_command_reaches_a_named_peer(tmp_path, host, monkeypatch, pr
         home, command = await invited(a, tmp_path / "b"), f"{program} '100%% %h' %p"
         async with up(home, peers=[("inside.test", port)], command=command) as b:
             if program == "absent":
-                await until(lambda: "cannot run absent" in errors_of(b), "an error")
+                await until(lambda: "cannot run absent" in errors_of(b), "an error", within_s=30)
                 return
-            await until(lambda: routes_of(b) == ["dial_command"], "a link")
+            await until(lambda: routes_of(b) == ["dial_command"], "a link", within_s=30)
             await converge(a, b)
     assert set(calls(host)) == {f"100% inside.test {port}"}
 

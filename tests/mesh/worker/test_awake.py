@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.worker import awake
-from tests.mesh.worker.git.test_commands import wait_until
+from tests.waiting import wait_until
 
 
 @pytest.fixture(autouse=True)
@@ -25,12 +25,12 @@ def test_the_first_inhibitor_that_works_is_held_while_there_is_work(
     monkeypatch.setattr(awake, "inhibitors", lambda: commands)
     with awake.kept_awake(work.is_set, notes.append):
         work.set()
-        wait_until(held.exists)
+        wait_until(held.exists, within_s=120)
         work.clear()
-        wait_until(lambda: not held.exists())
+        wait_until(lambda: not held.exists(), within_s=120)
         work.set()
-        wait_until(held.exists)
-    wait_until(lambda: not held.exists())
+        wait_until(held.exists, within_s=120)
+    wait_until(lambda: not held.exists(), within_s=120)
     assert notes == []
 
 
@@ -38,5 +38,5 @@ def test_a_refusal_is_noted_once(monkeypatch: pytest.MonkeyPatch) -> None:
     notes: list[str] = []
     monkeypatch.setattr(awake, "inhibitors", lambda: [("sh", "-c", "echo Access denied >&2")])
     with awake.kept_awake(lambda: True, notes.append):
-        wait_until(lambda: notes)
+        wait_until(lambda: notes, within_s=120)
     assert notes == ["this machine may go to sleep: sh failed: Access denied"]

@@ -11,7 +11,6 @@ import ssl
 import subprocess
 import sys
 import threading
-import time
 from types import SimpleNamespace
 from urllib.error import URLError
 
@@ -27,13 +26,7 @@ from mesh.worker.forge import http
 from mesh.worker.forge.protocol import CertificateRefused
 from mesh.worker.git.worktrees.case_twins import case_twins
 from mesh.worker.sandbox.relay import Relay
-
-
-def until(condition):
-    deadline_s = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.01)
+from tests.waiting import wait_until
 
 
 def test_a_listener_ends_although_it_cannot_be_shut_down():
@@ -48,7 +41,7 @@ def test_a_listener_ends_although_it_cannot_be_shut_down():
     with socket.create_connection(listener.getsockname()) as connection:
         assert connection.recv(2) == b"hi"
     relay.close()
-    until(lambda: set(threading.enumerate()) <= before)
+    wait_until(lambda: set(threading.enumerate()) <= before, within_s=20)
     assert listener.fileno() == -1
 
 
@@ -82,11 +75,11 @@ def test_a_detached_descendant_with_a_hidden_marker_is_ended(monkeypatch, tmp_pa
         marker="hidden",
         on_output=lambda _, text: output.append(text),
     )
-    until(lambda: command.wait(0.01) or output)
+    wait_until(lambda: command.wait(0.01) or output, within_s=20)
     detached = processes.identity(int(output[0]))
     command.wait(0)
     (tmp_path / "end").touch()
-    until(lambda: command.wait(0.01))
+    wait_until(lambda: command.wait(0.01), within_s=20)
     assert processes.is_running(detached)
     command.terminate()
     assert not processes.is_running(detached)

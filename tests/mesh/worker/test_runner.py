@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -17,6 +17,7 @@ import pytest
 from mesh.core.branches import branch_of
 from mesh.observe.processes import inspect_process
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.waiting import wait_until
 
 
 @contextmanager
@@ -37,10 +38,10 @@ def worker(machine: Machine, *arguments: str) -> Iterator[subprocess.Popen[str]]
 
 
 def wait_for(machine: Machine, title: str, status: str) -> None:
-    deadline_s = time.monotonic() + 15
-    while machine.ok("show", f"/acme/{title}")["status"] != status:
-        assert time.monotonic() < deadline_s, f"{title} is not {status}"
-        time.sleep(0.1)
+    def has_status() -> bool:
+        return machine.ok("show", f"/acme/{title}")["status"] == status
+
+    wait_until(has_status, f"{title} is {status}", within_s=15)
 
 
 def test_each_task_is_done_once_with_its_output_as_the_result(running: Machine) -> None:
@@ -93,13 +94,6 @@ def test_one_screen_shows_workers_and_remaining_tasks(running: Machine) -> None:
         assert [agent["task"]["title"] for agent in running.ok("agents")] == ["long"]
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.05)
-
-
 def has_ended(pid_file: Path) -> bool:
     found = inspect_process(int(pid_file.read_text()))
     return found is None or found.is_over
@@ -117,7 +111,7 @@ def test_a_signal_ends_the_whole_command_and_releases_the_task(
 ) -> None:
     running.ok("create", "long")
     with worker(running, "--", "sh", "-c", POLITE) as process:
-        wait_until((tmp_path / "child").exists)
+        wait_until((tmp_path / "child").exists, within_s=30)
         process.send_signal(number)
         assert process.wait(20) == (0 if number == signal.SIGINT else -number)
     wait_for(running, "long", "pending")
@@ -127,9 +121,9 @@ def test_a_signal_ends_the_whole_command_and_releases_the_task(
 def test_a_killed_worker_s_command_ends_without_the_node(running: Machine, tmp_path: Path) -> None:
     running.ok("create", "long")
     with worker(running, "--", "sh", "-c", POLITE):
-        wait_until((tmp_path / "child").exists)
+        wait_until((tmp_path / "child").exists, within_s=30)
         running.end()
-    wait_until(lambda: has_ended(tmp_path / "child"))
+    wait_until(lambda: has_ended(tmp_path / "child"), within_s=30)
 
 
 @pytest.mark.parametrize("outlives", [True, False])
@@ -138,10 +132,10 @@ def test_a_result_survives_an_outage_of_the_node(
 ) -> None:
     running.ok("create", "job")
     with worker(running, "--until-empty", "--", "sh", "-c", GATED) as process:
-        wait_until((tmp_path / "began").exists)
+        wait_until((tmp_path / "began").exists, within_s=30)
         running.end()
         (tmp_path / "go").touch()
-        wait_until(lambda: list(running.home.glob("spool/*.json")))
+        wait_until(lambda: list(running.home.glob("spool/*.json")), within_s=30)
         if not outlives:
             process.kill()
             process.wait()
@@ -155,7 +149,7 @@ def test_a_result_survives_an_outage_of_the_node(
 def test_drain_lets_the_running_task_finish(running: Machine, tmp_path: Path) -> None:
     running.ok("create", "first")
     with worker(running, "--jobs", "2", "--", "sh", "-c", GATED) as process:
-        wait_until((tmp_path / "began").exists)
+        wait_until((tmp_path / "began").exists, within_s=30)
         assert running.ok("drain") == {"workers": [process.pid]}
         assert process.stdout is not None and process.stdout.readline().startswith("draining")
         running.ok("create", "second")
@@ -194,7 +188,7 @@ def test_a_broken_worker_pauses_and_leaves_the_tasks_to_a_healthy_one(running: M
     with worker(running, "--", "sh", "-c", "echo Invalid API key >&2; exit 1") as broken:
         assert broken.stdout is not None
         assert any(line.startswith("paused") for line in broken.stdout)
-        wait_until(lambda: "Invalid API key" in running.run("health").stdout)
+        wait_until(lambda: "Invalid API key" in running.run("health").stdout, within_s=30)
         assert running.run("work", "--until-empty", "--", "true").stdout.endswith("\n3 done\n")
 
 

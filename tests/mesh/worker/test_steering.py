@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from string import Template
@@ -41,6 +40,7 @@ from tests.mesh.features.landing.test_telling import (
 )
 from tests.mesh.features.members import Member
 from tests.mesh.worker.git.projects import ENVIRONMENT, Worker, clone, make_origin, sh
+from tests.waiting import wait_until
 
 __all__ = ["nodes"]
 pytestmark = pytest.mark.integration
@@ -52,13 +52,6 @@ sleep 600 & echo $! > $0/child-$n
 trap 'exit 0' TERM; mv $0/new $0/prompt-$n
 until [ -s $0/end-$n ]; do sleep 0.02; done; echo "DONE: turn $n"; exit $(cat $0/end-$n)
 """
-
-
-def wait_for(condition):
-    deadline_s = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.01)
 
 
 @frozen
@@ -108,7 +101,7 @@ class Site:
         return self.pool.submit(run)
 
     def prompt(self, turn):
-        wait_for((self.turns / f"prompt-{turn}").exists)
+        wait_until((self.turns / f"prompt-{turn}").exists)
         return (self.turns / f"prompt-{turn}").read_text()
 
     def end(self, turn, code=0):
@@ -118,7 +111,7 @@ class Site:
     def await_watch(self):
         """Wait until the worker watches its claim, and so hears of each change."""
         runs = self.nodes.members.anna.node.services.get(RunningTasks)
-        wait_for(lambda: any(run.watches for run in runs._by_task.copy().values()))
+        wait_until(lambda: any(run.watches for run in runs._by_task.copy().values()))
 
     def landed_turn(self):
         self.git.land()

@@ -14,7 +14,7 @@ from mesh.features.tasks.steering.instructions import corrections_of
 from mesh.worknode.files import FILE_BYTES_MAX
 from mesh.worknode.text import id_bytes
 from tests.mesh.api.http.test_listener import Site, open_site
-from tests.mesh.features.members import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 PNG = b"\x89PNG\r\n\x1a\n" + bytes(20)

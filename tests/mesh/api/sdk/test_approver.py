@@ -6,7 +6,7 @@ import pytest
 
 import mesh
 from mesh.features.agents.questions import ASKED_AGAIN
-from tests.mesh.api.sdk.test_serve import eventually
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -86,7 +86,7 @@ def test_a_timeout_pays_nothing(m, jobs):
     task = m.create("Order", under=jobs, retries=0)
     paid = []
     desk(m, jobs, paid, timeout=0)
-    eventually(lambda: m.show(task)["stage"] != "needs_answer")
+    wait_until(lambda: m.show(task)["stage"] != "needs_answer")
     desk(m, jobs, paid, timeout=0)
     assert (paid, m.show(task)["stage"]) == ([], "done")
 

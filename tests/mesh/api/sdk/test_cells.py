@@ -8,8 +8,8 @@ import pytest
 
 import mesh
 from mesh.testing import Cluster
-from tests.bench.capacity.nodes import wait_until
 from tests.mesh.api.sdk.test_recipes import block, python
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
 

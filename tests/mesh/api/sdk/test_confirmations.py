@@ -8,8 +8,9 @@ import pytest
 import mesh
 from mesh.features.tasks.steering import step_questions
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import eventually, stages
+from tests.mesh.api.sdk.test_serve import stages
 from tests.mesh.api.sdk.test_steps import serve
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -144,7 +145,7 @@ def test_a_timeout_gives_the_default(m, task):
     def handler(task):
         return [task.confirm("Refund?", timeout=0.1), task.ask("Who?", timeout=0.1, default="me")]
 
-    eventually(lambda: serve(m, handler, task) or stages(m, [task]) == ["done"])
+    wait_until(lambda: serve(m, handler, task) or stages(m, [task]) == ["done"])
     assert m.result(task) == [False, "me"]
 
 
@@ -163,9 +164,9 @@ def test_a_timeout_takes_effect_while_the_asker_is_off_and_stands(monkeypatch):
             phone.answer(task, "yes")
         cluster.kill("asker")
         with cluster.connect("heir") as heir:
-            eventually(lambda: serve(heir, handler, None) or stages(heir, [task]) == ["done"])
+            wait_until(lambda: serve(heir, handler, None) or stages(heir, [task]) == ["done"])
             cluster.heal()
-            eventually(lambda: "late_answer" in str(heir.ask("report")))
+            wait_until(lambda: "late_answer" in str(heir.ask("report")))
     assert refunded == []
 
 
@@ -183,6 +184,6 @@ def test_two_questions_that_are_answered_apart_let_the_task_go_on():
             with cluster.connect(name, session="ana") as ana:
                 ana.answer(task, word, question=question["id"])
         cluster.heal()
-        eventually(lambda: stages(desk, [task]) == ["ready"])
+        wait_until(lambda: stages(desk, [task]) == ["ready"])
         serve(desk, handler, None)
         assert sorted(desk.result(task)) == [False, True]

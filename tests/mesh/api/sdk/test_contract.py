@@ -17,7 +17,7 @@ import anyio
 import pytest
 
 import mesh
-from tests.acceptance.machine import wait_until
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 #: A run that nothing stops gives up after this many seconds, and fails its test.
@@ -81,7 +81,7 @@ def run_plain(m, folder, task):
         case "conclude", 1:
             m.done(task, result="own")
         case "gate", 1:
-            wait_until("the gate", (folder / "open").exists, within_s=HOLD_S)
+            wait_until((folder / "open").exists, "the gate", within_s=HOLD_S)
         case "ask", _:
             return task.ask("Which?")
         case (("spend" | "hold"), 1):
@@ -151,7 +151,7 @@ class Worker:
         """Work until nothing is left, calling *meanwhile* during the first run."""
         running = self.start()
         if meanwhile:
-            wait_until("a run", lambda: self.runs() or running.done(), within_s=HOLD_S)
+            wait_until(lambda: self.runs() or running.done(), "a run", within_s=HOLD_S)
             meanwhile()
         running.result(2 * HOLD_S)
         return self.runs()
@@ -287,7 +287,7 @@ def test_a_broken_worker_pauses_and_fails_no_task(m, create, worker):
         def shown():
             return [m.show(task)["wait"] or {} for task in tasks[2:4]]
 
-        wait_until("a pause", lambda: "the key is wrong" in str(shown()), within_s=HOLD_S)
+        wait_until(lambda: "the key is wrong" in str(shown()), "a pause", within_s=HOLD_S)
         assert "worker_paused" in [wait.get("code") for wait in shown()]
         (worker.folder / "repaired").touch()
 

@@ -6,7 +6,8 @@ import pytest
 
 import mesh
 from mesh.features.runs import run_stops
-from tests.mesh.api.sdk.test_serve import fill, stages, until
+from tests.mesh.api.sdk.test_serve import fill, stages
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -15,6 +15,7 @@ from mesh.features.files import replication
 from mesh.features.runs import claim_reaper
 from tests.cli.machine import Machine
 from tests.mesh.node.test_node import founded
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -28,12 +29,6 @@ def embedded(home, **options):
     return mesh.open_node(home, listen=(), mdns=False, **options)
 
 
-async def eventually(condition):
-    with trio.fail_after(60):
-        while not await condition():  # noqa: ASYNC110 - there is no event to wait for
-            await trio.sleep(0.02)
-
-
 @pytest.mark.full
 async def test_trigger_fires(home):
     async with embedded(home) as node:
@@ -43,7 +38,7 @@ async def test_trigger_fires(home):
         async def has_fired():
             return "fired" in [task.title for task in await node.list(kind="task")]
 
-        await eventually(has_fired)
+        await until(has_fired)
 
 
 @pytest.mark.full
@@ -60,7 +55,7 @@ async def test_trigger_starts_a_program_only_on_request(home, caplog, programs):
         async def is_logged():
             return event in await trio.Path(node.home.log_path).read_text()
 
-        await eventually(is_logged)
+        await until(is_logged)
         assert len(await node.ask("ps", all=True)) == programs
 
 

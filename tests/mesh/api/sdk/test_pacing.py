@@ -4,7 +4,8 @@ import pytest
 
 import mesh
 from mesh.runs import pacer
-from tests.mesh.api.sdk.test_serve import eventually, fill, stages
+from tests.mesh.api.sdk.test_serve import fill, stages
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -32,7 +33,7 @@ def test_a_slowed_loop_runs_fewer_jobs_and_says_so_without_an_alarm(m, jobs, cap
     def handler(task):
         if task.title == "refused":
             raise RateLimitError
-        eventually(slowed)
+        wait_until(slowed)
         seen.append((m.backlog(under=jobs)["claimed"], *slowed(), m.ask("health")))
 
     seen, _ = [], refuse(m, jobs, 3)

@@ -16,9 +16,9 @@ import pytest
 import mesh
 from mesh.testing import Cluster
 from tests import manual
-from tests.bench.capacity.nodes import wait_until
 from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.provider import provider
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
 ON_LOOPBACK = """

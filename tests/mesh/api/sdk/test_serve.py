@@ -25,18 +25,11 @@ from mesh.features.runs.takers import Takers
 from mesh.features.tasks.claiming import claims, ready
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text
-from tests.acceptance.machine import wait_until
 from tests.mesh.api.sdk.test_connection import served
 from tests.mesh.api.sdk.test_embedded import running
+from tests.waiting import until, wait_until
 
 pytestmark = pytest.mark.integration
-eventually = partial(wait_until, "the condition", within_s=60)
-
-
-async def until(condition):
-    with anyio.fail_after(60):
-        while not condition():  # noqa: ASYNC110
-            await anyio.sleep(0.01)
 
 
 @pytest.fixture
@@ -173,10 +166,10 @@ def test_a_held_claim_is_told_of_its_loss_without_asking_again(m, jobs, performe
     task = m.claim(m.create("x", under=jobs))
     performed.clear()
     with task:
-        eventually(lambda: performed)
+        wait_until(lambda: performed)
         m.update(task, set={"description": "no news"})
         m.set_status(task, "pending")
-        eventually(lambda: task.is_lost)
+        wait_until(lambda: task.is_lost)
         assert performed == {"loop_watch": 1, "update": 2}
 
 
@@ -296,7 +289,7 @@ def test_catching_a_stop_does_not_complete_the_task(m, jobs, stop):
 def test_the_answer_of_a_last_call_is_kept_beyond_the_budget(m, jobs):
     def handler(task):
         if task.title == "1":
-            eventually(lambda: task.is_lost)
+            wait_until(lambda: task.is_lost)
         task.spend(cost=2, last=True)
         return "paid"
 
@@ -310,7 +303,7 @@ def test_a_stopped_thread_keeps_its_job(m, jobs):
     def handler(task):
         if not ready:
             m.cancel(task)
-            eventually(lambda: task.is_lost)
+            wait_until(lambda: task.is_lost)
         ready.append(m.backlog(under=jobs)["ready"])
 
     ready, tasks = [], fill(m, jobs, 2)
@@ -487,7 +480,7 @@ def test_a_task_that_kills_its_process_fails_alone(node_home, m, jobs):
     for code in (9, 9, 9, 0):
         with program(node_home, jobs, "plain", "") as process:
             assert process.wait(60) == code
-        eventually(lambda: not m.backlog(under=jobs)["claimed"])
+        wait_until(lambda: not m.backlog(under=jobs)["claimed"])
     assert stages(m, tasks) == ["done", "failed", "done"]
 
 

@@ -12,7 +12,7 @@ import mesh
 from mesh.api.sdk.step_waits import Waits
 from mesh.features.runs import messages
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.waiting import flags, run_ready, why
+from tests.mesh.api.sdk.waiting_tasks import flags, run_ready, why
 
 pytestmark = pytest.mark.integration
 

@@ -17,7 +17,8 @@ import pytest
 import mesh
 from mesh.api.sdk import steps
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import eventually, stages
+from tests.mesh.api.sdk.test_serve import stages
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -291,7 +292,7 @@ def test_another_machine_resumes_after_a_death(calls):
             cluster.kill("lost")
         with cluster.connect("heir") as heir:
             handler = three_steps("async", calls, [])
-            eventually(lambda: serve(heir, handler, None) or stages(heir, [task]) == ["done"])
+            wait_until(lambda: serve(heir, handler, None) or stages(heir, [task]) == ["done"])
             assert (calls, heir.result(task)) == (["a", "b", "c"], ["a 1", "b 2", "c 3"])
 
 
@@ -317,7 +318,7 @@ def test_the_lines_of_a_partition_are_not_mixed():
         cluster.heal()
         cluster.converge()
         server.release(second)
-        eventually(lambda: serve(server, handler, None) or stages(server, [task]) == ["done"])
+        wait_until(lambda: serve(server, handler, None) or stages(server, [task]) == ["done"])
         assert server.result(task) == ["shared", "server", "server", "server", "new"]
 
 
@@ -379,7 +380,7 @@ def test_cancelling_a_task_cancels_its_children(m, task, calls):
     unserved = m.create("Calls", kind="project")
     with ThreadPoolExecutor() as pool:
         serving = pool.submit(serve, m, coordinator("async", unserved, calls), task)
-        eventually(lambda: m.show(task).get("mapped", {}).get("tasks") == 4)
+        wait_until(lambda: m.show(task).get("mapped", {}).get("tasks") == 4)
         children = m.list(under=unserved, kind="task")
         m.cancel(task)
         serving.result()

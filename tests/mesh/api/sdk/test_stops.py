@@ -18,7 +18,8 @@ import mesh
 from mesh.api.sdk import interruption, serving
 from mesh.features.runs import loops
 from tests.mesh.api.sdk.test_contract import MESH
-from tests.mesh.api.sdk.test_serve import eventually, fill, stages, until
+from tests.mesh.api.sdk.test_serve import fill, stages
+from tests.waiting import until, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -266,7 +267,7 @@ def test_a_plain_call_that_the_end_of_serve_cuts_off_raises_stopped(
 
     raised, is_waiting, _ = [], threading.Event(), fill(m, jobs, 1)
     anyio.run(main, backend=backend)
-    eventually(lambda: raised)
+    wait_until(lambda: raised)
     assert raised == [mesh.Stopped]
 
 
@@ -347,7 +348,7 @@ def test_a_retry_by_recursion_is_ended_too(m, jobs, plain):
 def test_plain_code_keeps_its_result_unless_it_has_noticed_the_brake(m, jobs, plain, looks):
     def handler(task):
         m.ask("pause", node=jobs, now=True, session="ana")
-        eventually(lambda: task._run.attempt.must_terminate)
+        wait_until(lambda: task._run.attempt.must_terminate)
         return "skipped" if looks and task.is_lost else "sent"
 
     tasks = fill(m, jobs, 1)
@@ -359,7 +360,7 @@ def test_plain_code_keeps_its_result_unless_it_has_noticed_the_brake(m, jobs, pl
 def test_a_run_that_archives_its_own_task_completes_it(m, jobs, plain):
     def handler(task):
         m.archive(task)
-        eventually(lambda: task._run.watched() is None)
+        wait_until(lambda: task._run.watched() is None)
         return "small.png"
 
     [task] = fill(m, jobs, 1)
@@ -372,7 +373,7 @@ def test_a_task_is_not_offered_while_its_stopped_run_goes_on(m, jobs):
         order.append(f"began {task.attempt}")
         if task.attempt == 1:
             m.set_status(task, "pending")
-            eventually(lambda: task.is_lost)
+            wait_until(lambda: task.is_lost)
             order.extend(m.ask("loop_take", under=jobs, session="other")["tasks"])
         order.append(f"ended {task.attempt}")
 
@@ -385,7 +386,7 @@ def test_jobs_that_are_held_show_until_their_handlers_return(m, jobs, monkeypatc
     def handler(task):
         if task.title == "0":
             m.cancel(task)
-            eventually(lambda: "1 of its 1 jobs are held" in str(m.ask("report", node=jobs)))
+            wait_until(lambda: "1 of its 1 jobs are held" in str(m.ask("report", node=jobs)))
 
     monkeypatch.setattr(serving, "HELD_S", 0)
     tasks = [m.create(title, under=jobs, priority=int(title)) for title in "01"]

@@ -16,7 +16,7 @@ from mesh.testing import Cluster
 from mesh.worknode.text import id_bytes
 from tests.mesh.api.sdk.test_contract import MESH, note
 from tests.mesh.api.sdk.test_embedded import running
-from tests.mesh.api.sdk.test_serve import eventually
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 JOBS = 20
@@ -139,7 +139,7 @@ def test_no_task_is_left_to_the_idle_agents_of_a_lost_region(regions):
                 lost.ask("ready", claim=True, waits=True, session=title)
             return {it["region"]: it["idle"] for it in heir.ask("regions")}["us"] == len(TITLES)
 
-        eventually(are_seen_idle)
+        wait_until(are_seen_idle)
         regions.kill("lost")
         swarm = heir.create("us", kind="swarm", set={"region": "us"})
         for title in TITLES:

@@ -10,7 +10,8 @@ import mesh
 from mesh.api.sdk import results
 from mesh.api.sdk.connection import Request
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import eventually, fill
+from tests.mesh.api.sdk.test_serve import fill
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -27,7 +28,7 @@ def said(monkeypatch, caplog):
             return [it for it in caplog.messages if it.startswith("no result yet")]
 
         caplog.clear()
-        eventually(lines)
+        wait_until(lines)
         return caplog.messages[-1]
 
     return wait
@@ -90,7 +91,7 @@ def test_each_question_of_one_wait_is_named_once(node_home, jobs, monkeypatch, c
 
     def explained_twice_more():
         count = len(explanations)
-        eventually(lambda: len(explanations) >= count + 2)
+        wait_until(lambda: len(explanations) >= count + 2)
 
     real_tell, explanations = results.ResultWaits._tell, []
     monkeypatch.setattr(results.ResultWaits, "_tell", tell)
@@ -100,7 +101,7 @@ def test_each_question_of_one_wait_is_named_once(node_home, jobs, monkeypatch, c
         pool.submit(m.result, task)
         for count, question in enumerate(["Which order?", "Refund it?"], 1):
             m.ask("ask", node=task.id, text=question)
-            eventually(lambda count=count: len(lines()) >= count)
+            wait_until(lambda count=count: len(lines()) >= count)
             explained_twice_more()
             assert len(lines()) == count
             m.answer(task, "yes")
@@ -118,7 +119,7 @@ def test_the_late_takeover_of_a_node_that_hears_no_other_is_named(said):
             task = lost.claim(lost.create("x"))
         cluster.converge()
         cluster.partition(["heir"], ["lost"])
-        eventually(lambda: f"mesh release --force {task.short}" in said(heir, task))
+        wait_until(lambda: f"mesh release --force {task.short}" in said(heir, task))
 
 
 def test_a_map_below_a_cancelled_swarm_ends(m, jobs):
@@ -187,7 +188,7 @@ def test_the_calls_of_other_threads_end_with_their_session(node_home, jobs):
                 pool.submit(next, m.work(under=m.create("Empty", kind="swarm"))),
             ]
             state = m.session.state
-            eventually(lambda: state.waits._blocked and state._loops)
+            wait_until(lambda: state.waits._blocked and state._loops)
         for wait in waits:
             with pytest.raises(mesh.Unavailable):
                 wait.result(60)

@@ -10,7 +10,7 @@ import pytest
 import mesh
 from mesh.testing import Cluster
 from tests import manual
-from tests.mesh.api.sdk.waiting import flags, run_ready, why
+from tests.mesh.api.sdk.waiting_tasks import flags, run_ready, why
 from tests.ports import free_address
 from tests.transcripts import follow
 

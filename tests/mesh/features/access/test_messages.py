@@ -14,7 +14,8 @@ from mesh.node.setup import prepare_join, read_ticket
 from tests.mesh.features.access.recoverable import names, recoverable_mesh
 from tests.mesh.features.access.test_approvers import asking
 from tests.mesh.features.access.test_reusable_tickets import admit, exchange, reusable
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 
 async def status_text(member):

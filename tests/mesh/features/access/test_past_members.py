@@ -9,7 +9,8 @@ from mesh.replica.authority import cutting
 from mesh.worknode.text import iso
 from tests.mesh.features.access.runners import admit_runners, bodies, runner_entries, runs, take_in
 from tests.mesh.features.files.helpers import advance
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)

@@ -21,10 +21,11 @@ from mesh.node.ticket_exchange import ticket_for
 from mesh.replica.pruning import safeguards
 from mesh.worknode.text import id_text
 from tests.mesh.features.access.test_audit import verifier
-from tests.mesh.features.members import LOOPBACK, Members, mesh_of, until
+from tests.mesh.features.members import LOOPBACK, Members, mesh_of
 from tests.mesh.node import pruned
 from tests.mesh.node.pruned import add_tasks, prune
 from tests.mesh.node.test_pruned_loans import one_of_two_done
+from tests.waiting import until
 
 YEAR_MS = 365 * 86_400_000
 

@@ -22,8 +22,9 @@ from tests.mesh.features.access.runners import runner_entries, take_in
 from tests.mesh.features.access.test_approvers import asking, outcome
 from tests.mesh.features.access.test_pruned import agree, drop_a_runner
 from tests.mesh.features.access.test_reusable_tickets import admit, belongs, reusable
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import add_tasks, prune
+from tests.waiting import until
 
 
 async def test_the_added_grants_of_invitees_go_too(tmp_path):

@@ -24,8 +24,9 @@ from tests.mesh.features.access.recoverable import (
     recoverable_mesh,
     still_members,
 )
-from tests.mesh.features.members import Member, Members, until
+from tests.mesh.features.members import Member, Members
 from tests.tiers import tiered
+from tests.waiting import until
 
 STEPS = 16
 MEMBERS_MAX = 7

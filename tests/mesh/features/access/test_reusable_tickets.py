@@ -29,7 +29,8 @@ from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join, read_ticket
 from mesh.node.ticket_exchange import ticket_for
 from tests.mesh.features.files.helpers import advance
-from tests.mesh.features.members import WAIT_S_MAX, mesh_of, until
+from tests.mesh.features.members import WAIT_S_MAX, mesh_of
+from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)

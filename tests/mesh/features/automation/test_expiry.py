@@ -14,7 +14,8 @@ from mesh.features.automation.expiry import clean_up
 from mesh.features.automation.runner import Runner
 from mesh.operations.specs import OPERATIONS
 from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 __all__ = ["clock"]
 ECHO = {"type": "event", "when": "title = go", "create": "echo"}

@@ -20,8 +20,9 @@ from mesh.node import node as nodes
 from mesh.node.clock import system_now
 from mesh.triggers import triggers
 from mesh.worknode.text import from_json, id_bytes
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.waiting import until
 
 HOUR_S = 3_600
 DAY_S = 24 * HOUR_S

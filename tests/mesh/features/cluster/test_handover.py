@@ -11,7 +11,8 @@ from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.observe.processes import inspect_process
 from mesh.storage import local_agents
 from tests.mesh.features.files.helpers import attach, blob
-from tests.mesh.features.members import WAIT_S_MAX, mesh_of, until
+from tests.mesh.features.members import WAIT_S_MAX, mesh_of
+from tests.waiting import until
 
 NOTHING_LEFT = {"done": True, "writes": False, "files": []}
 

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Conflict, Denied, Precondition, Unavailable
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 
 async def test_new_name_replicates_and_persists(tmp_path: Path) -> None:

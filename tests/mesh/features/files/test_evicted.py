@@ -13,7 +13,8 @@ from mesh.worknode.text import id_bytes
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
 from tests.mesh.features.files.test_housekeeping import sweeper
 from tests.mesh.features.files.test_replication import replicating
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -15,7 +15,8 @@ from mesh.worknode import files
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
 from tests.mesh.features.files.test_logs import start_attempt
 from tests.mesh.features.files.test_replication import WAIT_S, replicating
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -14,7 +14,8 @@ from mesh.features.files.log_publisher import LogPublisher
 from mesh.node.file_subjects import LogState, content_of, log_subject, parse_log_state
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worknode.resolve import resolve
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

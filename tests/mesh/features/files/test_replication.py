@@ -25,7 +25,8 @@ from mesh.transfer.messages import CHUNK_BYTES
 from mesh.worknode.files import COPIES
 from mesh.worknode.resolve import resolve
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 DATA = os.urandom(3 * CHUNK_BYTES + 17)

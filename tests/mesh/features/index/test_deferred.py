@@ -18,9 +18,10 @@ from mesh.storage import Home
 from mesh.storage.index_file import NAME, find_damage, has_tokenizer
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.index.test_service import SECRET, contents, titles
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import prune
 from tests.released.release import LATEST, ReleasedMachine
+from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(not has_tokenizer("trigram"), reason="needs the trigram index")
 WORDS = ("alpha", "bravo", "charlie", "delta", "echo")

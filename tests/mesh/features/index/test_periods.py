@@ -15,7 +15,8 @@ from mesh.node import clock
 from mesh.operations import provisional
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.index.workload import evict
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 SECRET = "zq7xkj9wv3secret"
 RECENT = 5

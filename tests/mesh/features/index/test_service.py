@@ -16,7 +16,8 @@ from mesh.core.progress import report_progress_to
 from mesh.features.index import service, tables, text
 from mesh.features.index.items import Item, ItemReader
 from mesh.storage.index_file import NAME, has_tokenizer
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 SECRET = "zq7xkj9wv3secret"
 

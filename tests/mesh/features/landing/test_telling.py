@@ -9,8 +9,9 @@ import pytest
 
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.features.memory import messages
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.worker.git.projects import running_nodes
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

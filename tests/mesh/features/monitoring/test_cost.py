@@ -11,8 +11,9 @@ from mesh.features.monitoring.monitor import run_check
 from mesh.features.monitoring.notifier import FINISHED, NEEDS_PERSON, Notifier
 from mesh.features.monitoring.stats import collect_metrics
 from mesh.node.polling import poll
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import delivered, land, problems
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

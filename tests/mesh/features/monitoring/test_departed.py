@@ -5,7 +5,8 @@ from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_writes
 from mesh.features.monitoring.peer_down import down_peers
 from mesh.replica import transient
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 
 async def test_publishers_follow_new_members_writes_and_revocations(tmp_path):

@@ -10,7 +10,8 @@ from attrs import evolve
 from mesh.core.errors import Denied
 from mesh.features.monitoring import monitor, peer_down
 from mesh.swarm.heartbeats import Beats
-from tests.mesh.features.members import Member, Members, mesh_of, until
+from tests.mesh.features.members import Member, Members, mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

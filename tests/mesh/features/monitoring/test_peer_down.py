@@ -19,8 +19,9 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.worknode.reading import read_fields
 from mesh.worknode.store import STATUS
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -47,10 +48,8 @@ async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> N
         second = await stack.enter_async_context(open_node(tmp_path / "b", **options))
         others = (first, second)
 
-        async def until(event: str) -> None:
-            with trio.fail_after(60):
-                while not any(_count_logged(node, event) for node in others):  # noqa: ASYNC110
-                    await trio.sleep(0.05)
+        async def until_logged(event: str) -> None:
+            await until(lambda: any(_count_logged(node, event) for node in others))
 
         async with trio.open_nursery() as nursery:
             for node in others:
@@ -60,13 +59,13 @@ async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> N
                 with trio.fail_after(60):
                     while not all(node.beats.last_beat(key) for node in others):  # noqa: ASYNC110
                         await trio.sleep(0.05)
-            await until("alert.raised")
+            await until_logged("alert.raised")
             # Long enough for the second peer's delay to pass.
             await trio.sleep(2.5)
             assert sum(_count_logged(node, "alert.raised") for node in others) == 1
             assert _count_logged(first, "alert.over") + _count_logged(second, "alert.over") == 0
             async with open_node(tmp_path / "c", **options):
-                await until("alert.over")
+                await until_logged("alert.over")
             nursery.cancel_scope.cancel()
 
 

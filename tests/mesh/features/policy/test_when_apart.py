@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from mesh.testing import Cluster
-from tests.acceptance.machine import wait_until
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
@@ -44,7 +44,7 @@ def test_loops_with_many_jobs_repeat_only_what_began_at_the_cut(silent, record_p
         cluster.converge()
         loops = [pool.submit(serve, cluster, name, handle) for name in "ab"]
         try:
-            wait_until("work has begun", lambda: len(ledger) > 70, within_s=60)
+            wait_until(lambda: len(ledger) > 70, "work has begun")
             cluster.link("a", "b", silent=True) if silent else cluster.partition("a")
             cut_s = time.monotonic()
 
@@ -52,7 +52,7 @@ def test_loops_with_many_jobs_repeat_only_what_began_at_the_cut(silent, record_p
                 counts = ask(cluster, name, "backlog")
                 return counts["later"] and not counts["ready"] and not counts["claimed"]
 
-            wait_until("both have run out", lambda: all(map(has_run_out, "ab")), within_s=90)
+            wait_until(lambda: all(map(has_run_out, "ab")), "both have run out", within_s=90)
             assert not any(loop.done() for loop in loops)
         finally:
             cluster.heal()
@@ -78,7 +78,7 @@ def test_a_lost_machines_tasks_say_how_to_free_them_and_then_finish():
             tasks = [m.create("job", under=swarm).id for _ in range(12)]
         cluster.converge()
         pool.submit(serve, cluster, "old box", hang, jobs=1)
-        wait_until("it works", lambda: ledger, within_s=30)
+        wait_until(lambda: ledger, "it works", within_s=30)
         cluster.converge()
         cluster.kill("old box")
         may_end.set()
@@ -87,7 +87,7 @@ def test_a_lost_machines_tasks_say_how_to_free_them_and_then_finish():
         loop = pool.submit(serve, cluster, "a", lambda task: ledger.append(task.id))
         remedy = "mesh forget 'old box' --everywhere"
         try:
-            wait_until("all wait", lambda: ask(cluster, "a", "backlog")["later"] == 12, within_s=30)
+            wait_until(lambda: ask(cluster, "a", "backlog")["later"] == 12, "all wait", within_s=30)
             for task in (ledger[0], next(it for it in tasks if it != ledger[0])):
                 wait = ask(cluster, "a", "show", node=task)["wait"]
                 assert wait["code"] == "apart" and remedy in wait["hint"]
@@ -109,7 +109,7 @@ def test_without_a_share_a_cut_off_machine_starts_only_its_own_new_tasks():
         cluster.converge()
         assert len(m.ask("ready")) == 2
         cluster.partition("a")
-        wait_until("it notices", lambda: len(m.ask("ready")) == 1, within_s=30)
+        wait_until(lambda: len(m.ask("ready")) == 1, "it notices", within_s=30)
         new = m.create("new", under=swarm)
         assert {it["id"] for it in m.ask("ready")} == {new.id, outside.id}
         m.ask("update", node=swarm, set=[["when_apart", "continue"]])
@@ -130,11 +130,11 @@ def test_a_run_that_outlasts_its_lease_beyond_a_cut_is_not_repeated():
         task = m.create("job", under=swarm_of(m)).id
         cluster.converge()
         loops = [pool.submit(serve, cluster, "b", slow)]
-        wait_until("it runs", lambda: ledger, within_s=30)
+        wait_until(lambda: ledger, "it runs", within_s=30)
         cluster.converge()
         loops.append(pool.submit(serve, cluster, "a", slow))
         cluster.link("b", ["a", "hub"], silent=True)
-        wait_until("it waits", lambda: m.ask("backlog")["later"] == 1, within_s=30)
+        wait_until(lambda: m.ask("backlog")["later"] == 1, "it waits", within_s=30)
         may_end.set()
         loops[0].result(timeout=60)
         cluster.heal()

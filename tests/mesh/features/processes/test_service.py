@@ -14,7 +14,8 @@ from mesh.features.processes.service import supervise, supervisor_of
 from mesh.features.processes.spec import FOLDER, ProcessSpec, State, write
 from mesh.node.node import Node
 from mesh.observe.processes import identity
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 SLEEP = ("/bin/sleep", "600")
 

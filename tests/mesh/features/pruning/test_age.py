@@ -14,10 +14,10 @@ from mesh.features.pruning.clock_jumps import DAY_MS, horizon_ms, jumps_until
 from mesh.features.pruning.readiness import clock_ahead_ms
 from mesh.node.clock import THREAD_OFFSET
 from mesh.replica.state import arrivals
-from tests.mesh.features.members import until
 from tests.mesh.features.pruning.apart import away, back
 from tests.mesh.features.pruning.test_keeper import pass_days
 from tests.mesh.features.pruning.test_policy import finish, finished, kept, mesh, prune
+from tests.waiting import until
 
 __all__ = ["mesh"]
 

@@ -13,9 +13,10 @@ from mesh.node.clock import wall_ms
 from mesh.node.first_sync import CatchingUp, require_caught_up, why_claims_wait
 from mesh.node.setup import init_mesh
 from mesh.replica.pruning import safeguards
-from tests.mesh.features.members import Member, until
+from tests.mesh.features.members import Member
 from tests.mesh.features.pruning.test_policy import finished, kept, mesh, moment, prune
 from tests.mesh.node.pruned import agree
+from tests.waiting import until
 
 __all__ = ["mesh"]
 

@@ -17,7 +17,8 @@ from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.policy.test_budgets import run
 from tests.mesh.features.pruning.apart import away, back, prune
-from tests.mesh.node.pruned import agree, until
+from tests.mesh.node.pruned import agree
+from tests.waiting import until
 
 DAY_MS = 86_400_000
 

@@ -15,9 +15,10 @@ from mesh.features.pruning.plan import plan
 from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.worknode.record import STUB
 from mesh.worknode.text import id_bytes, node_value
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.pruning.apart import away, back, finished, prune
 from tests.mesh.node.pruned import agree, running
+from tests.waiting import until
 
 pytestmark = pytest.mark.full
 

@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.features.query.dependency_graph import count_blocked
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 
 async def columns(member: Member, **args: Any) -> dict[str, list[str]]:

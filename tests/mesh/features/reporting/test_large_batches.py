@@ -15,8 +15,9 @@ from mesh.features.tasks.batches import batches as task_batches
 from mesh.worknode import families
 from mesh.worknode.store import Store
 from mesh.worknode.text import iso
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import delivered, land
+from tests.waiting import until
 
 LIMIT = 4
 

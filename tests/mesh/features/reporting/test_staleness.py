@@ -7,7 +7,8 @@ from cli import overview
 from cli.output import query, tasks
 from mesh.features.reporting.staleness import staleness
 from mesh.node.node import Node
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -19,8 +19,9 @@ from mesh.features.runs import claim_reaper, paused_workers, takers
 from mesh.observe.processes import identity
 from mesh.storage.loop_registry import LoopRegistration, Trouble
 from mesh.storage.worker_registry import Registration, timed_reason
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import problems
+from tests.waiting import until
 
 REPOSITORY = "a" * 40
 

@@ -19,7 +19,7 @@ from mesh.features.monitoring.peer_down import alert_writes, resolve_writes
 from mesh.features.runs import paused_workers
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.reporting.deliveries import (
     BASE,
     REPOSITORY,
@@ -28,6 +28,7 @@ from tests.mesh.features.reporting.deliveries import (
     land,
     problems,
 )
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 (LANDING,) = (check for check in CHECKS if check.name == "landing")

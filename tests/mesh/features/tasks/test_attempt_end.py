@@ -7,7 +7,8 @@ from attrs import evolve
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.index.service import current_index, index_of
 from mesh.features.runs import claim_reaper, claim_status, running_tasks
-from tests.mesh.features.members import Member, mesh_of, until
+from tests.mesh.features.members import Member, mesh_of
+from tests.waiting import until
 
 ANY = [["skip", []]]
 SHA = "a" * 40

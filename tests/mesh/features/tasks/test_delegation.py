@@ -16,7 +16,8 @@ from mesh.core.writes import SetRegister
 from mesh.features.tasks.claiming import delegation
 from mesh.swarm.delegation import GRANT_MS, OPT_IN, Permissions
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of, until
+from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -17,6 +17,7 @@ from mesh.node.setup import prepare_join
 from mesh.operations.context import Context
 from tests.mesh.features.tasks.test_lifecycle import SingleNode
 from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
+from tests.waiting import until
 
 AGENTS = 100
 
@@ -91,9 +92,7 @@ async def test_idle_agent_helps_a_region_with_surplus_work(tmp_path: Path) -> No
 
 async def wait_until_converged(nodes: Sequence[Node]) -> None:
     """Wait until all nodes have the same state hash."""
-    with trio.fail_after(120):
-        while len({node.replica.state_hash() for node in nodes}) > 1:  # noqa: ASYNC110
-            await trio.sleep(0.05)
+    await until(lambda: len({node.replica.state_hash() for node in nodes}) <= 1, within_s=120)
 
 
 @pytest.mark.full

@@ -10,7 +10,8 @@ from mesh.core.errors import Unavailable
 from mesh.features.runs import worker_queue
 from mesh.gossip.pull import Pull
 from mesh.node import first_sync
-from tests.mesh.features.members import mesh_of, until
+from tests.mesh.features.members import mesh_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

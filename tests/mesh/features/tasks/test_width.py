@@ -10,6 +10,7 @@ from attrs import define, field
 
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.policy.test_hard_budgets import Job, mesh  # noqa: F401 - a fixture
+from tests.waiting import until
 
 pytestmark = pytest.mark.full
 
@@ -76,9 +77,7 @@ class Swarm:
         async with trio.open_nursery() as nursery:
             for _ in range(count):
                 nursery.start_soon(lambda: host.do("create", title="t", **fields))
-        with trio.fail_after(60):
-            while len(self.starts) < total:  # noqa: ASYNC110
-                await trio.sleep(0.05)
+        await until(lambda: len(self.starts) >= total)
         return self.times_s[-1] - began_s
 
     def claims(self, host):

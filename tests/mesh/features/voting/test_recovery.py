@@ -19,8 +19,9 @@ from mesh.node.repair import repair_home
 from mesh.node.restore import restore_home
 from mesh.storage import Home
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of, until
+from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of
 from tests.mesh.features.voting.test_voters import claimed, three_voters
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -15,7 +15,8 @@ from mesh.core.writes import AddToSet, ClaimTask, SetRegister
 from mesh.features.voting.voters import CONFLICTS_MIN
 from mesh.worknode.record import PERMITS, VOTERS
 from mesh.worknode.text import id_bytes, id_text
-from tests.mesh.features.members import Member, Members, mesh_of, until
+from tests.mesh.features.members import Member, Members, mesh_of
+from tests.waiting import until
 
 
 async def three_voters(mesh: Members) -> tuple[Member, Member, Member]:

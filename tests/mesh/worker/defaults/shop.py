@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import time
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +12,7 @@ from pathlib import Path
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 from tests.mesh.worker.sandbox.site import Site
+from tests.waiting import wait_until
 
 PUSH = "git add -A; git commit -qm change; git push -q"
 WAIT_S_MAX = 240
@@ -109,10 +109,10 @@ class Shop:
                 worker.terminate()
 
     def until(self, condition):
-        deadline_s = time.monotonic() + WAIT_S_MAX
-        while not condition():
-            assert time.monotonic() < deadline_s, (self.runs(), self.run("report").stdout)
-            time.sleep(0.5)
+        def details():
+            return self.runs(), self.run("report").stdout
+
+        wait_until(condition, within_s=WAIT_S_MAX, details=details)
 
     def runs(self):
         """Return `ROLE TITLE` for each run of the agent."""

@@ -25,6 +25,7 @@ from attrs import define, field
 
 from tests.mesh.worker.forge.front import TOOLS, Front, Request, Response
 from tests.mesh.worker.git.projects import sh
+from tests.waiting import wait_until
 
 PROGRAM = TOOLS / "gitea" / "bin" / "gitea"
 PASSWORD = "not-a-secret-1"
@@ -137,14 +138,6 @@ def running_gitea():
                 process.kill()
 
 
-def eventually(condition, timeout_s=90, pause_s=0.1):
-    deadline = time.monotonic() + timeout_s
-    while not (found := condition()):
-        assert time.monotonic() < deadline
-        time.sleep(pause_s)
-    return found
-
-
 @define
 class GiteaSite:
     """One repository. `bot` and `reviewer` may write to it, and `stranger` may not."""
@@ -223,7 +216,10 @@ class GiteaSite:
         path = f"v1/repos/{self.slug}/pulls/{number}/merge"
         document = {"Do": method, "delete_branch_after_merge": self.deletion == "forge"}
         # Gitea refuses while it looks for conflicts.
-        eventually(lambda: self.server.request("reviewer", "POST", path, document).status == 200)
+        wait_until(
+            lambda: self.server.request("reviewer", "POST", path, document).status == 200,
+            within_s=90,
+        )
 
     def pull_numbers(self):
         pages = (

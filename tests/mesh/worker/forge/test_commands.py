@@ -10,10 +10,10 @@ from functools import partial
 import pytest
 
 from tests.cli.machine import ROOT
-from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import SINCE_0_2
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 WORK = ("work", "--land", "main", "--until-empty")
@@ -102,7 +102,7 @@ def test_the_writer_may_be_killed_at_each_step(machine, stand_in, tmp_path, at):
             return condition()
 
         try:
-            eventually(step, 600, 0.5)
+            wait_until(step, within_s=600, pause_s=0.5)
         finally:
             running[-1].terminate()
             running[-1].wait()
@@ -114,7 +114,7 @@ def test_the_writer_may_be_killed_at_each_step(machine, stand_in, tmp_path, at):
         words = ("work", "--land", "main", "--pull-request", "--", "sh", "-c", script)
         with subprocess.Popen([*mesh, *words], cwd=clone, env=environment | {"GH_TOKEN": ""}) as it:
             try:
-                eventually(lambda: stages() == ["landing"], pause_s=0.5)
+                wait_until(lambda: stages() == ["landing"], pause_s=0.5, within_s=90)
             finally:
                 it.terminate()
 

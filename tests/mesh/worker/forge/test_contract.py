@@ -20,9 +20,10 @@ from mesh.worker.forge.protocol import (
     Verdict,
 )
 from tests.mesh.worker.forge.front import Request, Response
-from tests.mesh.worker.forge.gitea_server import GiteaSite, eventually
+from tests.mesh.worker.forge.gitea_server import GiteaSite
 from tests.mesh.worker.forge.openapi import description
 from tests.mesh.worker.git.projects import sh
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
 BRANCH = "mesh/abcd1234.pr"
@@ -77,7 +78,7 @@ def merge(forge, pull):
         refusal = forge.merge(pull, ["squash"])
         return [] if refusal and refusal.is_passing else [refusal]
 
-    return eventually(decision)[0]
+    return wait_until(decision, within_s=90)[0]
 
 
 def test_a_merge_needs_the_rules_and_the_expected_commit(site, forge, tmp_path):
@@ -87,7 +88,7 @@ def test_a_merge_needs_the_rules_and_the_expected_commit(site, forge, tmp_path):
     assert merge(forge, pull).reason and merge(adapter(site, "owner"), pull).reason
     assert adapter(site, "owner").rules("main").approvals == 1
     site.review("reviewer", pull.number, "approve")
-    eventually(lambda: not forge.pull(pull.number).may_conflict)
+    wait_until(lambda: not forge.pull(pull.number).may_conflict, within_s=90)
     assert merge(forge, evolve(pull, head=site.git("git rev-parse main"))).reason
     assert forge.pull(pull.number).state is State.OPEN
     assert merge(forge, pull) is None
@@ -101,15 +102,16 @@ def test_conflicts_and_outdated_branches_are_reported(site, forge, tmp_path):
         push(site, tmp_path, branch, script)
     one, two, three = (propose(forge, branch).number for branch in ("one", "two", "three"))
     site.merge(one)
-    eventually(lambda: forge.pull(two).may_conflict)
-    eventually(
+    wait_until(lambda: forge.pull(two).may_conflict, within_s=90)
+    wait_until(
         lambda: (
             (pull := forge.pull(three)).merge_state is MergeState.BEHIND
             or forge.merge(pull, ["merge"]).is_behind
-        )
+        ),
+        within_s=90,
     )
     forge.update_branch(forge.pull(three))
-    eventually(lambda: forge.merge(forge.pull(three), ["merge"]) is None)
+    wait_until(lambda: forge.merge(forge.pull(three), ["merge"]) is None, within_s=90)
     assert site.git("git show main:x main:y").split() == ["1", "3"]
 
 
@@ -176,7 +178,7 @@ def test_issues_are_listed_by_label_without_pull_requests(site, forge, tmp_path)
 def test_an_edit_moves_the_time_of_an_issue(site, forge):
     numbers = [site.open_issue("stranger", "Title", "body") for _ in range(2)]
     before = max(forge.issue(number).updated_s for number in numbers)
-    eventually(lambda: time.time() > before + 1)
+    wait_until(lambda: time.time() > before + 1, within_s=90)
     site.edit_issue("stranger", numbers[0], body="other")
     site.edit_issue("stranger", numbers[1], title="Other")
     assert all(forge.issue(number).updated_s > before for number in numbers)
@@ -263,13 +265,15 @@ def test_gitea_gives_the_log_of_a_job_of_actions(gitea, tmp_path):
     login = {"x_runner_uuid": registered["uuid"], "x_runner_token": registered["token"]}
     workflow = "{name: CI, on: push, jobs: {test: {runs-on: x, steps: [{run: make}]}}}"
     commit = push(gitea, tmp_path, script=f"echo '{workflow}' > .gitea/workflows/ci.yml")
-    task = eventually(lambda: runner("FetchTask", {}, **login).get("task"))["id"]
+    task = wait_until(lambda: runner("FetchTask", {}, **login).get("task"), within_s=90)["id"]
     rows = [{"time": "2026-01-01T00:00:00Z", "content": "AssertionError: 1 != 2"}]
     runner("UpdateLog", {"taskId": task, "rows": rows, "noMore": True}, **login)
     runner("UpdateTask", {"state": {"id": task, "result": "RESULT_FAILURE"}}, **login)
 
     forge = adapter(gitea)
-    (job,) = eventually(lambda: [j for j in forge.jobs(commit) if j.result is Result.FAILED])
+    (job,) = wait_until(
+        lambda: [j for j in forge.jobs(commit) if j.result is Result.FAILED], within_s=90
+    )
     assert job.name == "CI / test"
     assert "AssertionError: 1 != 2" in forge.log(commit, job)
     gitea.call("owner", "PATCH", "", {"private": True})

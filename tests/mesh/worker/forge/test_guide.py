@@ -8,9 +8,9 @@ import shutil
 import pytest
 
 from tests import manual
-from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import sh
 from tests.test_manual import BLOCK, reader
+from tests.waiting import wait_until
 
 __all__ = ["reader"]
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]
@@ -52,7 +52,7 @@ def test_every_task_of_the_guide_is_merged(reader, gitea):
     follow(1)
     gitea.review("reviewer", 1, "approve")
     follow(1)
-    eventually(lambda: has_merged(1))
+    wait_until(lambda: has_merged(1), within_s=90)
     assert gitea.git("git show main:greeting") == "warm"
     follow(1)
     assert gitea.pull_numbers() == [1, 2, 3]
@@ -60,6 +60,6 @@ def test_every_task_of_the_guide_is_merged(reader, gitea):
         gitea.review("reviewer", number, "approve")
     gitea.label(gitea.open_issue("stranger", "Add a search"))
     follow(1)
-    eventually(lambda: has_merged(3))
+    wait_until(lambda: has_merged(3), within_s=90)
     assert gitea.git("git show main:coupon main:checkout").split() == ["cool"] * 2
     assert (gitea.pull_numbers(), blocks) == ([1, 2, 3, 5], [])

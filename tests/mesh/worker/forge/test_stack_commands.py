@@ -10,11 +10,11 @@ from functools import partial
 import pytest
 
 from tests.cli.machine import ROOT
-from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.forge.test_commands import WORK, clone_of
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import ReleasedMachine
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(900)]
 STACKS = ("--pull-request", "--stack", "--open-stacks")
@@ -56,7 +56,7 @@ def replay(machine, site, folder, source, commits, *, squash, check, poll_s=0.5,
     words = ("work", "--land", "main", *STACKS, "--merge", "--check", check, *["--squash"] * squash)
     command = [sys.executable, "-m", "cli", "--home", machine.home, *words, "--agent", "custom"]
     variables = {"PYTHONPATH": str(ROOT), "GITEA_TOKEN": site.token(), "SOURCE": str(source)}
-    until, tested = partial(eventually, timeout_s=timeout_s, pause_s=2 * poll_s), set()
+    until, tested = partial(wait_until, within_s=timeout_s, pause_s=2 * poll_s), set()
 
     def heads():
         """Run CI, and return the pull requests' branches."""
@@ -157,7 +157,7 @@ def test_a_writer_of_0_3_neither_merges_nor_completes_a_stacked_one(stand_in, tm
             new.ok("land", "main", "--pull-request", "--merge", **variables)
             return new.ok("show", tasks[-1])["stage"] == "done"
 
-        eventually(is_done, 300)
+        wait_until(is_done, within_s=300)
         converge(new, old)
         assert [old.ok("show", task)["stage"] for task in tasks] == ["done"] * 3
         assert {*"abc"} <= {*site.git("git ls-tree --name-only main").split()}

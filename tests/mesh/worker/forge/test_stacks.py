@@ -12,8 +12,8 @@ from attrs import define, field
 from mesh.core.errors import Precondition
 from mesh.runs.outcomes import Outcome
 from tests.mesh.worker.forge.front import Response
-from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import sh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 ROUNDS_MAX = 15
@@ -37,7 +37,7 @@ class Stack:
         """Claim a task as a worker with `--stack` does."""
         worker = self.worker
         asked = {**worker.workspace.task_filter, "claim": True}
-        claimed = eventually(lambda: worker.client.call("ready", asked), pause_s=1)
+        claimed = wait_until(lambda: worker.client.call("ready", asked), pause_s=1, within_s=90)
         assert claimed["id"] == self.tasks[name]
         return worker.begin(self.tasks[name])
 
@@ -97,7 +97,7 @@ class Stack:
             return condition()
 
         self.rounds = 0
-        eventually(is_reached, 600, 0.2)
+        wait_until(is_reached, within_s=600, pause_s=0.2)
 
     def until_done(self, names):
         self.until(lambda: all(self.stage(name) == "done" for name in names))
@@ -304,7 +304,9 @@ def test_one_that_is_closed_with_its_base_is_opened_again(stack_on_each):
     site.deletion = "kept"
     site.merge(1, "squash")
     sh(stack.team.clone("person"), f"git push -q origin :{stack.branch('a')}")
-    eventually(lambda: stack.pull("b").state == "closed" or stack.pull("b").base == "main")
+    wait_until(
+        lambda: stack.pull("b").state == "closed" or stack.pull("b").base == "main", within_s=90
+    )
     stack.until_at_bottom("b")
     assert stack.pull("b").state == "open" and site.pull_numbers() == [1, 2]
     assert stack.shows("b") == ["b", "shared"]

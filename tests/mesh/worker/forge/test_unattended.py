@@ -7,9 +7,9 @@ import os
 import pytest
 
 from mesh.worker.forge import decisions
-from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.forge.github_rules import Rulebook
 from tests.mesh.worker.git.test_remote import script
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 
@@ -23,7 +23,7 @@ def test_a_conflict_that_only_the_forge_sees_is_named(team_at, gitea, monkeypatc
     worker.land()
     assert team.person.call("warnings", {}) == []
     monkeypatch.setattr(decisions, "DISPUTED_S", 0)
-    eventually(lambda: worker.land() or team.person.call("warnings", {}))
+    wait_until(lambda: worker.land() or team.person.call("warnings", {}), within_s=90)
     assert (team.person.stage(task), team.wait(task)["needs_person"]) == ("landing", True)
 
 

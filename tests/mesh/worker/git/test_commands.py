@@ -6,8 +6,6 @@ import os
 import shlex
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -15,6 +13,7 @@ import pytest
 from mesh.observe.processes import identity, is_running
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 MESH = f"{shlex.quote(sys.executable)} -m cli"
@@ -24,13 +23,6 @@ def succeeds(machine: Machine, folder: Path, *arguments: str) -> str:
     run = machine.run(*arguments, cwd=folder)
     assert run.returncode == 0, run
     return run.stdout
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.1)
 
 
 def test_a_linked_backlog_is_landed_by_an_uncommitted_script(
@@ -89,12 +81,14 @@ def test_a_worker_killed_during_the_check_leaves_no_process_and_costs_no_attempt
         stdout=subprocess.DEVNULL,
     ) as worker:
         try:
-            wait_until(started.exists)
+            wait_until(started.exists, within_s=120)
             process = identity(int(started.read_text()))
         finally:
             worker.kill()
-    wait_until(lambda: not is_running(process))
-    wait_until(lambda: running.ok("land", "main", "--check", "true", cwd=folder)["landed"])
+    wait_until(lambda: not is_running(process), within_s=120)
+    wait_until(
+        lambda: running.ok("land", "main", "--check", "true", cwd=folder)["landed"], within_s=120
+    )
     assert running.ok("show", task)["stage"] == "done"
 
 

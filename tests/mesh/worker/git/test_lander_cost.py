@@ -15,7 +15,8 @@ from mesh.worker.landing import job, sweeper, turn_runner, watch
 from mesh.worker.landing.merge import Merger
 from tests.mesh.features.reporting.deliveries import commit_of
 from tests.mesh.worker.git.projects import Client, landed_titles, sh
-from tests.mesh.worker.git.test_queue import counting, push_as_person, until
+from tests.mesh.worker.git.test_queue import counting, push_as_person
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
 
@@ -78,11 +79,11 @@ def test_an_idle_lander_neither_calls_its_node_nor_starts_git(worker, counts, mo
     monkeypatch.setattr(job, "POLL_S", 0.01)
     member = worker(branch="main")
     with running(member):
-        until(lambda: member.lander.watch.is_live)
+        wait_until(lambda: member.lander.watch.is_live, within_s=90)
         steps = counts["step"]
-        until(lambda: counts["step"] > steps + 3)
+        wait_until(lambda: counts["step"] > steps + 3, within_s=90)
         counts.clear()
-        until(lambda: counts["step"] > 20)
+        wait_until(lambda: counts["step"] > 20, within_s=90)
         assert set(counts) == {"step"}
 
 
@@ -90,9 +91,9 @@ def test_a_delivery_wakes_an_idle_lander(worker, origin, monkeypatch):
     monkeypatch.setattr(job, "POLL_S", 3_600)
     member = worker(branch="main")
     with running(member):
-        until(lambda: member.lander.watch.is_live)
+        wait_until(lambda: member.lander.watch.is_live, within_s=90)
         (task,) = deliver(worker("two", branch="main"), "a")
-        until(lambda: member.client.stage(task) == "done")
+        wait_until(lambda: member.client.stage(task) == "done", within_s=90)
     assert landed_titles(origin) == ["a"]
 
 
@@ -110,7 +111,7 @@ def test_deliveries_land_without_notices(worker, monkeypatch, fault):
     member = worker(branch="main")
     with running(member):
         (task,) = deliver(worker("two", branch="main"), "a")
-        until(lambda: member.client.stage(task) == "done")
+        wait_until(lambda: member.client.stage(task) == "done", within_s=90)
 
 
 @pytest.mark.parametrize("squash", [False, True])
@@ -121,9 +122,9 @@ def test_predictions_outlast_the_landings_ahead(worker, tmp_path, counts, monkey
     tasks = deliver(worker("two", branch="main"), *"abcdef")
     counts.clear()
     with running(member):
-        until(lambda: len(runs()) == 6)
+        wait_until(lambda: len(runs()) == 6, within_s=90)
         (tmp_path / "go").touch()
-        until(lambda: member.client.stage(tasks[-1]) == "done")
+        wait_until(lambda: member.client.stage(tasks[-1]) == "done", within_s=90)
     # One predicted and one real merge each, and one fetch before each claim.
     assert (len(runs()), counts["merge"], counts["fetch"]) == (6, 12, 6)
 
@@ -133,13 +134,13 @@ def test_a_spoilt_prediction_is_made_and_checked_again(worker, origin, tmp_path,
     member, runs = gated(worker, tmp_path, 3)
     tasks = deliver(member, *"abc")
     with running(member):
-        until(lambda: len(runs()) == 3)
+        wait_until(lambda: len(runs()) == 3, within_s=90)
         if event == "push":
             push_as_person(origin, "touch pushed")
         else:
             member.client.call("cancel", {"node": tasks[1]})
         (tmp_path / "go").touch()
-        until(lambda: member.client.stage(tasks[2]) == "done")
+        wait_until(lambda: member.client.stage(tasks[2]) == "done", within_s=90)
     files = "a b c pushed shared" if event == "push" else "a c shared"
     assert (
         files in runs() and sh(origin, "git ls-tree --name-only main").split()[1:] == files.split()

@@ -20,6 +20,7 @@ from mesh.worker.git.remotes.server_link import ServerLink
 from mesh.worker.landing.publishing import Publisher
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 from tests.mesh.worker.git.test_remote import branches, do_and_land, script, wait_of
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
@@ -88,13 +89,6 @@ def in_background():
         yield start
         for event in events:
             event.set()
-
-
-def until(condition):
-    deadline_s = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.01)
 
 
 def publish(member, name, commit):
@@ -197,9 +191,9 @@ def test_branches_that_wait_go_in_one_push_and_a_refusal_blames_only_its_own(
     elif refuser:
         server.rule('! echo "$updates" | grep -q "secret$"')
     jobs = {n: in_background(member, partial(publish, member, n, c)) for n, c in commits.items()}
-    until(lambda: len(member.client.lines) == 3)
+    wait_until(lambda: len(member.client.lines) == 3)
     assert "at most 1 time a minute" in member.client.lines[0] and len(server.pushes) == 1
-    until(lambda: minute() or all(job.done() for job in jobs.values()))
+    wait_until(lambda: minute() or all(job.done() for job in jobs.values()))
     assert server.pushes[1] == ["mesh/a", "mesh/b", "mesh/secret"]
     failed = {name: job.exception().code for name, job in jobs.items() if job.exception()}
     assert failed == ({"secret": "change_refused"} if refuser else {})
@@ -238,7 +232,7 @@ def test_a_landing_that_waits_says_so_and_then_lands(worker, server, minute, in_
     task = member.client.new("Task", set=[["max_retries", 0]])
     member.do(task, "touch made")
     landing = in_background(member, member.land)
-    until(lambda: member.client.show(task)["wait"]["code"] == "push_rate")
+    wait_until(lambda: member.client.show(task)["wait"]["code"] == "push_rate")
     assert not member.client.show(task)["wait"]["needs_person"] and len(server.pushes) == 1
     minute()
     landing.result(60)
@@ -252,7 +246,7 @@ def test_a_task_that_is_cancelled_during_the_wait_does_not_land(
     task = member.client.new("Task")
     member.do(task, "touch made")
     landing = in_background(member, member.land)
-    until(lambda: member.client.show(task)["wait"]["code"] == "push_rate")
+    wait_until(lambda: member.client.show(task)["wait"]["code"] == "push_rate")
     member.client.call("cancel", {"node": task})
     minute()
     landing.result(60)
@@ -266,13 +260,13 @@ def test_a_stop_ends_the_wait_and_the_next_process_shares_the_budget(
     member.do(member.client.new("First"), "touch first")
     task = member.client.new("Second")
     job = in_background(member, partial(member.do, task, "touch second"))
-    until(lambda: any("its push waits" in line for line in member.client.lines))
+    wait_until(lambda: any("its push waits" in line for line in member.client.lines))
     member.workspace.shell.stopping.set()
     job.result(60)
     assert member.client.stage(task) == "landing"
     later = worker(branch="main", push_rate=1)
     step = in_background(later, partial(Publisher(later.lander.remote).step, later.client))
-    until(lambda: later.client.show(task)["wait"]["code"] == "push_rate")
+    wait_until(lambda: later.client.show(task)["wait"]["code"] == "push_rate")
     assert len(server.pushes) == 1
     minute()
     step.result(60)
@@ -360,10 +354,10 @@ def test_threads_share_only_a_fetch_that_began_after_they_asked(origin, monkeypa
     monkeypatch.setattr(Repository, "lock", lambda *a, **k: asked.append(a) or lock(*a, **k))
     with ThreadPoolExecutor(6) as pool:
         pool.submit(link.fetch, "main")
-        until(lambda: fetches)
+        wait_until(lambda: fetches)
         tip = sh(origin, f"git update-ref refs/heads/main $({NEW_COMMIT}); git rev-parse main")
         later = [pool.submit(lambda: link.fetch("main") or link.known("main")) for _ in range(5)]
-        until(lambda: len(asked) == 6)
+        wait_until(lambda: len(asked) == 6)
         go_on.set()
     assert [job.result() for job in later] == [tip] * 5 and len(fetches) == 2
 

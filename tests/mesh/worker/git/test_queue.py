@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -18,6 +17,7 @@ from mesh.worker.landing import target, turn_runner
 from mesh.worker.landing.check_files import check_files
 from mesh.worknode.resolve import resolve
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
+from tests.waiting import wait_until
 
 AGENT = "@worker-1:1:1"
 
@@ -49,13 +49,6 @@ def counting(tmp_path, check):
     log = tmp_path / "checks"
     log.touch()
     return f"echo $(ls) >> {log}; {check}", lambda: log.read_text().splitlines()
-
-
-def until(condition):
-    deadline_s = time.monotonic() + 90
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.02)
 
 
 def test_a_receipt_names_the_checked_tree_and_a_flake_costs_nothing(
@@ -226,7 +219,7 @@ def test_jobs_check_predicted_trees_at_once(worker, origin, tmp_path, monkeypatc
     thread = threading.Thread(target=member.land)
     thread.start()
     try:
-        until(lambda: len(runs()) == 3)
+        wait_until(lambda: len(runs()) == 3, within_s=90)
         assert sorted(runs()) == ["a b c shared", "a b shared", "a shared"]
     finally:
         (tmp_path / "go").touch()
@@ -348,7 +341,7 @@ def test_time_in_review_is_not_time_in_the_queue(worker, nodes):
     task = member.client.new("Task")
     member.do(task, "touch made")
     delivered = person.call("why", {"node": task})[0]["wait"]["since"]
-    until(lambda: person.call("report", {})["until"] > delivered)
+    wait_until(lambda: person.call("report", {})["until"] > delivered, within_s=90)
     person.call("review", {"node": task, "approve": True})
     assert wait_of(member, task)["since"] > delivered
 
@@ -361,7 +354,7 @@ def test_a_lander_between_two_turns_is_not_missing(worker, nodes, monkeypatch):
     monkeypatch.setattr(waits, "milliseconds", lambda _: 0)
     assert wait_of(member, second)["code"] == "no_lander"
     member.client.call("landing_claim", {"node": first})
-    until(lambda: wait_of(member, second)["code"] == "queued")
+    wait_until(lambda: wait_of(member, second)["code"] == "queued", within_s=90)
     member.client.call("landing_release", {"node": first})
     nodes.by_name["anna"].context.services.get(waits._Sightings).looked_ms = 0
     assert wait_of(member, second)["code"] == "queued"

@@ -18,7 +18,8 @@ from mesh.worker.landing.job import Host
 from mesh.worker.protocols import Abort
 from mesh.worker.queue import schedule
 from tests.mesh.worker.git.projects import landed_titles, sh
-from tests.mesh.worker.git.test_queue import push_as_person, state_of, until, wait_of
+from tests.mesh.worker.git.test_queue import push_as_person, state_of, wait_of
+from tests.waiting import wait_until
 
 
 def delivered(worker, **options):
@@ -58,7 +59,7 @@ def test_a_repeated_wait_keeps_its_age(worker):
     member, task = delivered(worker)
     waits.report(member.client, task, Offline("gave up after 3 ms"))
     first = wait_of(member, task)
-    until(lambda: member.client.call("report", {})["until"] > first["since"])
+    wait_until(lambda: member.client.call("report", {})["until"] > first["since"], within_s=90)
     waits.report(member.client, task, Offline("gave up after 4 ms"))
     assert wait_of(member, task) == first
     waits.report(member.client, task, Denied("no"))

@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.mesh.worker.git.test_commands import wait_until
 from tests.mesh.worker.sandbox.site import MARKS
+from tests.waiting import wait_until
 
 pytestmark = MARKS
 
@@ -26,7 +26,7 @@ def test_the_corrected_work_lands_in_the_same_attempt(site, tool):
     agent = ("--agent", "custom", "--", "sh", "-c", AGENT)
     with ThreadPoolExecutor() as pool:
         run = pool.submit(site.work, *confinement, "--land", "main", *agent)
-        wait_until(lambda: run.done() or any(site.clone.glob(".worktrees/*/cache")))
+        wait_until(lambda: run.done() or any(site.clone.glob(".worktrees/*/cache")), within_s=120)
         assert site.machine.ok("tell", task, "Use Redis", "--now")["effect"] == "interrupt"
     shown = site.machine.ok("show", task)
     assert (shown["stage"], shown["flags"], len(shown["attempts"])) == ("done", [], 1), run.result()

@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -17,15 +16,9 @@ from mesh.observe.processes import identity, inspect_process, is_running
 from tests.cli.machine import ROOT
 from tests.mesh.worker.sandbox.site import MARKS
 from tests.mesh.worker.sandbox.test_authority import FETCH
+from tests.waiting import wait_until
 
 pytestmark = MARKS
-
-
-def wait_for(condition):
-    deadline_s = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.05)
 
 
 def test_set_up_command_check_and_hook_are_confined_and_the_task_lands(site):
@@ -80,7 +73,7 @@ def test_killing_the_worker_leaves_no_process_socket_or_proxy(site):
     argv = ("mesh", "--home", site.machine.home, "work", "--sandbox", "--", "sh", "-c", script)
     with subprocess.Popen(argv, cwd=site.clone, start_new_session=True) as worker:
         try:
-            wait_for((site.clone / "started").exists)
+            wait_until((site.clone / "started").exists, within_s=120)
             members = ProcessTree("NO=marker", identity(worker.pid)).members()
             started = list(filter(None, map(inspect_process, members)))
             words = {word for child in started for word in child.command}
@@ -88,8 +81,8 @@ def test_killing_the_worker_leaves_no_process_socket_or_proxy(site):
             worker.send_signal(signal.SIGKILL)
     files = [Path(word) for word in words if word.startswith("/tmp/mesh-sandbox-")]
     assert "sleep" in words and any(path.suffix == ".sock" for path in files)
-    wait_for(lambda: not any(is_running(child.process) for child in started))
-    wait_for(lambda: not any(map(Path.exists, files)))
+    wait_until(lambda: not any(is_running(child.process) for child in started), within_s=120)
+    wait_until(lambda: not any(map(Path.exists, files)), within_s=120)
 
 
 def test_a_stopped_command_has_time_to_clean_up(site):
@@ -139,7 +132,9 @@ def test_a_spawned_process_can_have_the_strict_policy(site):
     script = "cat ~/private; mesh list; mesh create Planted; echo $GIVEN > seen; sleep 1000"
     options = ("--strict-sandbox", "--env", "GIVEN=yes")
     site.machine.ok("spawn", *options, "--", "sh", "-c", script, cwd=site.clone)
-    wait_for(lambda: (site.clone / "seen").exists() and (site.clone / "seen").read_text())
+    wait_until(
+        lambda: (site.clone / "seen").exists() and (site.clone / "seen").read_text(), within_s=120
+    )
     log = site.machine.ok("logs", "sh")["text"]
     assert "secret" not in log and log.count("confined command cannot") == 1, log
     assert (site.clone / "seen").read_text() == "yes\n"

@@ -13,7 +13,7 @@ import pytest
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.sandbox import lender as lending
 from mesh.worker.sandbox.lender import Lender
-from tests.mesh.worker.test_macos import until
+from tests.waiting import wait_until
 
 STORE = ".claude/.credentials.json"
 
@@ -96,7 +96,7 @@ def test_the_copy_follows_the_users_login_but_no_link(home, monkeypatch):
         (cell / ".claude").rename(cell / "moved")
         (cell / ".claude").symlink_to(home / ".claude")
         write(home / STORE, after := stored("new"))
-        until(lambda: "new" in (cell / "moved/.credentials.json").read_text())
+        wait_until(lambda: "new" in (cell / "moved/.credentials.json").read_text(), within_s=20)
         assert worker.has_replaced(first)
     assert (home / STORE).read_text() == after
 

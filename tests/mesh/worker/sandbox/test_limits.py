@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY
-from tests.mesh.worker.git.test_commands import wait_until
 from tests.mesh.worker.sandbox.site import MARKS
+from tests.waiting import wait_until
 
 pytestmark = MARKS
 
@@ -37,7 +37,7 @@ def test_the_run_keeps_its_work_and_uses_no_attempt(site, stop):
         mesh.ok("up", *LOOPBACK_ONLY, "--beat", "1")
     with ThreadPoolExecutor() as pool:
         run = pool.submit(site.work, *WORK)
-        wait_until(lambda: run.done() or any(site.clone.glob(".worktrees/*/half")))
+        wait_until(lambda: run.done() or any(site.clone.glob(".worktrees/*/half")), within_s=120)
         if stop == "budget":
             assert (
                 "an estimated $3.00 of $2.00"
