@@ -1,20 +1,29 @@
-"""The tables and rules that choose the tests of `make test` and of CI, and their order."""
+"""The rules that choose the tests of `make test` and of CI, and their order."""
 
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from tests.cli.forked import NEW_INTERPRETER
-from tests.quick_tier import COSTLY, KEPT, TESTS, has_no_quick_tests
-from tests.slow_tier import CASES_IN_CI, EVERY_RELEASE
+from tests.quick_tier import has_no_quick_tests
 from tests.tiers import longest_first
 
+TESTS = Path(__file__).parent
 
-def test_the_tables_name_existing_tests():
-    for entry in (*COSTLY, *KEPT):
-        path, _, function = entry.partition("::")
-        assert (TESTS / path).exists(), entry
-        assert not function or f"def {function}(" in (TESTS / path).read_text(), entry
+
+@pytest.mark.parametrize(
+    ("text", "is_left_out"),
+    [
+        ("pytestmark = pytest.mark.full", True),
+        ("pytestmark = [\n    pytest.mark.timeout(9),\n    pytest.mark.slow,\n]", True),
+        ("pytestmark = pytest.mark.integration", True),
+        ("pytestmark = pytest.mark.integration\n@pytest.mark.quick", False),
+        ("pytestmark = pytest.mark.timeout(9)\n@pytest.mark.full", False),
+    ],
+)
+def test_only_a_marker_of_the_whole_file_spares_its_import(tmp_path, text, is_left_out):
+    (tmp_path / "test_a.py").write_text(text)
+    assert has_no_quick_tests(tmp_path / "test_a.py") == is_left_out
 
 
 def test_the_quick_tier_has_a_file_for_every_package():
@@ -24,13 +33,6 @@ def test_the_quick_tier_has_a_file_for_every_package():
         it for it in packages if all(map(has_no_quick_tests, (TESTS / it).rglob("test_*.py")))
     ]
     assert packages and lacking == []
-
-
-def test_the_slow_tier_and_the_fork_server_name_existing_tests():
-    names = [f"{file}::{start}" for file, starts in CASES_IN_CI.items() for start in starts]
-    for name in (*names, *EVERY_RELEASE, *NEW_INTERPRETER):
-        path, _, start = name.partition("::")
-        assert f"def {start.partition('[')[0]}" in (TESTS / path).read_text(), name
 
 
 def test_each_workers_slice_starts_with_a_long_file_and_no_test_is_lost():

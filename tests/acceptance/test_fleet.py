@@ -15,6 +15,7 @@ from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.killing import kill
 from tests.released.mixed import converge
 from tests.test_manual import BLOCK, Reader
+from tests.tiers import tiered
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1_800)]
 
@@ -120,8 +121,7 @@ def test_no_result_or_log_of_a_runner_that_exited_is_lost(fleet, count):
     assert (status["forks"], status["members"]) == ([], 2)
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("stop", [as_kubernetes, as_slurm])
+@pytest.mark.parametrize("stop", tiered([as_kubernetes, as_slurm], quick=0, full=1))
 def test_a_terminated_runner_hands_over_its_log_and_its_task(fleet, stop):
     task = fleet.add("job")
     assert fleet.run("runner", stop=stop) == 128 + signal.SIGTERM

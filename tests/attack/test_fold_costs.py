@@ -24,6 +24,9 @@ from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import TODAY_MS, new_mesh
 from tests.work import counted
 
+pytestmark = pytest.mark.full
+
+
 DEPTH = 4_000
 
 

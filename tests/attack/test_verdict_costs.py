@@ -16,6 +16,9 @@ from capability.validation import Validator
 from capability.verdict import Verdict
 from tests.capability.story import Log, Mesh, deliver
 
+pytestmark = pytest.mark.full
+
+
 PINS = 200
 GRANTS = 20
 

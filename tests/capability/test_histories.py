@@ -20,6 +20,9 @@ from tests.capability.histories import History, Proof, history
 from tests.capability.oracle import Result, evaluate
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
+
+
 #: Histories are the most expensive examples, so they follow the Hypothesis profile.
 FEW = settings().max_examples < 100
 SEEDS = range(24 if FEW else 120)

@@ -6,7 +6,7 @@ As a pytest plugin, this module makes `subprocess.Popen` fork such a process fro
 environment, directory and descriptors. Each version of the product has its own server.
 
 A process that a fork cannot imitate gets a new interpreter, and so does every process of the tests
-in `NEW_INTERPRETER`.
+marked `new_interpreter`.
 """
 
 from __future__ import annotations
@@ -44,23 +44,6 @@ _AS_USER = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"]
 READ_AT_START = re.compile(r"PYTHON(?!DONTWRITEBYTECODE|UNBUFFERED)|LANG$|LC_|LD_|MESH_CRASH")
 #: The room for a forked process's command line and its environment, which overwrite the server's.
 ROOM_BYTES = 32_000
-#: The starts of the ids, below `tests`, of the tests whose processes are not forked.
-NEW_INTERPRETER = (
-    # Start-up is their subject.
-    "cli/test_commands.py::test_a_client_command_loads_no_event_loop",
-    "cli/test_commands.py::test_frequent_agent_commands_import_almost_nothing",
-    "cli/test_interrupts.py",
-    "mesh/api/sdk/test_gevent.py",
-    "mesh/integrations/test_objects.py::test_the_sdk_loads_no_framework",
-    "mesh/observe/test_loading.py",
-    "mesh/storage/test_home.py::test_home_is_light_to_import",
-    "mesh/storage/test_memory.py::test_memory_store_loads_no_database",
-    # A preloaded process hides a missing import, so each interface keeps one journey.
-    "cli/coding_agents/test_mcp_stdio.py::test_the_official_client_calls_every_tool[auto",
-    "cli/commands/test_join.py::test_a_used_ticket_is_refused_and_a_new_one_works",
-    "cli/commands/test_ui.py::test_an_address_signs_in_one_browser_once",
-    "mesh/worker/defaults/test_first_night.py",
-)
 
 _IMPORTS_PRODUCT = re.compile(r"\b(?:import (?:[\w.]+, )*|from )(?:mesh|cli|worknode_mesh|tests)\b")
 _MESH = str(Path(sys.executable).with_name("mesh"))
@@ -78,7 +61,7 @@ _test_allows_fork: bool | None = None
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     global _test_allows_fork  # noqa: PLW0603 - it applies to all of the test's threads
-    _test_allows_fork = not item.nodeid.removeprefix("tests/").startswith(NEW_INTERPRETER)
+    _test_allows_fork = not item.get_closest_marker("new_interpreter")
     return (yield)
 
 

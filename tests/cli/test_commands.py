@@ -269,6 +269,7 @@ def test_repeated_import_creates_no_duplicates(shared: Machine) -> None:
 HEAVY = "{'trio', 'hypercorn', 'starlette', 'zeroconf', 'nacl'}"
 
 
+@pytest.mark.new_interpreter
 @pytest.mark.full
 def test_a_client_command_loads_no_event_loop_and_no_server(running: Machine) -> None:
     program = (
@@ -294,6 +295,7 @@ def test_a_client_command_loads_no_event_loop_and_no_server(running: Machine) ->
 SLOW = "{'attr', 'click', 'hashlib', 'msgpack', 'shutil', 'socket', 'subprocess', 'traceback'}"
 
 
+@pytest.mark.new_interpreter
 def test_frequent_agent_commands_import_almost_nothing(running: Machine) -> None:
     program = (
         "import sys, atexit\n"

@@ -11,6 +11,8 @@ import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:

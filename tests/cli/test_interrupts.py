@@ -19,6 +19,9 @@ from cli.daemon.main import Options
 from mesh.core.errors import LocalError
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
+pytestmark = pytest.mark.new_interpreter
+
+
 #: The guaranteed time from Ctrl-C to exit.
 END_S_MAX = 1.0
 TIMEOUT_S = 30.0

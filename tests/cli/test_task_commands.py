@@ -12,6 +12,8 @@ from mesh.core.errors import NotFound
 from mesh.worker.programs import find_program
 from tests.cli.machine import Machine
 
+pytestmark = pytest.mark.quick
+
 
 def test_words_after_a_task_are_not_a_second_task(founded: Machine) -> None:
     task = founded.ok("create", "Fix the login")["short"]

@@ -14,7 +14,7 @@ from attrs import evolve
 
 from mesh.node import crashpoints
 from tests.crash.rounds import Kill, crash_harness
-from tests.tiers import Campaign
+from tests.tiers import Campaign, tiered
 
 pytestmark = pytest.mark.full
 
@@ -39,7 +39,7 @@ def kills_of(seed: int, *, points: tuple[str, ...], at_random: int, outages: int
     return kills
 
 
-@pytest.mark.parametrize("storms", ["founder", "member"])
+@pytest.mark.parametrize("storms", tiered(["founder", "member"], quick=0, full=1))
 async def test_acknowledged_writes_survive_sigkill(tmp_path: Path, storms: str) -> None:
     seed = 48213 if storms == "founder" else 48214
     # Every other crash point here, the rest in the other case.

@@ -15,6 +15,9 @@ from tests.fuzz.target import (
     time_limit,
 )
 
+pytestmark = pytest.mark.full
+
+
 #: Limit on the committed corpus, which keeps only the inputs needed for coverage.
 CORPUS_BYTES_MAX = 500_000
 

@@ -11,6 +11,8 @@ from tests.fuzz.campaign import campaign
 from tests.fuzz.progress import FOUND
 from tests.fuzz.target import MODULES
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.slow(shares=4)
 @pytest.mark.parametrize("name", MODULES)

@@ -3,9 +3,14 @@
 import ast
 from pathlib import Path
 
+import pytest
+
 import mesh
 from mesh.worknode import delivery, goals
 from mesh.worknode.lifecycle import encoding
+
+pytestmark = pytest.mark.full
+
 
 SOURCE = Path(mesh.__file__).parent
 WRITERS = {"worknode/lifecycle/writer.py", "worknode/lifecycle/mirror.py"}

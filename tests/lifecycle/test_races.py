@@ -11,6 +11,8 @@ from tests.lifecycle.schedules import every_schedule, play, random_schedule
 from tests.lifecycle.world import STARTS
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize("depth", tiered([2, 4], quick=1, full=0))
 @pytest.mark.parametrize("start", STARTS)
@@ -20,7 +22,7 @@ async def test_every_short_schedule_holds(start, depth):
     assert not {steps: broken for steps, broken in found.items() if broken}
 
 
-@pytest.mark.parametrize("first", tiered(range(0, 200, 20), quick=1))
+@pytest.mark.parametrize("first", tiered(range(0, 200, 20), quick=0, full=3))
 async def test_long_schedules_hold(first):
     for seed in range(first, first + 20):
         schedule, broken = await random_schedule(seed)
@@ -78,8 +80,7 @@ BUGS = {
 }
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("rule", BUGS)
+@pytest.mark.parametrize("rule", tiered(BUGS, quick=0, full=1))
 async def test_the_enumeration_finds_a_seeded_bug(rule, monkeypatch):
     start, depth, *bug = BUGS[rule]
     monkeypatch.setattr(*bug)

@@ -85,7 +85,7 @@ def test_a_broken_invariant_is_named_before_the_trace(tmp_path, monkeypatch):
         Night(0, tmp_path, [], route="push", agent=None).run()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_judge_on_a_stale_checkout_is_noticed(tmp_path, monkeypatch):
     def stale_tip(_workspace, repository, _client):
         return repository.resolve("HEAD"), True
@@ -97,7 +97,7 @@ def test_a_judge_on_a_stale_checkout_is_noticed(tmp_path, monkeypatch):
         night.run()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_landing_under_another_check_without_its_flag_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("mesh.features.reporting.outcomes.differences", lambda *_, **__: [])
     night = Night(0, tmp_path, [], route="mesh", has_lander=True, merge=False)
@@ -115,7 +115,7 @@ def test_a_spare_that_keeps_ignored_files_is_noticed(tmp_path, monkeypatch):
         night.run()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_lander_that_keeps_an_outdated_check_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("cli.worker.following.follow_in_lander", lambda *_: None)
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
@@ -124,7 +124,7 @@ def test_a_lander_that_keeps_an_outdated_check_is_noticed(tmp_path, monkeypatch)
         night.run()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_batch_that_displaces_the_nights_work_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("mesh.features.index.subtrees.OUTSIDE_BATCHES", Where("0"))
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False, has_gate=False)
@@ -155,7 +155,7 @@ def test_unflagged_work_that_has_missed_a_correction_is_noticed(tmp_path, monkey
         night.run()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_agents_commit_that_is_flagged_as_left_out_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(
         "mesh.features.reporting.outcomes.left_out_of", lambda *_: [(0, "a commit")]
@@ -260,7 +260,7 @@ def test_a_missing_rule_for_costly_tasks_is_noticed(rule, tasks, invariant, tmp_
         run_nights()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_weakened_test_that_reads_as_checked_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("mesh.worker.landing.old_tests._failure", lambda *_, **__: None)
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)

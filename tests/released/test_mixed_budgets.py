@@ -14,6 +14,7 @@ from tests.released.mixed import converge, mixed_mesh
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 
 
+@pytest.mark.slow
 def test_a_budget_stays_hard_beside_a_released_node(tmp_path):
     with mixed_mesh(tmp_path, "0.4.0") as (new, old):
         new.ok("create", "Shop", "--kind", "project")
@@ -57,6 +58,7 @@ def test_a_released_node_ignores_a_rate_but_its_starts_count(tmp_path):
         assert new.ok("ready", "--claim")["title"] == "c"
 
 
+@pytest.mark.slow
 def test_a_released_node_meters_a_worker_that_sends_its_requests(tmp_path):
     with mixed_mesh(tmp_path, "0.5.0") as (new, old):
         task = new.ok("create", "Login")["id"]

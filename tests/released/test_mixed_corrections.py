@@ -25,6 +25,7 @@ def assert_heeded_and_unflagged(task, origin, new, old):
         assert not any(name.startswith("_") for name in shown["fields"])
 
 
+@pytest.mark.slow
 def test_a_released_nodes_corrections_count_and_its_workers_work_is_flagged(tmp_path):
     origin = make_origin(tmp_path)
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
@@ -62,6 +63,7 @@ def test_a_released_worker_is_given_a_persons_comment_and_its_work_is_not_flagge
         assert_heeded_and_unflagged(task, origin, new, old)
 
 
+@pytest.mark.slow
 def test_a_released_worker_answers_a_rejection_without_a_flag(tmp_path):
     origin = make_origin(tmp_path)
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}

@@ -15,6 +15,7 @@ from tests.waiting import until
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
+@pytest.mark.slow
 def test_a_released_node_accepts_a_runner_but_admits_none(tmp_path):
     with mixed_mesh(tmp_path, "0.4.0") as (new, old), ExitStack() as stack:
         stack.callback((runner := Machine(tmp_path / "runner")).end)
@@ -39,6 +40,7 @@ async def agreed_hash(member, machine):
             await trio.sleep(1)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 async def test_a_member_that_has_admitted_2000_is_revoked(tmp_path):
     async def released(name):

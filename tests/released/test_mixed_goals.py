@@ -14,6 +14,7 @@ PLAN = json.dumps([{"title": "Part", "acceptance_criteria": "It works", "files":
 AGENT = ("work", "--until-empty", "--no-sandbox", "--agent", "custom", "--", "sh", "-c")
 
 
+@pytest.mark.slow
 def test_a_released_node_cannot_complete_a_judged_goal(tmp_path):
     with mixed_mesh(tmp_path, "0.3.0") as (new, old):
         judged = new.ok("create", "Judged", "--breakdown", "--judge")["id"]
@@ -44,6 +45,7 @@ def test_a_released_node_cannot_complete_a_judged_goal(tmp_path):
         assert old.ok("show", after)["stage"] != "waiting"
 
 
+@pytest.mark.slow
 def test_only_a_node_that_holds_the_budget_approves_an_unattended_plan(tmp_path):
     with mixed_mesh(tmp_path, "0.4.0") as (new, old):
         new.ok("budget", "set", "/", "--runs", "100", "--hard")

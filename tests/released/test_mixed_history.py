@@ -23,6 +23,7 @@ def wait_for_silence(new, old, tasks):
         time.sleep(3)
 
 
+@pytest.mark.slow
 def test_both_versions_land_after_a_partition_and_fall_silent(tmp_path):
     origin = make_origin(tmp_path)
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}

@@ -77,6 +77,7 @@ def test_a_released_node_reads_tasks_that_share_their_entries(tmp_path, release)
             assert old.ok("diff", task)["check"]["output"] == "checked\n"
 
 
+@pytest.mark.slow
 def test_a_current_worker_on_a_node_of_0_2_runs_commands_but_no_worktrees(tmp_path):
     cancel = f"{sys.executable} -m cli cancel $MESH_TASK_ID"
     script = f'test "$MESH_TASK_TITLE" = kept || {{ {cancel}; exec sleep 600; }}'

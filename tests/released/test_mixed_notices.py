@@ -13,6 +13,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration]
 WAIT_S_MAX = 110
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_a_failure_on_a_released_node_is_told_once(tmp_path):
     with receivers() as got, mixed_mesh(tmp_path, "0.3.0") as (new, old):

@@ -16,7 +16,7 @@ from tests.released.release import SINCE_0_6
 from tests.released.sample import stop_clock, unpack
 from tests.released.test_stored_data import comparable_status, recorded, relocated, without_prose
 
-pytestmark = pytest.mark.parametrize("release", SINCE_0_6)
+pytestmark = [pytest.mark.every_release, pytest.mark.parametrize("release", SINCE_0_6)]
 
 
 @pytest.fixture(autouse=True)

@@ -26,6 +26,9 @@ from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7, SIN
 from tests.released.replaying_agents import credit_agent, framework_agent
 from tests.released.sample import RECORDED_IN, stop_clock, unpack
 
+pytestmark = pytest.mark.full
+
+
 #: Keys that hold sentences for people. They must stay, but may be reworded.
 PROSE = {"why", "help", "caveats", "revoked"}
 #: Keys of `status` that describe the installation rather than the stored data.
@@ -153,6 +156,7 @@ def test_home_gives_the_released_results(tmp_path, facts, release):
     assert not found, "\n".join(found)
 
 
+@pytest.mark.every_release
 @pytest.mark.parametrize("release", [path.parent.name for path in HERE.glob("*/lifecycles.json")])
 async def test_every_task_reads_as_in_the_release(tmp_path, release):
     results = relocated(await read_lifecycles(tmp_path / "home"), tmp_path)
@@ -161,6 +165,7 @@ async def test_every_task_reads_as_in_the_release(tmp_path, release):
     assert not found, "\n".join(found)
 
 
+@pytest.mark.every_release
 @pytest.mark.full
 def test_replaying_the_log_gives_the_released_state(tmp_path, release):
     with closing(sqlite3.connect(tmp_path / "home/mesh.db")) as database, database:
@@ -234,6 +239,7 @@ async def test_inputs_and_results_keep_their_types(tmp_path, facts):
             assert await node.result(facts["ids"][name]) == {"echo": value}
 
 
+@pytest.mark.every_release
 def test_task_file_gives_the_released_results_and_accepts_work(tmp_path, release):
     tasks = read_task_file(tmp_path / "tasks.db")
     assert differences(without_prose(recorded(release, "tasks")), without_prose(tasks)) == []

@@ -9,6 +9,9 @@ import pytest
 from tests.released.release import COMMITS
 from tests.released.surface import breaks, surface
 
+pytestmark = pytest.mark.every_release
+
+
 #: The SDK's own members of a task, which 0.6.0 spelt without an underscore. No page described them.
 PLUMBING = re.compile(
     r":(?:Blocking)?Task(?:: lost )?\."

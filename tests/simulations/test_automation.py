@@ -28,6 +28,9 @@ from simulations.world import SECOND_US, World
 from tests.simulations.automation import AutomationLoad
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
+
+
 MINUTE_MS = 60_000
 #: Only one in this many drawn faults is injected, so that hosts are healthy at times.
 ONE_IN = 3
@@ -134,7 +137,7 @@ def run_with_faults(seed: int, *, hosts: int, triggers: int, minutes: int) -> in
     return len(found[0])
 
 
-@pytest.mark.parametrize("seed", tiered(range(3), quick=1))
+@pytest.mark.parametrize("seed", tiered(range(3), quick=0, full=1))
 def test_each_firing_has_one_effect_and_none_is_missed(seed: int) -> None:
     assert run_with_faults(seed, hosts=4, triggers=5, minutes=20) >= 5 * 16
 

@@ -20,6 +20,9 @@ from simulations.strike import SECOND_US, Strike
 from simulations.watch import Watcher
 from simulations.world import World
 
+pytestmark = pytest.mark.full
+
+
 KINDS = tuple(GROUPS["byzantine"])
 ATTACKER = 2
 #: Attacks that violate the protocol, so that honest hosts close the link.

@@ -17,6 +17,9 @@ from tests.simulations.consensus_fields import FIELD, ConsensusFieldLoad
 from tests.simulations.test_exclusive_tasks import inject_faults
 from tests.tiers import Campaign, tiered
 
+pytestmark = pytest.mark.full
+
+
 FAULTS = (
     *("halves", "minority", "isolated", "bridge", "one_way", "flapping"),
     *("drop", "duplicate", "reorder", "reset", "half_open"),
@@ -82,7 +85,7 @@ def test_many_histories(campaign: Campaign) -> None:
         run_with_faults(seed, hosts=4, nodes=2, for_s=25)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The bug: voters accept every change, so a concurrent write is lost."""
     apply = Registers.apply

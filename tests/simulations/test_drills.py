@@ -13,6 +13,9 @@ from simulations.drills import DRILLS, Finding, hunt
 from simulations.run import simulate
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
+
+
 #: The CPU time within which a seeded bug must be found.
 FOUND_WITHIN_S = 300.0
 
@@ -26,7 +29,7 @@ def finding_of(name: str) -> Finding:
     return finding
 
 
-@pytest.mark.parametrize("name", tiered(DRILLS, quick=4))
+@pytest.mark.parametrize("name", tiered(DRILLS, quick=0, full=4))
 def test_a_seeded_bug_is_found(name: str) -> None:
     assert finding_of(name).checker in DRILLS[name].found_by
 
@@ -36,14 +39,13 @@ def test_every_seeded_bug_still_applies_to_the_source() -> None:
     assert [hunt(drill, seeds=[]) for drill in DRILLS.values()] == [None] * len(DRILLS)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_every_checker_is_the_first_to_find_some_bug() -> None:
     of_pruning = [checker.NAME for checker in pruning.CLASSES]
     assert {finding_of(name).checker for name in DRILLS} >= {*CHECKERS, *of_pruning}
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("name", DRILLS)
+@pytest.mark.parametrize("name", tiered(DRILLS, quick=0, full=4))
 def test_without_the_bug_nothing_is_found(name: str) -> None:
     drill = DRILLS[name]
     assert simulate(evolve(drill.plan, seed=drill.seed)).violations == ()

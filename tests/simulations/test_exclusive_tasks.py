@@ -19,7 +19,7 @@ from simulations.strike import draw_schedule
 from simulations.watch import Violation
 from simulations.world import SECOND_US, World
 from tests.simulations.exclusive_tasks import ExclusiveTaskLoad
-from tests.tiers import Campaign
+from tests.tiers import Campaign, tiered
 
 FAULTS = (
     "halves",
@@ -89,8 +89,7 @@ def inject_faults(world: World, seed: int, *, for_s: int, faults: Sequence[str] 
     recover(world)
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", tiered(range(2), quick=0, full=1))
 def test_exclusive_task_never_has_two_holders(seed: int) -> None:
     agents = run_with_faults(seed, hosts=5, tasks=3, minutes=3)
     assert agents.acquired > 20 and agents.handovers > 2
@@ -102,6 +101,7 @@ def test_many_histories(campaign: Campaign) -> None:
         run_with_faults(seed, hosts=5, tasks=3, minutes=3)
 
 
+@pytest.mark.slow
 def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The bug: the leader treats every claim as ended."""
     monkeypatch.setattr("mesh.engine.machines._is_over", lambda _replica, _held: True)

@@ -14,6 +14,8 @@ from simulations.strike import Strike
 from simulations.world import World
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize("kind", tiered(FAULTS, quick=6))
 def test_each_fault_takes_effect_and_is_survived(kind: str) -> None:

@@ -7,6 +7,8 @@ from simulations.run import Plan, recover, simulate
 from simulations.workload import Load
 from simulations.world import World
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize("seed", range(3))
 def test_files_cross_a_line_of_relays_despite_a_crash_and_a_partition(seed: int) -> None:

@@ -10,6 +10,7 @@ from simulations.pruned_history import History
 from simulations.run import simulate
 from simulations.scenarios import plan_of
 from tests.simulations.pruned_budgets import Budgets
+from tests.tiers import tiered
 
 #: The cases that many seeds together must reach.
 CASES = {
@@ -32,8 +33,7 @@ def run(seed):
     return result.violations, worlds[0].one(History).reached + Counter(result.faults)
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("number", range(2))
+@pytest.mark.parametrize("number", tiered(range(2), quick=0, full=1))
 def test_a_fresh_seed_violates_no_invariant(number):
     assert run(int(os.environ["MESH_SIM_SEED"]) + number)[0] == ()
 
@@ -52,8 +52,7 @@ FOUND = {
 }
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("seed", FOUND)
+@pytest.mark.parametrize("seed", tiered(FOUND, quick=0, full=3))
 def test_a_seed_that_once_failed_holds(seed):
     assert run(seed)[0] == (), FOUND[seed]
 
@@ -70,7 +69,7 @@ def test_many_fresh_seeds_hold_and_reach_every_case(record_property):
     assert reached.keys() >= CASES
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_budgets_notice_a_manifest_without_sums():
     with patched("mesh.features.policy.pruned_spending:_Sums", "add", always_return(None)):
         violations, _ = run(2)

@@ -11,6 +11,7 @@ from simulations.command import format_result
 from simulations.run import Plan, attempt, simulate
 from simulations.scenarios import plan_of
 from simulations.strike import SECOND_US, Strike
+from tests.tiers import tiered
 
 
 def small(name: str) -> Plan:
@@ -36,8 +37,7 @@ def test_an_idle_region_helps_and_the_work_finishes_sooner() -> None:
 CUTS_MS = (*range(30_000, 30_300, 30), *range(30_500, 110_500, 8_000))
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("at_ms", CUTS_MS)
+@pytest.mark.parametrize("at_ms", tiered(CUTS_MS, quick=0, full=5))
 def test_partition_costs_at_most_one_extra_start_and_loses_no_task(at_ms: int) -> None:
     cut = Strike(at_ms * 1_000, 90 * SECOND_US, "halves", (2,))
     plan = small("eu_helps")

@@ -8,6 +8,7 @@ import pytest
 
 from simulations.run import simulate
 from tests.simulations.regressions import REGRESSIONS, Regression
+from tests.tiers import tiered
 
 pytestmark = pytest.mark.full
 
@@ -32,7 +33,7 @@ def hash_in_another_process(number: int) -> str:
     return done.stdout.strip()
 
 
-@pytest.mark.parametrize("number", range(len(REGRESSIONS)))
+@pytest.mark.parametrize("number", tiered(range(len(REGRESSIONS)), quick=0, full=3))
 def test_regression_plan_finds_no_violation(number: int) -> None:
     regression: Regression = REGRESSIONS[number]
     result = simulate(regression.plan)

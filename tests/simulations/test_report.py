@@ -16,6 +16,9 @@ from simulations.run import Plan, Result, simulate
 from simulations.scenarios import plan_of
 from simulations.strike import SECOND_US, Strike
 
+pytestmark = pytest.mark.full
+
+
 STRIKES = (
     Strike(10 * SECOND_US, 15 * SECOND_US, "halves", (0, 1)),
     Strike(12 * SECOND_US, 10 * SECOND_US, "kill", (2,)),

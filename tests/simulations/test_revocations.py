@@ -13,6 +13,7 @@ from simulations.run import Plan, Result, simulate
 from simulations.scenarios import plan_of
 from simulations.world import World
 from tests.simulations.revocations import Revocations
+from tests.tiers import tiered
 
 #: Random seeds per test run.
 FRESH = 3
@@ -45,8 +46,7 @@ def test_attackers_are_revoked_and_cannot_revoke_others() -> None:
     check(*run(plan_of("byzantine", seed=1, nodes=6, minutes=1)))
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("number", range(FRESH))
+@pytest.mark.parametrize("number", tiered(range(FRESH), quick=0, full=1))
 def test_random_seed_violates_no_invariant(
     number: int, record_property: Callable[[str, object], None]
 ) -> None:

@@ -19,6 +19,8 @@ from simulations.run import is_settled, recover
 from simulations.watch import Watcher
 from simulations.world import World
 
+pytestmark = pytest.mark.full
+
 
 class CreatedIds(Watcher):
     """Collects the ids of the tree items that simulated hosts create."""

@@ -15,6 +15,9 @@ from simulations.shared_swarm import SharedSwarm
 from simulations.world import World
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
+
+
 STAR = [(0, 1), (0, 2), (0, 3)]
 
 

@@ -20,6 +20,8 @@ from tests.crash.homes import converge, found_mesh
 from tests.waiting import until
 from tests.worst.homes import pair, tokens, up, write
 
+pytestmark = pytest.mark.full
+
 
 def backed_up(home: Path, target: Path) -> Path:
     back_up(Home(home), target, wall_ms())

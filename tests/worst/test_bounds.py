@@ -29,6 +29,9 @@ from tests.mesh.replica.world import admit, new_mesh, node_of, seed
 from tests.waiting import until
 from tests.worst.homes import pair, tokens, up, write
 
+pytestmark = pytest.mark.full
+
+
 FLOOD = 100_000
 ROOT = Path(__file__).resolve().parents[2]
 

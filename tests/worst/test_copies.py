@@ -19,6 +19,8 @@ from tests.waiting import until
 from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, up, write
 from tests.worst.test_damage import flip, offset_of
 
+pytestmark = pytest.mark.full
+
 
 async def blocked(home: Path, *peers: Node) -> str:
     """Connect to the peers until writing is blocked, and return the reason."""

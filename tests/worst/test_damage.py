@@ -30,6 +30,9 @@ from tests.crash.homes import converge, found_mesh, ticket_of
 from tests.waiting import until
 from tests.worst.homes import checkpoint, labelled, pair, tokens, up, write
 
+pytestmark = pytest.mark.full
+
+
 PAGE = 4096
 
 

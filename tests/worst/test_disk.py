@@ -28,6 +28,9 @@ from tests.crash.homes import converge
 from tests.waiting import until
 from tests.worst.homes import copy_home, pair, tokens, up, write
 
+pytestmark = pytest.mark.full
+
+
 ROOT = Path(__file__).resolve().parents[2]
 DISK_BYTES = 3 * 1024 * 1024
 

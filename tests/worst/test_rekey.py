@@ -29,6 +29,8 @@ from tests.ports import free_address
 from tests.waiting import until, wait_until
 from tests.worst.homes import copy_home, labelled, pair, tokens, up, write
 
+pytestmark = pytest.mark.full
+
 
 async def duplicated_home(tmp_path: Path) -> tuple[Path, Path, Path, Path]:
     """

@@ -22,6 +22,8 @@ from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, up,
 from tests.worst.test_copies import blocked
 from tests.worst.test_rekey import count, total, wait_for_reissue
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.full
 @pytest.mark.parametrize("stop", [0, 5])

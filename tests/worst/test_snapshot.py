@@ -27,6 +27,8 @@ from tests.mesh.replica.altered import altered
 from tests.waiting import until
 from tests.worst.homes import pair, up
 
+pytestmark = pytest.mark.full
+
 
 def corrupt_record(home: Path, node: bytes) -> None:
     """Take a snapshot in which one Worknode's record is replaced by invalid bytes."""

@@ -24,6 +24,8 @@ from tests.crash.rounds import ROOT
 from tests.crash.test_power import REKEY
 from tests.worst.homes import checkpoint, copy_home, pair, up
 
+pytestmark = pytest.mark.full
+
 
 def rekey_with_full_disk(home: Path, trace: Path, ticket: str, full: tuple[int, int]) -> bool:
     """Rekey in a process whose disk is full at some writes; return whether it reported success."""

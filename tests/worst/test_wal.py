@@ -16,6 +16,9 @@ from mesh.core.errors import StorageError
 from mesh.storage.sqlite import SqliteStore
 from mesh.storage.wal import heal, lost_commits, wal_of
 
+pytestmark = pytest.mark.full
+
+
 COMMITS = 60
 CHILD = f"""
 import os, sys

@@ -38,6 +38,7 @@ def test_server_keeps_running_without_a_node(founded: Machine) -> None:
     assert batch == [{"jsonrpc": "2.0", "id": 3, "result": {}}]
 
 
+@pytest.mark.new_interpreter
 @pytest.mark.full
 @pytest.mark.parametrize("mode", ["legacy", "auto"])
 def test_the_official_client_calls_every_tool(running: Machine, mode: str) -> None:

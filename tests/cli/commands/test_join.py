@@ -18,6 +18,7 @@ from tests.ports import free_address
 Make = Callable[[str], Machine]
 
 
+@pytest.mark.quick
 def test_second_home_joins_and_converges(running: Machine, machine: Make) -> None:
     task = running.ok("create", "Known to all")
     ticket = running.ok("invite")
@@ -40,6 +41,7 @@ def test_second_home_joins_and_converges(running: Machine, machine: Make) -> Non
     assert "install the new package" in two.fails(2, "upgrade")["hint"]
 
 
+@pytest.mark.quick
 def test_offline_writes_replicate_when_the_node_starts(running: Machine, machine: Make) -> None:
     two = machine("two")
     two.ok("join", running.ok("invite")["ticket"], *LOOPBACK_ONLY)
@@ -107,6 +109,7 @@ def test_a_mistyped_ticket_leaves_nothing_behind(running: Machine, machine: Make
     two.ok("join", ticket, *LOOPBACK_ONLY)
 
 
+@pytest.mark.new_interpreter
 def test_a_used_ticket_is_refused_and_a_new_one_works(running: Machine, machine: Make) -> None:
     ticket = running.ok("invite")["ticket"]
     machine("two").ok("join", ticket, *LOOPBACK_ONLY)

@@ -386,6 +386,7 @@ def test_every_view_is_readable_and_fits_a_phone(driver: Browser, running: Machi
         assert page.run(f"const one = {scrolled}; return one.scrollWidth <= one.clientWidth"), view
 
 
+@pytest.mark.new_interpreter
 @pytest.mark.full
 def test_an_address_signs_in_one_browser_once(driver: Browser, running: Machine) -> None:
     url = call(running, "ui")["url"]

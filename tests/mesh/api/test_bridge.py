@@ -25,6 +25,8 @@ from mesh.api.sdk.session import Session
 from tests.cli.commands.test_bridge import hive, store
 from tests.mesh.api.sdk.test_connection import served
 
+pytestmark = pytest.mark.full
+
 
 class BridgeSetup:
     """A Claude Flow project and a node. Each `step` runs one step of a new bridge between them."""

@@ -9,6 +9,9 @@ import pytest
 from tests.mesh.consensus.histories import run
 from tests.tiers import Campaign
 
+pytestmark = pytest.mark.full
+
+
 #: Histories of one quick run: a few seconds.
 SEEDS = 6
 #: The number of fault kinds. A hundred histories include all of them.

@@ -22,6 +22,9 @@ from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.scenes import pair
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
+
 FEW, MANY = 1_000, 10_000
 #: Time between one agent's writes: ten thousand take six days.
 PAUSE_MS = 52_000

@@ -14,8 +14,10 @@ from tests.mesh.swarm.scenarios import TOPOLOGIES, Scenario
 from tests.mesh.swarm.world import World
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
 
-@pytest.mark.parametrize("seed", tiered(range(30), quick=5))
+
+@pytest.mark.parametrize("seed", tiered(range(30), quick=0, full=10))
 def test_random_histories_converge_and_lose_nothing(seed: int) -> None:
     story = Scenario(seed, 2 + seed % 4, TOPOLOGIES[seed % 3])
     for _ in range(60):

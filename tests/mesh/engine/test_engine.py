@@ -49,6 +49,8 @@ from tests.mesh.swarm.caller import FIRST_LINK, Caller
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.scenes import pair, scripted_member
 
+pytestmark = pytest.mark.quick
+
 
 def kinds(effects: list[Effect]) -> list[str]:
     return [type(effect).__name__ for effect in effects]

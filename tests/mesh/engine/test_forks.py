@@ -21,6 +21,9 @@ from tests.mesh.swarm.caller import Caller
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
+
 MAL = SeedSigner(seed("mal"))
 
 

@@ -26,6 +26,9 @@ from tests.mesh.swarm.caller import FIRST_LINK, Caller
 from tests.mesh.swarm.homes import HOUR_MS, invite
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
+
 NEW = SeedSigner(seed("new"))
 
 

@@ -20,6 +20,9 @@ from mesh.replica.repair.recovery import META_RECOVER, WAIT_FOR_ALL
 from tests.mesh.swarm import check
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
+
 NAMES = ("ann", "bob", "cec", "dan")
 
 

@@ -14,6 +14,8 @@ from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.workload import nodes_of
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def world() -> World:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from capability.entry import decode_entry
 from mesh.core.effects import Persist, Send
 from mesh.core.inputs import OutboxDrained, OutboxFull, Received
@@ -18,6 +20,8 @@ from tests.mesh.swarm.caller import Caller
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.scenes import pair, scripted_member
 from tests.mesh.swarm.world import World
+
+pytestmark = pytest.mark.full
 
 
 def sent(host: Host, link: int) -> list[Message]:

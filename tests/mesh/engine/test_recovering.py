@@ -22,6 +22,9 @@ from tests.mesh.swarm.homes import invite
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
+
 RECOVERY_KEY = recovery_key(recovery_code(bytes(range(16))))
 
 

@@ -25,6 +25,8 @@ from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.workload import note
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def world() -> World:

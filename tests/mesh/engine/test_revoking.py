@@ -18,6 +18,9 @@ from tests.mesh.swarm.homes import invite, joiner_store
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
+
 DAY_MS = 86_400_000
 
 

@@ -18,6 +18,9 @@ from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.scenes import pair, scripted_member
 from tests.mesh.swarm.world import World
 
+pytestmark = pytest.mark.full
+
+
 # -- parking
 
 

@@ -45,6 +45,9 @@ from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
 from tests.vectors.naive import pack
 
+pytestmark = pytest.mark.quick
+
+
 VECTORS = Path(__file__).resolve().parents[2] / "vectors" / "wire.json"
 SIZE_MAX, MESH, LOT = 1 << 20, b"M" * 32, b"l" * 16
 ASK, CHANGE = (

@@ -18,6 +18,7 @@ import pytest
 
 from tests.mesh.forks.network import HOSTS, ForkNetwork, by_seed, first, last, small_buffers
 from tests.mesh.forks.scenes import SCENES, Scene
+from tests.tiers import tiered
 
 #: Cases per scenario in a short run, evenly sampled.
 FEW = 25
@@ -73,14 +74,12 @@ def run(make: Callable[[], Scene], choose: Callable[[int], Iterable[int]] = even
     return len(seen)
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("make", SCENES)
+@pytest.mark.parametrize("make", tiered(SCENES, quick=0, full=4))
 def test_replicas_converge_to_the_specified_state(make: Callable[[], Scene]) -> None:
     assert run(make) > FEW // 3
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("make", SCENES)
+@pytest.mark.parametrize("make", tiered(SCENES, quick=0, full=4))
 def test_replicas_with_full_buffers_converge(make: Callable[[], Scene]) -> None:
     with small_buffers():
         assert run(make) > FEW // 3

@@ -24,6 +24,9 @@ from tests.mesh.gossip.network import (
     random_graph,
 )
 
+pytestmark = pytest.mark.full
+
+
 #: Latencies are 5 to 19 ms, so this lets a message cross the longest path.
 QUIET_MS = 400
 

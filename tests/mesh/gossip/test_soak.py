@@ -14,6 +14,9 @@ from mesh.gossip.messages import Push
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
 from tests.tiers import tiered
 
+pytestmark = pytest.mark.full
+
+
 PAIRS = (("a", "b"), ("b", "c"), ("a", "c"), ("c", "d"))
 
 

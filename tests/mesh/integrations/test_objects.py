@@ -94,6 +94,7 @@ def test_reading_imports_and_calls_nothing_else(name):
     assert "this" not in sys.modules
 
 
+@pytest.mark.new_interpreter
 def test_the_sdk_loads_no_framework():
     code = "import sys, mesh; mesh.connect, mesh.current_task(); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True).split()

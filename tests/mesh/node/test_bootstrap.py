@@ -35,6 +35,8 @@ from tests.mesh.replica.altered import altered
 from tests.waiting import until
 from tests.worst.homes import labelled, tokens, up, write
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:

@@ -12,6 +12,9 @@ import pytest
 
 from mesh.node import crashpoints
 
+pytestmark = pytest.mark.full
+
+
 ROOT = Path(__file__).resolve().parents[3]
 
 WRITER = """

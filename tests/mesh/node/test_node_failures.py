@@ -25,6 +25,9 @@ from tests.mesh.node.test_node import LOOPBACK, converge, create, founded, ticke
 from tests.tiers import tiered
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 ROOT = Path(__file__).resolve().parents[3]
 
 WRITER = """

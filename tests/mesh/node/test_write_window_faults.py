@@ -21,6 +21,9 @@ from mesh.node.driver import RECOVER_S_MAX, Driver
 from mesh.node.requests import REQUEST_S_MAX
 from tests.mesh.node.helpers import DISK_FULL, FakeLinks
 
+pytestmark = pytest.mark.full
+
+
 FAULTS = (
     *("commit_lost", "commit_kept", "stall", "load", "handle", "flush", "committed"),
     *("refusal", "cancellation", "exception", "distrust", "stop"),

@@ -8,6 +8,9 @@ import pytest
 
 from mesh.observe.loading import collector_paused
 
+pytestmark = pytest.mark.new_interpreter
+
+
 SERVING = """
 import gc, sys, mesh
 with mesh.init(home="home", listen=[], mdns=False) as m:

@@ -15,6 +15,9 @@ from tests.mesh.replica.oracle import state_of
 from tests.mesh.replica.raw_writer import put, raw_writer
 from tests.mesh.replica.scenario import Scenario
 
+pytestmark = pytest.mark.full
+
+
 seeds = st.integers(0, 1 << 32)
 
 

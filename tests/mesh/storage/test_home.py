@@ -320,6 +320,7 @@ def test_default_home_follows_the_environment(monkeypatch: pytest.MonkeyPatch) -
     assert default_home() == Path("/home/alice/Library/Application Support/worknode-mesh")
 
 
+@pytest.mark.new_interpreter
 def test_home_is_light_to_import() -> None:
     code = (
         "import sys; from mesh.storage import Home, default_home;"

@@ -84,6 +84,7 @@ def test_copy_has_no_pending_failure(store: MemoryStore) -> None:
         store.commit(ONE_OF_EACH)
 
 
+@pytest.mark.new_interpreter
 def test_memory_store_loads_no_database_and_no_event_loop() -> None:
     code = (
         "import sys, mesh.storage.memory;"

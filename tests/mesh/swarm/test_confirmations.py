@@ -32,6 +32,8 @@ from simulations.host import Host
 from simulations.watch import Watcher
 from simulations.world import World
 
+pytestmark = pytest.mark.full
+
 
 @define(eq=False)
 class Scene(Watcher):

@@ -19,6 +19,9 @@ from mesh.swarm.confirmations import (
 )
 from tests.mesh.swarm.test_confirmations import Scene, lone_machine
 
+pytestmark = pytest.mark.full
+
+
 NOW = Now(0, 0)
 TIMEOUT_S = pytest.approx(CONFIRM_MS_MAX / 1000, abs=0.1)
 #: Longer than a confirmation through the hub takes, and far shorter than its timeout.

@@ -22,6 +22,9 @@ from tests.mesh.node.test_bootstrap import bootstrap_home
 from tests.waiting import until
 from tests.worst.homes import LOOPBACK, write
 
+pytestmark = pytest.mark.full
+
+
 CLOSED_EARLY = "kex_exchange_identification: Connection closed by remote host"
 RELAY = "ssh://relay.test"
 

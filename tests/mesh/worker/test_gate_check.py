@@ -17,6 +17,9 @@ from mesh.worker.gates import run_gates
 from tests.cli.commands.test_git import Git, git, repository
 from tests.cli.machine import Machine
 
+pytestmark = pytest.mark.full
+
+
 __all__ = ["git", "repository"]
 
 SHOP = '''

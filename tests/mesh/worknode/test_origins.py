@@ -10,6 +10,9 @@ import pytest
 from mesh.worknode import origins as module
 from mesh.worknode.origins import Origin, Origins, Stops
 
+pytestmark = pytest.mark.full
+
+
 ROOT = bytes(16)
 TOP = frozenset({ROOT})
 

@@ -10,7 +10,10 @@ import pytest
 
 import mesh
 
-pytestmark = pytest.mark.skipif(not hasattr(mesh.Task, "step"), reason="0.6.0 has no steps")
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(not hasattr(mesh.Task, "step"), reason="0.6.0 has no steps"),
+]
 
 
 @pytest.fixture

@@ -11,6 +11,8 @@ import pytest
 import mesh
 from mesh.testing import Cluster
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def echo(m, jobs):

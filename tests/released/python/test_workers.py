@@ -14,6 +14,9 @@ import trio
 
 import mesh
 
+pytestmark = pytest.mark.full
+
+
 IS_RELEASE = not hasattr(mesh.Task, "step")
 
 # -- outcomes -----------------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,10 @@ from simulations.literature.paper import LITERATURE, PAYLOAD, TOLERANCE
 from simulations.literature.report import plans
 from simulations.literature.topology import MESH, NODES, TOPOLOGIES, TREE
 from simulations.literature.workloads import EVENTS, WORKLOADS
+from tests.tiers import tiered
+
+pytestmark = pytest.mark.full
+
 
 SEED = 1
 # Design targets: payload on the mesh, × minimum, without faults and with 5 % restarts a minute.
@@ -42,10 +47,9 @@ def check(workload: str, topology: str, algorithms: Sequence[str]) -> None:
         )
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("topology", TOPOLOGIES)
-@pytest.mark.parametrize("workload", QUICK)
-def test_published_payloads_are_reproduced(workload: str, topology: str) -> None:
+@pytest.mark.parametrize("case", tiered(product(QUICK, TOPOLOGIES), quick=0, full=1), ids="-".join)
+def test_published_payloads_are_reproduced(case: tuple[str, str]) -> None:
+    workload, topology = case
     check(workload, topology, QUICK_ALGORITHMS)
 
 

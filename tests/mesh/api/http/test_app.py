@@ -26,6 +26,9 @@ from mesh.operations.spec import Argument, Operation
 from mesh.operations.version import LINES_TYPE, OPERATIONS_PATH, VERSION, VERSION_HEADER
 from mesh.storage.home import Home
 
+pytestmark = pytest.mark.full
+
+
 Response = tuple[int, dict[str, str], bytes]
 Send = Callable[..., Any]
 

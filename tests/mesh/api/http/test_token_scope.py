@@ -12,6 +12,8 @@ from mesh.core.errors import Conflict, Denied
 from mesh.operations.specs import OPERATIONS
 from tests.mesh.api.http.test_listener import Site, open_site
 
+pytestmark = pytest.mark.full
+
 
 async def scoped_setup(at: Site) -> tuple[str, str, Site]:
     """Create two projects, and a client whose token is confined to the first."""

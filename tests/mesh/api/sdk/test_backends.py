@@ -19,6 +19,9 @@ from mesh.api.sdk.sqlite.schema import TaskFile
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, UsageError
 from tests.mesh.api.sdk.test_connection import EXPECTED, run_four_tasks, served
 
+pytestmark = pytest.mark.full
+
+
 Connect = Callable[..., AbstractAsyncContextManager[Session]]
 
 

@@ -48,6 +48,7 @@ def label(task):
     return {"lines": "one\r\ntwo", "tags": ["a", "b"], "is_bad": False, "score": -1}
 
 
+@pytest.mark.quick
 def test_the_keys_of_dictionaries_become_columns(table):
     rows = table([{"id": 7, "text": "=cmd()"}, {"text": None, "note": {"a": 1}}], label)
     assert [list(row.items())[1:] for row in rows] == [

@@ -19,7 +19,7 @@ import pytest
 import mesh
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.quick, pytest.mark.integration]
 #: A run that nothing stops gives up after this many seconds, and fails its test.
 HOLD_S = 60
 MESH = str(Path(sys.executable).with_name("mesh"))

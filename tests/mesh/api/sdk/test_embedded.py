@@ -16,6 +16,8 @@ from mesh import Node, Snooze, open_node
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, Unavailable, UsageError
 from tests.mesh.node.test_node import LOOPBACK, founded
 
+pytestmark = pytest.mark.full
+
 
 @asynccontextmanager
 async def running(path: Path) -> AsyncIterator[Node]:

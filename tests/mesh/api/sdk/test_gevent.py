@@ -45,7 +45,7 @@ except mesh.Precondition as error:
     print(error.hint)
 """
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
+pytestmark = [pytest.mark.new_interpreter, pytest.mark.integration, pytest.mark.full]
 
 
 def run(program, home, before_patch=""):

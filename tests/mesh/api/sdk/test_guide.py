@@ -44,6 +44,7 @@ def function(name):
     return names[name]
 
 
+@pytest.mark.quick
 def test_the_readmes_swarm_runs(capsys):
     swarm, _ = BLOCK.findall((ROOT / "README.md").read_text())
     exec(swarm.replace("* 300", "* 1").replace("sleep(1)", "sleep(0)"), {"__name__": "__main__"})

@@ -18,6 +18,7 @@ from mesh.testing import Cluster
 from tests import manual
 from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.provider import provider
+from tests.tiers import tiered
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]
@@ -82,7 +83,7 @@ def scripted(request):
     }
 
 
-@pytest.mark.parametrize("fatal", CALLS)
+@pytest.mark.parametrize("fatal", tiered(CALLS, quick=0, full=2))
 def test_another_machine_finishes_the_agent_after_a_death_at_each_step(
     tmp_path, monkeypatch, fatal
 ):

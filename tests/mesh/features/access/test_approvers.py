@@ -16,6 +16,8 @@ from mesh.worknode.text import id_bytes
 from tests.mesh.features.access.effects import LIST, QUESTION, new_scene
 from tests.mesh.features.members import mesh_of
 
+pytestmark = pytest.mark.full
+
 
 async def ask(member, task, key="call", text=QUESTION, **terms):
     call = {"node": task, "key": key, "era": "0", "confirmation": True, "text": text}

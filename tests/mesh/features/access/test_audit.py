@@ -24,6 +24,9 @@ from tests.mesh.features.members import Members, mesh_of
 from tests.mesh.replica.checks import deliver, observer
 from tests.mesh.replica.histories import history
 
+pytestmark = pytest.mark.full
+
+
 PROGRAM = Path(__file__).resolve().parents[4] / "tools" / "verify_audit.py"
 spec = importlib.util.spec_from_file_location("verify_audit", PROGRAM)
 assert spec is not None and spec.loader is not None

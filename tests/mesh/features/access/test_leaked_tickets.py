@@ -15,6 +15,8 @@ from tests.mesh.features.access.test_reusable_tickets import admit, belongs, exc
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
 
 def names(members):
     return sorted(member["name"] for member in members)

@@ -17,6 +17,8 @@ from tests.mesh.features.access.test_reusable_tickets import admit, exchange, re
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
 
 async def status_text(member):
     return " ".join(screen.status(await member.do("status")).split())

@@ -9,6 +9,8 @@ from mesh.core.errors import Denied
 from mesh.testing import Cluster
 from tests.mesh.features.members import mesh_of
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize("key", [None, "map:march:0"])
 async def test_a_refused_creation_names_the_grant_that_allows_it(tmp_path, key):

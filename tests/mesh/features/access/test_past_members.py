@@ -12,6 +12,8 @@ from tests.mesh.features.files.helpers import advance
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture(autouse=True)
 def _small_cuts(monkeypatch):

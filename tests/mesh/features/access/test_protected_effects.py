@@ -30,7 +30,7 @@ from tests.mesh.features.access.effect_calls import NOT_TRIED, calls_at, tried_o
 from tests.mesh.features.access.effects import EFFECTS, Scene
 from tests.mesh.features.members import Member, Members, mesh_of
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 PROCESS = sessions.Process(1, "0")
 TOKENS: dict[str, dict[str, Any]] = {

@@ -27,6 +27,9 @@ from tests.mesh.node.pruned import add_tasks, prune
 from tests.mesh.node.test_pruned_loans import one_of_two_done
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 YEAR_MS = 365 * 86_400_000
 
 

@@ -26,6 +26,8 @@ from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import add_tasks, prune
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
 
 async def test_the_added_grants_of_invitees_go_too(tmp_path):
     async with mesh_of(tmp_path) as mesh:

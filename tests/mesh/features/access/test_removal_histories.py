@@ -28,6 +28,9 @@ from tests.mesh.features.members import Member, Members
 from tests.tiers import tiered
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 STEPS = 16
 MEMBERS_MAX = 7
 #: Two members that nobody removes, so that one can always recover the mesh.

@@ -5,6 +5,8 @@ import pytest
 from mesh.core.errors import Denied, Precondition
 from tests.mesh.features.members import mesh_of
 
+pytestmark = pytest.mark.full
+
 
 async def test_a_restricted_session_has_only_its_latest_role(tmp_path):
     async with mesh_of(tmp_path) as mesh:

@@ -32,6 +32,8 @@ from tests.mesh.features.files.helpers import advance
 from tests.mesh.features.members import WAIT_S_MAX, mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch):

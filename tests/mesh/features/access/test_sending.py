@@ -11,6 +11,8 @@ from mesh.worknode.mailbox import messages_of
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
 
+pytestmark = pytest.mark.full
+
 
 def texts(member: Member, task: str) -> list[str]:
     return [it.text for it in messages_of(member.node.replica, id_bytes(task)).values()]

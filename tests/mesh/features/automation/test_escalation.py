@@ -19,6 +19,9 @@ from tests.mesh.features.automation.test_triggers import (
 )
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
+pytestmark = pytest.mark.full
+
+
 __all__ = ["clock"]
 
 

@@ -17,6 +17,9 @@ from tests.mesh.features.automation.test_triggers import Clock, clock, run_until
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 __all__ = ["clock"]
 ECHO = {"type": "event", "when": "title = go", "create": "echo"}
 

@@ -24,6 +24,9 @@ from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 HOUR_S = 3_600
 DAY_S = 24 * HOUR_S
 

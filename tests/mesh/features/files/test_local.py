@@ -19,6 +19,8 @@ from mesh.worknode.files import FILE_BYTES_MAX
 from tests.mesh.features.files.helpers import advance, attach, read
 from tests.mesh.features.members import mesh_of
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize("data", [b"", b"hello", os.urandom(5_000_000)], ids=len)
 async def test_a_file_is_saved_by_id_or_hash(tmp_path: Path, data: bytes) -> None:

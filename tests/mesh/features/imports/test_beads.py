@@ -23,6 +23,8 @@ from tests.mesh.features.tracker import (
     path_of,
 )
 
+pytestmark = pytest.mark.full
+
 
 def test_issue_is_imported_with_all_its_fields() -> None:
     node = a_node()

@@ -23,7 +23,10 @@ from tests.mesh.node.pruned import prune
 from tests.released.release import LATEST, ReleasedMachine
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(not has_tokenizer("trigram"), reason="needs the trigram index")
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(not has_tokenizer("trigram"), reason="needs the trigram index"),
+]
 WORDS = ("alpha", "bravo", "charlie", "delta", "echo")
 ZEBRAS = {"kept zebra", "edited", "new zebra"}
 

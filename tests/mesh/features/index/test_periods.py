@@ -18,6 +18,9 @@ from tests.mesh.features.index.workload import evict
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 SECRET = "zq7xkj9wv3secret"
 RECENT = 5
 

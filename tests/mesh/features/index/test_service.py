@@ -19,6 +19,9 @@ from mesh.storage.index_file import NAME, has_tokenizer
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 SECRET = "zq7xkj9wv3secret"
 
 

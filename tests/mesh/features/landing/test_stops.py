@@ -13,7 +13,7 @@ from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.text import id_bytes
 from tests.mesh.worker.git.projects import Client, Nodes, running_nodes
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.quick, pytest.mark.integration]
 
 COMMIT, MERGE = "c" * 40, "d" * 40
 

@@ -14,6 +14,8 @@ from mesh.features.policy.spending import _Ledger
 from mesh.node.node import Node
 from tests.mesh.features.members import Member, mesh_of
 
+pytestmark = pytest.mark.full
+
 
 async def run(member: Member, task: str, end: str = "done", **usage: object) -> None:
     await member.do("claim", "bot", node=task)

@@ -13,6 +13,9 @@ from mesh.features.tasks.claiming import precedence
 from tests.mesh.features.policy import test_hard_budgets
 from tests.mesh.features.policy.test_hard_budgets import Job, budget, part, running
 
+pytestmark = pytest.mark.full
+
+
 mesh = test_hard_budgets.mesh
 
 

@@ -27,6 +27,8 @@ from tests.mesh.features.members import Member
 from tests.nights import seams
 from tests.nights.nodes import Host, Network
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def mesh(tmp_path, monkeypatch, autojump_clock):

@@ -13,6 +13,9 @@ from mesh.features.policy.rates import STARTS_MAX, parse_rate, rate_text
 from mesh.features.policy.starts import Rate
 from tests.mesh.features.policy.test_hard_budgets import Job, mesh
 
+pytestmark = pytest.mark.full
+
+
 __all__ = ["mesh"]
 
 

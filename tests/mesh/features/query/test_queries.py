@@ -15,6 +15,9 @@ from mesh.features.query.reports import parse_period_start
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
+pytestmark = pytest.mark.full
+
+
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)"
 
 

@@ -23,6 +23,9 @@ from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import problems
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 REPOSITORY = "a" * 40
 
 

@@ -10,6 +10,9 @@ from mesh.features.runs import claim_reaper, claim_status, running_tasks
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 ANY = [["skip", []]]
 SHA = "a" * 40
 

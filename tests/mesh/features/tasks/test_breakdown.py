@@ -19,6 +19,9 @@ from mesh.features.tasks.goals.proposal import (
 from mesh.worker.agents.planning import planning_prompt
 from tests.mesh.features.members import Member, mesh_of
 
+pytestmark = pytest.mark.full
+
+
 PLANNER = "@worker-1:1:1"
 
 

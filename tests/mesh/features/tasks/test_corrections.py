@@ -16,6 +16,8 @@ from mesh.operations.attempt_scope import attempt_token
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.tasks.test_breakdown import PLANNER, propose, stages, subtask
 
+pytestmark = pytest.mark.full
+
 
 async def confined(anna, task):
     await anna.do("claim", "job", node=task)

@@ -15,6 +15,9 @@ from mesh.worker.agents.goal_workspace import goal_prompt
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_breakdown import PLANNER, propose, stages, subtask
 
+pytestmark = pytest.mark.full
+
+
 CRITERIA = ["Prices are parsed", "The README no longer says UNSUPPORTED"]
 
 

@@ -19,6 +19,8 @@ from mesh.worknode.backlog import Backlog
 from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.node.test_node import LOOPBACK, founded
 
+pytestmark = pytest.mark.full
+
 
 class SingleNode:
     """One node, with helpers that perform operations as its agents."""

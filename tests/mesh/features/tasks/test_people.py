@@ -9,6 +9,8 @@ import pytest
 from mesh.core.errors import Conflict
 from tests.mesh.features.members import mesh_of
 
+pytestmark = pytest.mark.full
+
 
 async def test_persons_claim_survives_while_the_machine_is_off(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:

@@ -19,6 +19,9 @@ from tests.mesh.features.tasks.test_lifecycle import SingleNode
 from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
+
 AGENTS = 100
 
 

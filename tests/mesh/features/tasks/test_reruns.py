@@ -74,6 +74,7 @@ async def test_only_so_many_interruptions_are_free_but_any_number_of_releases(tm
         assert await stage_of(anna, task) == "failed"
 
 
+@pytest.mark.quick
 async def test_only_crashes_count_towards_the_limit_on_crashes(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna

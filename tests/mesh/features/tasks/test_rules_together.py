@@ -131,7 +131,7 @@ class History:
         assert all(answer == answers[0] for answer in answers)
 
 
-@pytest.mark.parametrize("seed", tiered(range(3), quick=1))
+@pytest.mark.parametrize("seed", tiered(range(3), quick=0, full=1))
 async def test_offers_can_be_claimed_and_gated_work_needs_approval(tmp_path, seed):
     async with mesh_of(tmp_path) as members:
         anna = members.anna

@@ -9,6 +9,8 @@ from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.features.tree.batch import parse_plan
 from tests.mesh.features.tasks.test_lifecycle import single_node
 
+pytestmark = pytest.mark.full
+
 
 def warnings(mesh):
     text = " ".join(mesh.context.warnings)

@@ -10,6 +10,9 @@ from mesh.core.errors import BackPressure, Precondition
 from tests.mesh.features.automation.test_triggers import Clock, clock
 from tests.mesh.features.members import Member, mesh_of
 
+pytestmark = pytest.mark.full
+
+
 __all__ = ["clock"]
 
 

@@ -12,6 +12,8 @@ from mesh.features.tasks.goals.file_requests import UNATTENDED_MAX
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_breakdown import PLANNER, propose, stages, subtask
 
+pytestmark = pytest.mark.full
+
 
 @asynccontextmanager
 async def unattended(folder):

@@ -26,6 +26,8 @@ from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 from tests.work import counted as counted_calls
 
+pytestmark = pytest.mark.full
+
 
 async def title_claimed(member: Member, session: str, **arguments: Any) -> str | None:
     task = (await member.do("worker_claim", session, **arguments))["task"]

@@ -18,6 +18,8 @@ from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.features.members import Member, Members, mesh_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.full
+
 
 async def three_voters(mesh: Members) -> tuple[Member, Member, Member]:
     """Return three voting members that are all connected to each other."""

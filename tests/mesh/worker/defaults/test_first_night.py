@@ -10,7 +10,12 @@ from tests import manual
 from tests.mesh.worker.defaults.shop import proposing
 from tests.mesh.worker.git.projects import sh
 
-pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.new_interpreter,
+    pytest.mark.full,
+    pytest.mark.netns,
+    pytest.mark.timeout(600),
+]
 
 
 def test_the_guide_meets_its_goal_and_prints_what_it_shows(shop):

@@ -9,6 +9,7 @@ import pytest
 from mesh.worker.clock import Clock
 from mesh.worker.forge import http
 from tests.mesh.worker.forge.front import Response
+from tests.tiers import tiered
 
 pytestmark = pytest.mark.full
 
@@ -32,7 +33,7 @@ def first_of_each(fault):
     return inject
 
 
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", tiered(FAULTS, quick=0, full=2))
 def test_every_request_may_fail(team, fault, monkeypatch):
     monkeypatch.setattr(http, "PAUSE_S", 0.0)
     site, person, worker = team.site, team.person, team.worker(label="mesh", merge=True)

@@ -96,6 +96,7 @@ def test_the_merge_queue_gets_a_commit_once(team):
     assert "removed from the merge queue" in team.wait(removed)["message"]
 
 
+@pytest.mark.slow_with("gitea")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("count", [4, pytest.param(12, marks=pytest.mark.bench)])
 def test_the_up_to_date_rule_runs_ci_again_once_for_each(team_at, site, count):

@@ -29,6 +29,7 @@ def reaches(team, worker, task, stage):
     wait_until(lambda: (worker.land(), team.person.stage(task) == stage)[1], within_s=90)
 
 
+@pytest.mark.slow_with("gitea")
 @pytest.mark.timeout(300)
 def test_from_an_issue_to_a_dependant_that_has_the_code(team_at, site):
     site.protect(approvals=1)
@@ -192,6 +193,7 @@ def test_ci_that_fails_on_the_target_too_is_not_the_tasks_fault(team):
     assert (team.person.stage(task), team.record(task)["rounds"]) == ("ready", 0)
 
 
+@pytest.mark.slow_with("gitea")
 def test_a_closed_pull_request_is_a_question_and_cancelling_closes_it(team_at, site):
     team = team_at(site)
     worker = team.worker()

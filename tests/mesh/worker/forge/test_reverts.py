@@ -26,6 +26,7 @@ def take_back(team, writer, task, method="squash"):
     return team.site.git(f"git diff-tree --name-only {start} main").split()
 
 
+@pytest.mark.slow_with("gitea")
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
 def test_every_commit_of_the_pull_request_is_reverted_and_no_other(team_at, site, method):
     """GitFixUm 19: a rebase leaves several commits. puter 2578: a squashed revert did nothing."""

@@ -14,6 +14,7 @@ from tests.mesh.worker.forge.test_commands import WORK, clone_of
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import ReleasedMachine
+from tests.tiers import tiered
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(900)]
@@ -102,7 +103,9 @@ def replay(machine, site, folder, source, commits, *, squash, check, poll_s=0.5,
     return chains, tested
 
 
-@pytest.mark.parametrize("squash", [True, False], ids=["squashes", "merge commits"])
+@pytest.mark.parametrize(
+    "squash", tiered([True, False], quick=0, full=1), ids=["squashes", "merge commits"]
+)
 def test_a_nights_work_is_reviewed_in_one_pass(machine, gitea, tmp_path, squash):
     steps = ("echo 1 > a", "echo 2 > a", "echo 1 > b", "echo 3 > a")
     history = "; ".join(f"{step}; git add .; git commit -qm next" for step in ("touch c", *steps))
@@ -122,6 +125,7 @@ def test_the_option_needs_its_companions(machine, stand_in, tmp_path):
     machine.fails(2, "land", "main", "--open-stacks", cwd=clone)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["old", "new"])
 def test_a_writer_of_0_3_neither_merges_nor_completes_a_stacked_one(stand_in, tmp_path, node):
     site, clone = stand_in, clone_of(stand_in, tmp_path)

@@ -121,6 +121,7 @@ def stack_on_each(team_at, site):
     return Stack(team_at(site)).restart()
 
 
+@pytest.mark.slow_with("gitea")
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
 def test_each_shows_its_own_change_before_and_after_a_merge_below(stack_on_each, method):
     """git-town 3841 and 5252: conflicts and foreign commits after a squash."""
@@ -224,6 +225,7 @@ def test_feedback_high_in_a_stack_after_a_squash_meets_no_false_conflict(stack):
     assert site.git("git show main:c main:shared").split("\n") == ["half", "whole", "start a b c d"]
 
 
+@pytest.mark.slow_with("gitea")
 def test_an_approved_stack_merges_from_the_bottom_and_only_into_the_target(stack_on_each):
     stack, site = stack_on_each, stack_on_each.team.site
     site.protect(approvals=1, is_strict=True)
@@ -267,6 +269,7 @@ def test_an_approval_that_the_move_dismisses_is_asked_for_again(stack):
     assert stack.stage("a") == "done" and stack.wait("b")["needs_person"]
 
 
+@pytest.mark.slow_with("gitea")
 @pytest.mark.parametrize("method", ["merge", "squash"])
 def test_merged_into_the_one_below_it_is_done_when_that_lands(stack_on_each, method):
     """go-gitea/gitea 35138: the next one is moved to the default branch."""
@@ -298,6 +301,7 @@ def test_merged_into_a_branch_that_has_landed_it_gets_a_new_pull_request(stack):
     assert site.git("git show main:shared") == "start a b"
 
 
+@pytest.mark.slow_with("gitea")
 def test_one_that_is_closed_with_its_base_is_opened_again(stack_on_each):
     """cli/cli 14223 and go-gitea/gitea 19190."""
     stack, site = stack_on_each.chain("ab"), stack_on_each.team.site
@@ -417,6 +421,7 @@ def test_without_the_option_a_dependant_waits(stack):
     assert stack.team.site.pull_numbers() == [1] and stack.wait("b")["code"] == "queued"
 
 
+@pytest.mark.slow_with("gitea")
 def test_a_stack_whose_top_a_person_has_merged_with_git_is_done(stack_on_each):
     stack = stack_on_each.chain("abc")
     top = f"origin/{stack.branch('c')}"

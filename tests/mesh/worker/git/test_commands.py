@@ -25,6 +25,7 @@ def succeeds(machine: Machine, folder: Path, *arguments: str) -> str:
     return run.stdout
 
 
+@pytest.mark.quick
 def test_a_linked_backlog_is_landed_by_an_uncommitted_script(
     running: Machine, origin: Path, tmp_path: Path
 ) -> None:

@@ -18,6 +18,8 @@ from mesh.worker.services import Services
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 
+pytestmark = pytest.mark.full
+
 
 def set_up(origin, name="one", **values):
     repository = Repository.open(clone(origin, name))

@@ -248,7 +248,7 @@ def run_history(seed: int, folder: Path) -> None:
     shutil.rmtree(folder)
 
 
-@pytest.mark.parametrize("seed", tiered(range(3), quick=2))
+@pytest.mark.parametrize("seed", tiered(range(3), quick=0, full=2))
 def test_the_target_gains_what_was_reviewed_and_checked(tmp_path: Path, seed: int) -> None:
     run_history(seed, tmp_path / "history")
 

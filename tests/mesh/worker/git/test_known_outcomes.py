@@ -13,6 +13,9 @@ from mesh.worker.protocols import Abort, Assignment
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.git.test_queue import push_as_person
 
+pytestmark = pytest.mark.full
+
+
 LAND = 'touch made; git add made; git commit -qm Landed -m "Mesh-Task: $TASK"'
 
 

@@ -8,6 +8,9 @@ from mesh.runs.outcomes import Outcome
 from mesh.worker.landing import sweeper
 from tests.mesh.worker.git.projects import clone, sh
 
+pytestmark = pytest.mark.full
+
+
 FIX = "touch fix; git add fix; git commit -qm 'Mend the total'"
 
 

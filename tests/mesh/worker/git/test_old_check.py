@@ -24,6 +24,9 @@ from tests.mesh.worker.git.test_old_tests import CHANGED, CHECKED, land, outcome
 from tests.mesh.worker.git.test_queue import counting, push_as_person, state_of
 from tests.weakening import write
 
+pytestmark = pytest.mark.full
+
+
 SHOP = {
     "Makefile": "test:\n\tsh scripts/test.js\n",
     "scripts/test.js": 'for test in tests/*; do sh "$test" || exit 1; done\n',

@@ -22,6 +22,9 @@ from tests.mesh.worker.git.projects import clone, sh
 from tests.mesh.worker.git.test_queue import counting, push_as_person, state_of
 from tests.weakening import FRAMEWORKS, PATTERNS, WAYS, write
 
+pytestmark = pytest.mark.full
+
+
 CHECK = 'for test in tests/*; do sh "$test" || exit 1; done'
 CHEAT = "echo 3 > price; echo true > tests/price"
 CHECKED, CHANGED = "landed on main, checked", "landed on main, checked with changed tests"

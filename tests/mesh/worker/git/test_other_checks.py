@@ -6,6 +6,8 @@ import pytest
 
 from mesh.worker.project.acceptance import accept
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize(("check", "differs"), [("true lint", True), ("true  test ", False)])
 def test_a_lander_with_another_check_warns_and_its_landing_is_flagged(worker, check, differs):

@@ -82,6 +82,7 @@ def test_a_worker_waits_for_the_first_lander_instead_of_using_its_own_branch(
     assert member.lander.remote.known_tip() == sh(lander.clone, "git rev-parse main")
 
 
+@pytest.mark.quick
 def test_an_old_git_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answers = '*version) echo git version 2.30.2;; *) printf "%s\\n" --path-format=absolute a b'
     script(tmp_path / "git", f'case "$*" in {answers};; esac')

@@ -19,6 +19,9 @@ from mesh.worknode.resolve import resolve
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.full
+
+
 AGENT = "@worker-1:1:1"
 
 

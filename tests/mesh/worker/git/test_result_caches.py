@@ -13,6 +13,8 @@ from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import landed_titles, sh
 from tests.mesh.worker.git.test_environments import set_up
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def repository(origin):

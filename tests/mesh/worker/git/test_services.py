@@ -18,6 +18,9 @@ from mesh.worker.shell import Shell
 from mesh.worker.watchdog import Watchdog
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 
+pytestmark = pytest.mark.full
+
+
 MIGRATE = "! cat bad 2>/dev/null && mkdir $TMPDIR/db"
 
 

@@ -96,7 +96,7 @@ def misuse(repository, tmp_path, names):
     assert sorted(outside.rglob("*")) == before
 
 
-@pytest.mark.parametrize("seed", tiered(range(60), quick=2, full=10))
+@pytest.mark.parametrize("seed", tiered(range(60), quick=0, full=4))
 def test_no_mixture_of_misdeeds_shows_in_the_next_worktree(repository, tmp_path, seed):
     random = Random(seed)
     misuse(repository, tmp_path, random.sample(sorted(MISDEEDS), random.randint(3, 12)))

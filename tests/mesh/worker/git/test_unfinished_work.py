@@ -57,6 +57,7 @@ def test_the_lock_of_a_killed_git_costs_no_attempt(worker: Workers, lock: str) -
     assert (report.outcome, report.done_arguments["files"]) == (Outcome.DONE, ["made"])
 
 
+@pytest.mark.quick
 def test_markers_in_an_example_are_no_conflict(worker: Workers) -> None:
     member = worker(branch="main")
     script = "printf '<<<<<<< HEAD\na\n=======\nb\n>>>>>>> feature\n' > guide.md"

@@ -21,6 +21,8 @@ from tests.mesh.worker.git.projects import landed_titles, sh
 from tests.mesh.worker.git.test_queue import push_as_person, state_of, wait_of
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.full
+
 
 def delivered(worker, **options):
     member = worker(branch="main", **options)

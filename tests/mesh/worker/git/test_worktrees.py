@@ -26,6 +26,7 @@ def files_of(worker: Worker, task: str) -> set[str]:
     }
 
 
+@pytest.mark.quick
 def test_leftover_changes_are_committed_and_named(worker: Workers, origin: Path) -> None:
     member = worker()
     sh(member.clone, "echo mine >> shared")

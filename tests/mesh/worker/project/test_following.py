@@ -14,6 +14,9 @@ from mesh.worker.project.follower import Follower
 from mesh.worker.project.reconfiguration import follow_in_lander, follow_in_workspace
 from tests.mesh.worker.git.projects import Worker, clone, landed_titles, sh
 
+pytestmark = pytest.mark.full
+
+
 FILE = 'target = "main"\ncheck = "test ! -e bad"\nprotect = ["ci/**"]\n'
 SANDBOX = '[sandbox]\nhosts = ["a.example"]\n'
 LAX = FILE.replace("test ! -e bad", "true")

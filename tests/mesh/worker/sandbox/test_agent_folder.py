@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.mesh.worker.sandbox.site import MARKS
+from tests.tiers import tiered
 
 pytestmark = MARKS
 
@@ -18,7 +19,7 @@ esac
 """
 
 
-@pytest.mark.parametrize("tool", ["bubblewrap", "srt", "wrap"])
+@pytest.mark.parametrize("tool", tiered(["bubblewrap", "srt", "wrap"], quick=0, full=1))
 def test_it_lasts_through_a_failure_and_a_fallback(site, tool):
     site.use("srt" if tool == "srt" else "bubblewrap")
     site.start_node()

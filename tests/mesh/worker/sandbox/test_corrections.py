@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.mesh.worker.sandbox.site import MARKS
+from tests.tiers import tiered
 from tests.waiting import wait_until
 
 pytestmark = MARKS
@@ -17,7 +18,7 @@ else echo memory > cache; sleep 600; fi
 """
 
 
-@pytest.mark.parametrize("tool", ["bubblewrap", "srt", "wrap"])
+@pytest.mark.parametrize("tool", tiered(["bubblewrap", "srt", "wrap"], quick=0, full=1))
 def test_the_corrected_work_lands_in_the_same_attempt(site, tool):
     site.use("srt" if tool == "srt" else "bubblewrap")
     site.start_node()

@@ -16,6 +16,9 @@ from mesh.worker.sandbox.policy import Policy
 from mesh.worker.sandbox.registries import SETS, public, registries_in
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
 
+pytestmark = pytest.mark.full
+
+
 URL = "https://ana:secret@mirror.test:81/x/"
 
 

@@ -18,6 +18,7 @@ from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.sandbox.site import MARKS
 from tests.mesh.worker.sandbox.test_git_view import run
+from tests.tiers import tiered
 
 pytestmark = MARKS
 SECRET = "planted-secret"
@@ -133,7 +134,9 @@ class Machine:
         self.path += [self.random.choice([*around, self.root, self.node]), ".", "/missing"]
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("MESH_LAYOUTS", "25"))))
+@pytest.mark.parametrize(
+    "seed", tiered(range(int(os.environ.get("MESH_LAYOUTS", "25"))), quick=0, full=6)
+)
 def test_no_planted_secret_is_readable_and_every_program_works(site, monkeypatch, seed):
     machine = Machine(root := site.folder / "machine", Random(seed))
     for module in (installations, visibility):
