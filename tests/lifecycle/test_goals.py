@@ -8,8 +8,8 @@ from mesh.core.sessions import Process
 from mesh.core.workers import job_session
 from mesh.features.tasks.finishing.reconciler import reconcile
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_breakdown import propose, stages, subtask
-from tests.mesh.features.tasks.test_judgement import fail, plan
+from tests.mesh.features.tasks.goals.test_breakdown import propose, stages, subtask
+from tests.mesh.features.tasks.goals.test_judgement import fail, plan
 
 WORKER = job_session(1, Process(1, "1"))
 

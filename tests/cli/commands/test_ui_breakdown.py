@@ -9,7 +9,7 @@ import pytest
 from tests.browser import Page, chromium
 from tests.cli.commands.test_ui import MARKUP, call, create
 from tests.cli.machine import Machine
-from tests.mesh.features.tasks.test_breakdown import subtask
+from tests.mesh.features.tasks.goals.test_breakdown import subtask
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]
 

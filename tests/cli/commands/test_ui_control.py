@@ -11,7 +11,7 @@ import pytest
 from tests.browser import Page, chromium
 from tests.cli.commands.test_ui import MARKUP, call, create, working
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of, merge_of
-from tests.mesh.features.tasks.test_breakdown import subtask
+from tests.mesh.features.tasks.goals.test_breakdown import subtask
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]
 #: It prints one long line, and works until it is told to stop.

@@ -13,7 +13,7 @@ from mesh.observe.processes import identity
 from tests.cli.commands.test_ui import MARKUP, call, create
 from tests.cli.commands.test_ui_control import driver, land, look, page
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of
-from tests.mesh.features.tasks.test_breakdown import subtask
+from tests.mesh.features.tasks.goals.test_breakdown import subtask
 
 __all__ = ["driver", "page"]
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]

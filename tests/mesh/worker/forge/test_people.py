@@ -11,8 +11,8 @@ from mesh.worker.forge.protocol import State
 from mesh.worker.protocols import Abort
 from tests.mesh.worker.forge.front import Response, serving
 from tests.mesh.worker.forge.test_pull_requests import reaches
+from tests.mesh.worker.git.branches.test_landing_message import deliver
 from tests.mesh.worker.git.projects import sh
-from tests.mesh.worker.git.test_landing_message import deliver
 
 pytestmark = pytest.mark.full
 AMEND = "git rm -q secret; git commit -q --amend --no-edit"

@@ -6,7 +6,7 @@ from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import parse
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
-from tests.mesh.worker.git.test_commands import succeeds
+from tests.mesh.worker.landing.test_commands import succeeds
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
 FILE = 'target = "main"\nsetup = "touch ready.cache"\ncheck = "test -e ready.cache"\n'

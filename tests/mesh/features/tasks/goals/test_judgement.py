@@ -13,7 +13,7 @@ from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.features.tasks.goals.judgement import ROUNDS_MAX
 from mesh.worker.agents.goal_workspace import goal_prompt
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_breakdown import PLANNER, propose, stages, subtask
+from tests.mesh.features.tasks.goals.test_breakdown import PLANNER, propose, stages, subtask
 
 pytestmark = pytest.mark.full
 

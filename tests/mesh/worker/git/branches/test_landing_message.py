@@ -11,9 +11,9 @@ import pytest
 
 from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.git.branches.commit_body import credit_text, summary_text
+from tests.mesh.worker.git.branches.test_change import push
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, sh
-from tests.mesh.worker.git.test_change import push
 from tests.tiers import tiered
 
 HOSTILE = (

@@ -8,9 +8,9 @@ import pytest
 
 from mesh.runs.outcomes import Outcome
 from mesh.worker.protocols import Abort
+from tests.mesh.worker.git.branches.test_change import files_on, patch_of, push
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, Worker, sh
-from tests.mesh.worker.git.test_change import files_on, patch_of, push
 from tests.tiers import tiered
 
 pytestmark = pytest.mark.integration

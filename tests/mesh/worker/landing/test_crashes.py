@@ -60,7 +60,13 @@ def test_each_step_can_be_the_last(
             task = client.call("create", {"title": titles[-1], "set": [["max_retries", 0]]})["id"]
             agent.do(task, f"echo {step} >> shared")
             run = subprocess.run(
-                [sys.executable, "-m", "tests.mesh.worker.git.dying_lander", str(step), *arguments],
+                [
+                    sys.executable,
+                    "-m",
+                    "tests.mesh.worker.landing.dying_lander",
+                    str(step),
+                    *arguments,
+                ],
                 cwd=lander.clone,
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
                 capture_output=True,

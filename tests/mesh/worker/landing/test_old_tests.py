@@ -19,7 +19,7 @@ from mesh.worker.landing.manifests import MANIFESTS, only_dependencies_differ
 from mesh.worker.landing.turn_runner import TurnRunner
 from mesh.worker.protocols import Assignment
 from tests.mesh.worker.git.projects import clone, sh
-from tests.mesh.worker.git.test_queue import counting, push_as_person, state_of
+from tests.mesh.worker.landing.test_queue import counting, push_as_person, state_of
 from tests.weakening import FRAMEWORKS, PATTERNS, WAYS, write
 
 pytestmark = pytest.mark.full

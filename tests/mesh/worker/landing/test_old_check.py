@@ -20,8 +20,8 @@ from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.manifests import SPLIT, with_old_settings
 from mesh.worker.protocols import Assignment
 from tests.mesh.worker.git.projects import clone, sh
-from tests.mesh.worker.git.test_old_tests import CHANGED, CHECKED, land, outcome
-from tests.mesh.worker.git.test_queue import counting, push_as_person, state_of
+from tests.mesh.worker.landing.test_old_tests import CHANGED, CHECKED, land, outcome
+from tests.mesh.worker.landing.test_queue import counting, push_as_person, state_of
 from tests.weakening import write
 
 pytestmark = pytest.mark.full

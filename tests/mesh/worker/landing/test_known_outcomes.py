@@ -11,7 +11,7 @@ from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.landing.reverter import Reverter
 from mesh.worker.protocols import Abort, Assignment
 from tests.mesh.worker.git.projects import sh
-from tests.mesh.worker.git.test_queue import push_as_person
+from tests.mesh.worker.landing.test_queue import push_as_person
 
 pytestmark = pytest.mark.full
 

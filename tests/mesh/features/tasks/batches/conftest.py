@@ -1,0 +1,3 @@
+"""The fixtures of the SDK's tests."""
+
+from tests.mesh.api.sdk.conftest import jobs, m, node_home  # noqa: F401
