@@ -13,6 +13,9 @@ from crdt import classes
 
 classes.checks_every_write = True
 
+# A failed assertion in a shared helper shows its values, as one in a test does.
+pytest.register_assert_rewrite("tests.agents", "tests.cli", "tests.mesh", "tests.worst")
+
 pytest_plugins = ["tests.tiers"]
 pytest_plugins += ["tests.quick_tier", "tests.garbage_collection"]
 pytest_plugins += ["tests.collecting", "tests.cost", "tests.resuming"]

@@ -57,6 +57,17 @@ def test_functions_stay_short() -> None:
     assert [v for module in modules().values() for v in rules.size_violations(module)] == []
 
 
+def test_no_module_imports_from_a_test_file() -> None:
+    test_files = {name for name in modules() if name.rpartition(".")[2].startswith("test_")}
+    imported = [
+        f"{module.name}:{item.line}: move {item.target} to a module that is not a test"
+        for module in modules().values()
+        for item in rules.imports_of(module)
+        if item.base in test_files or item.target in test_files
+    ]
+    assert imported == []
+
+
 def test_importing_mesh_is_cheap() -> None:
     assert rules.heavy_at_import("mesh", modules(), rules.HEAVY_FOR_CLIENTS) == []
 

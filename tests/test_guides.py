@@ -6,7 +6,7 @@ import pytest
 
 from tests import manual
 from tests.mesh.worker.git.projects import ENVIRONMENT, landed_titles, sh
-from tests.test_manual import SECOND, Reader, reader
+from tests.reader import SECOND, Reader, reader
 
 __all__ = ["reader"]
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]

@@ -8,7 +8,7 @@ import pytest
 
 from tests.cli.machine import ROOT
 from tests.mesh.worker.git.projects import ENVIRONMENT, landed_titles, sh
-from tests.test_manual import Reader, reader
+from tests.reader import Reader, reader
 from tests.waiting import wait_until
 
 __all__ = ["reader"]

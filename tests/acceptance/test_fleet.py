@@ -13,8 +13,8 @@ import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.killing import kill
+from tests.reader import BLOCK, Reader
 from tests.released.mixed import converge
-from tests.test_manual import BLOCK, Reader
 from tests.tiers import tiered
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1_800)]

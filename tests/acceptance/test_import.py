@@ -9,8 +9,8 @@ import pytest
 from tests import outside_data
 from tests.acceptance import tracker
 from tests.acceptance.conftest import Networks
+from tests.acceptance.joining import form_mesh
 from tests.acceptance.machine import wait_equal
-from tests.acceptance.test_three_machines import form_mesh
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(120)]
 

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.acceptance.conftest import Networks
+from tests.acceptance.joining import form_mesh
 from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
-from tests.acceptance.test_three_machines import form_mesh
-from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
+from tests.acceptance.workers import started
+from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1_200)]
@@ -46,28 +44,6 @@ esac
 if [ -e $LEDGER/hang-$HOST ]; then touch half-$name; echo $name > $LEDGER/hanging; sleep 600; fi
 sleep 2
 """
-
-
-@contextmanager
-def started(
-    host: Host, folder: Path, *arguments: str, prefix: tuple[str, ...] | None = None
-) -> Iterator[subprocess.Popen[bytes]]:
-    variables = {**ENVIRONMENT, "LEDGER": str(folder.parent / "ledger"), "HOST": host.name}
-    command = prefix or (sys.executable, "-m", "cli")
-    with (
-        (folder.parent / f"{host.name}.log").open("ab") as log,
-        subprocess.Popen(
-            [*host.prefix, *command, *arguments],
-            cwd=folder,
-            env=host._environment(variables),
-            stdout=log,
-            stderr=log,
-        ) as process,
-    ):
-        try:
-            yield process
-        finally:
-            process.kill()
 
 
 def create_tasks(host: Host) -> dict[str, str]:

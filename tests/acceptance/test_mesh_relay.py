@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import shutil
 import signal
 import subprocess
@@ -15,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.internet import GUIDE, NAME, NGINX, TINYPROXY
+from tests.acceptance.internet import NAME, NGINX, TINYPROXY
+from tests.acceptance.joining import found, join, start_relay
 from tests.acceptance.machine import wait_equal
-from tests.acceptance.test_reach import found, join
 from tests.tiers import SUMMARY
 from tests.waiting import wait_until
 
@@ -52,14 +51,6 @@ with mesh.connect() as m:
     assert m.result(m.create("Large", input=value), timeout_s=90) == value
     assert m.result(m.create("Ask", input="ask"), timeout_s=90) == "blue"
 """
-
-
-def start_relay(internet, *options, tls=False):
-    """Run one of the guide's two commands on the VM, and return the process and its URL."""
-    commands = re.findall(r"^\$ mesh (relay .*)", GUIDE.read_text(), re.MULTILINE)
-    words = (sys.executable, "-m", "cli", *shlex.split(commands[tls]), *options)
-    process = internet.start(internet.vm, *words, stdout=subprocess.PIPE)
-    return process, process.stdout.readline().strip()
 
 
 def start_agent(internet, host, ticket, work_s=0):

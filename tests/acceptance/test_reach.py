@@ -6,19 +6,11 @@ import shutil
 
 import pytest
 
+from tests.acceptance.joining import found, join
 from tests.acceptance.machine import wait_equal
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(300)]
-
-
-def found(host, *options):
-    host.mesh("init", "--name", "acme", "--node-name", host.name)
-    host.up("--no-mdns", *options)
-
-
-def join(host, ticket, *options):
-    return host.attempt("join", ticket, "--name", host.name, "--no-mdns", *options)
 
 
 def triangle(internet):

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.conftest import Networks
+from tests.acceptance.joining import HEAL_S_MAX, form_mesh
 from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
-from tests.acceptance.test_shared_work import JOBS, wait_done, workers
-from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
+from tests.acceptance.workers import JOBS, wait_done, workers
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(240)]
 

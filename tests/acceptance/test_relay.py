@@ -11,7 +11,7 @@ import pytest
 
 from tests.acceptance import nat
 from tests.acceptance.machine import wait_equal
-from tests.acceptance.test_landing import started
+from tests.acceptance.workers import started
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
 from tests.released.release import release_environment
 from tests.tiers import SUMMARY

@@ -6,8 +6,8 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.acceptance.conftest import Networks
+from tests.acceptance.joining import form_mesh
 from tests.acceptance.machine import describe, wait_equal
-from tests.acceptance.test_three_machines import form_mesh
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]

@@ -2,51 +2,24 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from mesh.features.imports.sample import sample_tracker
 from tests import outside_data
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import REPOSITORY, wait_equal
+from tests.acceptance.joining import HEAL_S_MAX, form_mesh
+from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
-from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
+from tests.acceptance.workers import wait_done, workers
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(240)]
 
-JOBS = 4
 #: Long enough for both sides' leases to expire, with one-second heartbeats.
 CUT_S = 8.0
-ALL_DONE_S_MAX = 120.0
-
-
-@contextmanager
-def workers(hosts: Sequence[Host], command: str) -> Iterator[list[subprocess.Popen[bytes]]]:
-    """Run `mesh work` on each host for the duration of the block."""
-    arguments = ("work", "--jobs", str(JOBS), "--", "sh", "-c", command)
-    running = [
-        subprocess.Popen(
-            [*host.prefix, sys.executable, "-m", "cli", *arguments],
-            cwd=REPOSITORY,
-            env=host._environment({}),
-            stdout=subprocess.DEVNULL,
-        )
-        for host in hosts
-    ]
-    try:
-        yield running
-    finally:
-        for process in running:
-            process.kill()
-            process.wait()
 
 
 def backlog_on(hosts: list[Host], folder: Path) -> list[str]:
@@ -64,18 +37,6 @@ def backlog_on(hosts: list[Host], folder: Path) -> list[str]:
     found = [task for task in hosts[0].call("list", kind="task") if task["status"] == "pending"]
     assert len(found) > 60
     return [task["id"] for task in found]
-
-
-def wait_done(host: Host, todo: Sequence[str]) -> list[dict[str, Any]]:
-    def remaining() -> int:
-        return sum(host.call("backlog").values())
-
-    wait_until(
-        lambda: not remaining(), "all done", within_s=ALL_DONE_S_MAX, pause_s=0.5, details=remaining
-    )
-    shown = [host.call("show", node=task) for task in todo]
-    assert {task["status"] for task in shown} == {"completed"}
-    return shown
 
 
 def test_each_task_is_done_once(network: Networks, tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ import time
 import pytest
 
 from mesh.replica.bootstrap.sender import BOOTSTRAP_ENTRIES_MIN
+from tests.acceptance.joining import start_relay
 from tests.acceptance.netns import INTERFACE, run
-from tests.acceptance.test_mesh_relay import start_relay
 from tests.tiers import SUMMARY
 from tests.waiting import wait_until
 

@@ -18,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.conftest import Networks
+from tests.acceptance.joining import wait_linked
 from tests.acceptance.netns import Host
-from tests.acceptance.test_landing import started
-from tests.acceptance.test_three_machines import wait_linked
-from tests.cli.commands.test_bridge import hive
+from tests.acceptance.workers import started
+from tests.cli.commands.hives import hive
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
 from tests.waiting import wait_until
 

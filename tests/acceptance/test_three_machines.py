@@ -9,46 +9,16 @@ import pytest
 
 from tests.acceptance import random_writes
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import are_equal, describe, seconds_until, wait_equal
+from tests.acceptance.joining import HEAL_S_MAX, form_mesh, wait_linked
+from tests.acceptance.machine import describe, wait_equal
 from tests.acceptance.netns import Host
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
-JOIN_S_MAX = 20.0
-HEAL_S_MAX = 10.0
 DETECT_S_MAX = 10.0
 #: Long enough for every node's redial backoff to reach its maximum.
 LONG_CUT_S = 15.0
-
-
-def form_mesh(hosts: list[Host]) -> None:
-    """Found a mesh on the first host; the second joins by address, the third by mDNS."""
-    first, second, third = hosts
-    first.mesh("init", "--name", "acme")
-    first.up()
-    ticket = first.mesh("invite")["ticket"]
-    joined = second.mesh("join", ticket, "--name", second.name)
-    assert joined["mesh_id"] == first.status()["mesh_id"]
-    ticket = first.mesh("invite", "--no-address")["ticket"]
-    joined = third.mesh("join", ticket, "--name", third.name)
-    assert joined["mesh_id"] == first.status()["mesh_id"]
-    wait_linked(hosts)
-
-
-def wait_linked(hosts: list[Host], *, within_s: float = JOIN_S_MAX) -> float:
-    """Wait until each host is connected to and in sync with all others; return the seconds."""
-    return seconds_until(
-        lambda: all(linked(host) == len(hosts) - 1 for host in hosts) and are_equal(hosts),
-        "all linked",
-        within_s=within_s,
-        details=lambda: describe(hosts),
-    )
-
-
-def linked(host: Host) -> int:
-    peers = host.status()["peers"]
-    return sum(1 for peer in peers if peer["state"] == "connected" and peer["in_sync"])
 
 
 def connected(host: Host) -> int:

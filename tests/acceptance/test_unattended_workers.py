@@ -26,9 +26,9 @@ from attrs import define, field
 from mesh.observe.processes import has_variable
 from tests.acceptance import netns
 from tests.acceptance.conftest import Networks
+from tests.acceptance.joining import form_mesh
 from tests.acceptance.machine import REPOSITORY, CallFailed, wait_equal
 from tests.acceptance.netns import Host
-from tests.acceptance.test_three_machines import form_mesh
 from tests.tiers import SEED
 from tests.waiting import wait_until
 

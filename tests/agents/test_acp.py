@@ -6,8 +6,8 @@ import re
 import shlex
 
 from tests.agents import programs
+from tests.agents.isolation import pytestmark, sandbox
 from tests.agents.model import Text
-from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.cli.machine import ROOT
 from tests.mesh.worker.git.projects import sh
 

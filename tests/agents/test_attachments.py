@@ -9,8 +9,8 @@ import pytest
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.attachments import folder_of
 from tests.agents import programs
+from tests.agents.isolation import pytestmark, sandbox
 from tests.agents.model import Text, ToolCall
-from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.mesh.worker.git.projects import sh
 
 __all__ = ["pytestmark", "sandbox"]

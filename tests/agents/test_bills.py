@@ -9,9 +9,8 @@ import pytest
 from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
 from tests.agents.billing import MODELS, Billing, has_tools, model_of
+from tests.agents.isolation import confine, pytestmark, sandbox
 from tests.agents.model import Text, Tokens, ToolCall, serving
-from tests.agents.test_real_agents import pytestmark, sandbox
-from tests.agents.test_sessions import confine
 from tests.waiting import wait_until
 
 __all__ = ["pytestmark", "sandbox"]

@@ -8,8 +8,8 @@ import pytest
 
 from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
+from tests.agents.isolation import pytestmark, sandbox
 from tests.agents.model import Text
-from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.sandbox.site import srt_path
 

@@ -10,8 +10,8 @@ import pytest
 
 from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
+from tests.agents.isolation import pytestmark, sandbox
 from tests.agents.model import Text
-from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import sh
 

@@ -11,9 +11,8 @@ import pytest
 from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
 from tests.agents.billing import MODELS, price
+from tests.agents.isolation import REQUEST_TOKENS, Sandbox, confine, pytestmark, sandbox
 from tests.agents.model import Model, Text, Tokens, serving
-from tests.agents.test_real_agents import Sandbox, pytestmark, sandbox
-from tests.agents.test_sessions import REQUEST_TOKENS, confine
 from tests.cli.machine import Machine
 from tests.mesh.worker.git.projects import sh
 from tests.waiting import wait_until

@@ -8,8 +8,8 @@ import subprocess
 
 from tests.agents import programs
 from tests.agents.billing import has_tools
+from tests.agents.isolation import pytestmark, sandbox
 from tests.agents.model import Model, Text, Tokens, serving
-from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.cli.machine import ROOT
 from tests.mesh.worker.git.projects import sh
 from tests.waiting import wait_until

@@ -8,10 +8,9 @@ from functools import partial
 import pytest
 
 from tests.agents import programs
+from tests.agents.isolation import confine, pytestmark, sandbox
 from tests.agents.model import Text, serving
 from tests.agents.provider import Provider
-from tests.agents.test_real_agents import pytestmark, sandbox
-from tests.agents.test_sessions import confine
 from tests.mesh.worker.git.projects import sh
 
 __all__ = ["pytestmark", "sandbox"]

@@ -10,8 +10,8 @@ import pytest
 
 from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
-from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Text, serving
-from tests.agents.test_real_agents import pytestmark, sandbox
+from tests.agents.isolation import REQUEST_TOKENS, confine, pytestmark, sandbox
+from tests.agents.model import Text, serving
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.sandbox.site import srt_path
 
@@ -25,22 +25,6 @@ LADDERS = {
 }
 SPARES = {agent: ladder[agent == "opencode"] for agent, ladder in LADDERS.items()}
 LAND = ("--land", "main", "--check", "grep hi hi")
-REQUEST_TOKENS = INPUT_TOKENS + OUTPUT_TOKENS
-
-
-def confine(sandbox, *models, tool="bubblewrap"):
-    hosts = " ".join(model.url.removeprefix("http://") for model in (sandbox.model, *models))
-    sh(
-        sandbox.repository,
-        f"""
-        git clone -q --bare . ../origin && git remote add origin ../origin
-        git config mesh.allowHost '{hosts}'
-        git config mesh.sandboxTool {tool}
-        git config mesh.allowEnv npm_config_offline
-        git config mesh.allowRead ~/.profile
-        """,
-        HOME=str(sandbox.home),
-    )
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home
 from mesh.transport import tcp
-from tests.mesh.node.test_node import LOOPBACK, converge, founded, ticket_from
+from tests.mesh.node.nodes import LOOPBACK, converge, founded, ticket_from
 from tests.mesh.replica.raw_writer import RawWriter, put
 from tests.mesh.replica.world import Mesh
 

@@ -14,9 +14,9 @@ import pytest
 
 from mesh import Pruned, connect
 from mesh.worker.git.clones.repository import Repository
-from tests.cli.coding_agents.test_mcp_stdio import lines
-from tests.cli.commands.test_clone_setup import PUSH, _isolated, set_up, shop, work
-from tests.cli.commands.test_ui import call
+from tests.cli.coding_agents.mcp_requests import lines
+from tests.cli.commands.clones import PUSH, _isolated, set_up, shop, work
+from tests.cli.commands.web_ui import call
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge

@@ -14,7 +14,7 @@ from cli.main import main
 from mesh.core.decoding import decode_typed
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.acceptance import accept
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh
 
 pytestmark = pytest.mark.full

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY
-from tests.cli.test_status_watch import until
+from tests.cli.reading import read_until
 
 pytestmark = pytest.mark.integration
 
@@ -37,7 +37,7 @@ def test_a_root_node_spawns_as_the_configured_user(running):
     assert "is not a user" in running.run("spawn", "--", "/usr/bin/id").stderr
     running.ok("config", "set", "spawn_user", "nobody")
     running.ok("spawn", "--name", "who", "--restart", "never", "--", "/usr/bin/id", cwd=Path("/"))
-    until(lambda: running.run("logs", "who").stdout, "uid=")
+    read_until(lambda: running.run("logs", "who").stdout, "uid=")
     output = running.run("logs", "who").stdout
     assert f"uid={pwd.getpwnam('nobody').pw_uid}(" in output
     assert "root" not in output

@@ -9,7 +9,7 @@ import pytest
 
 from mesh.features.coding_agents.hook_formats import files_of
 from mesh.operations.specs.memory import TOOLS
-from tests.cli.commands.test_git import Git, git, repository
+from tests.cli.commands.repositories import Git, git, repository
 from tests.cli.machine import Machine
 from tests.mesh.features.documented import read
 

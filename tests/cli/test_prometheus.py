@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.cli.commands.test_health import _get
+from tests.cli.commands.probes import probe
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.ports import free_port
 
@@ -34,7 +34,7 @@ def _query(port: int, query: str) -> dict[str, float]:
     """Run a Prometheus query, and return the value of each series by name."""
     path = f"/api/v1/query?{urllib.parse.urlencode({'query': query})}"
     try:
-        found: Any = json.loads(_get(port, path))["data"]["result"]
+        found: Any = json.loads(probe(port, path))["data"]["result"]
     except OSError:
         return {}
     return {series["metric"]["__name__"]: float(series["value"][1]) for series in found}
@@ -45,7 +45,7 @@ def test_prometheus_scrapes_node_metrics(founded: Machine, tmp_path: Path) -> No
     founded.ok("config", "set", "metrics", f"127.0.0.1:{node_port}")
     founded.ok("up", *LOOPBACK_ONLY)
     founded.ok("create", "One")
-    lines = _get(node_port, "/metrics")
+    lines = probe(node_port, "/metrics")
     checked = subprocess.run(
         ["promtool", "check", "metrics"], input=lines, capture_output=True, text=True, check=False
     )

@@ -12,7 +12,7 @@ from cli.app import App
 from cli.client import invoke
 from cli.main import main
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 
 
 def test_title_is_accepted_at_a_terminal(

@@ -10,7 +10,6 @@ import select
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from typing import IO, Any
 
@@ -19,8 +18,8 @@ import pytest
 from cli.app import App
 from cli.repeating import _redraw
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.cli.reading import TIMEOUT_S, read_until
 
-TIMEOUT_S = 30.0
 WATCH = ("status", "--watch", "--interval", "0.1")
 
 
@@ -30,28 +29,18 @@ def start(machine: Machine, *arguments: str, **more: Any) -> subprocess.Popen[st
     return subprocess.Popen(command, env=environment, text=True, **more)
 
 
-def until(read: Callable[[], str], pattern: str) -> str:
-    """Read until the output matches *pattern*, and return the output."""
-    seen, deadline_s = "", time.monotonic() + TIMEOUT_S
-    while time.monotonic() < deadline_s:
-        seen += read()
-        if re.search(pattern, seen):
-            return seen
-    raise AssertionError(f"no {pattern!r} in {seen!r}")
-
-
 def test_json_is_one_document_per_line_and_continues_across_a_stop(running: Machine) -> None:
     with start(running, "--json", *WATCH, stdout=subprocess.PIPE) as watch:
         out: IO[str] = watch.stdout  # type: ignore[assignment]
         try:
-            until(out.readline, '"running": true')
+            read_until(out.readline, '"running": true')
             running.ok("down")
             # A stopping node may not respond, which is a different error.
-            line = until(out.readline, '"hint": ".*mesh up').splitlines()[-1]
+            line = read_until(out.readline, '"hint": ".*mesh up').splitlines()[-1]
             error = json.loads(line)["error"]
             assert (error["code"], error["retryable"]) == ("unavailable", True)
             running.ok("up", *LOOPBACK_ONLY)
-            line = until(out.readline, '"running": true').splitlines()[-1]
+            line = read_until(out.readline, '"running": true').splitlines()[-1]
             assert json.loads(line)["data"]["running"] is True
         finally:
             watch.send_signal(signal.SIGINT)
@@ -61,7 +50,7 @@ def test_json_is_one_document_per_line_and_continues_across_a_stop(running: Mach
 def test_each_refresh_is_a_block_without_a_terminal(running: Machine) -> None:
     with start(running, *WATCH, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as watch:
         out: IO[str] = watch.stdout  # type: ignore[assignment]
-        seen = until(out.readline, r"(?s)problems none.*problems none")
+        seen = read_until(out.readline, r"(?s)problems none.*problems none")
         watch.send_signal(signal.SIGINT)
         assert watch.wait(TIMEOUT_S) == 0
         assert "\x1b" not in seen
@@ -78,15 +67,15 @@ def test_terminal_is_redrawn_and_ctrl_c_is_not_an_error(running: Machine) -> Non
 
     with start(running, *WATCH, stdin=far, stdout=far, stderr=far, start_new_session=True) as watch:
         try:
-            seen = until(read, r"(?s)\x1b\[H.*\x1b\[J.*\x1b\[H.*\x1b\[J")
+            seen = read_until(read, r"(?s)\x1b\[H.*\x1b\[J.*\x1b\[H.*\x1b\[J")
             frame = seen.split("\x1b[H")[1].split("\x1b[J")[0]
             assert len(frame.split("\n")) <= 24 and "Ctrl-C to stop" in frame
             running.ok("down")
-            until(read, "the node is not running")
+            read_until(read, "the node is not running")
         finally:
             watch.send_signal(signal.SIGINT)
         assert watch.wait(TIMEOUT_S) == 0
-        assert "Traceback" not in until(read, "")
+        assert "Traceback" not in read_until(read, "")
     os.close(near)
     os.close(far)
 

@@ -19,8 +19,8 @@ from mesh.features.automation.runner import Runner
 from mesh.node.node import open_node
 from tests import manual
 from tests.cli.machine import ROOT
-from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
-from tests.mesh.node.test_node import founded
+from tests.mesh.features.automation.running import Clock, clock, run_until_idle
+from tests.mesh.node.nodes import founded
 
 __all__ = ["clock"]
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)

@@ -25,6 +25,7 @@ from mesh.replica.repair.recovery import decode_set_aside, encode_set_aside
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import Disk, Step, read_trace, traced
+from tests.crash.rekeying import REKEY
 from tests.crash.rounds import CHANCES, ROOT, Kill, crash_harness
 from tests.tiers import Campaign
 from tests.worst.homes import checkpoint, pair, up
@@ -60,17 +61,6 @@ from mesh.node.setup import init_mesh
 from mesh.storage import Home
 done = repair_home(Home(Path(sys.argv[1])))
 os.write(1, b"%d\\n" % done.entries)
-"""
-
-
-REKEY = """
-import os, sys
-from pathlib import Path
-from mesh.node.clock import wall_ms
-from mesh.node.rekey import rekey_home
-from mesh.storage import Home
-done = rekey_home(Home(Path(sys.argv[1])), sys.argv[2], wall_ms())
-os.write(1, done.node_key.hex().encode())
 """
 
 

@@ -26,8 +26,8 @@ from mesh.storage.attempt_logs import log_path
 from mesh.storage.side_readers import DatabaseInUse, side_reader
 from mesh.worknode.reading import register
 from mesh.worknode.text import id_text
+from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import add_tasks, agree, invited, offline, prune, running
-from tests.mesh.node.test_node import founded
 from tests.waiting import until
 
 pytestmark = pytest.mark.full

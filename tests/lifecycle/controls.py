@@ -68,3 +68,8 @@ async def take(world, machine, step):
         arguments = {**arguments, step.what.removeprefix("limit-"): step.about}
     session = [_AGENT] if step.what == "agent-comment" else []
     await machine.call(operation, *session, node=item, **arguments)
+
+
+def tick(*machines):
+    for machine in machines:
+        machine.memory.tick(1_000)

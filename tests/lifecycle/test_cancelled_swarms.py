@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 
 from mesh.worknode.text import id_bytes
+from tests.lifecycle.controls import tick
 from tests.lifecycle.machines import Machine
-from tests.lifecycle.test_loop_races import tick
 
 STEPS = {
     "cancel": ("cancel", {}),

@@ -8,8 +8,7 @@ from mesh.core.sessions import Process
 from mesh.core.workers import job_session
 from mesh.features.tasks.finishing.reconciler import reconcile
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.goals.test_breakdown import propose, stages, subtask
-from tests.mesh.features.tasks.goals.test_judgement import fail, plan
+from tests.mesh.features.tasks.goals.planning import fail, plan, propose, stages, subtask
 
 WORKER = job_session(1, Process(1, "1"))
 

@@ -6,6 +6,7 @@ import pytest
 
 from mesh.api.sdk.results import value_of
 from mesh.api.sdk.values import result_arguments
+from tests.lifecycle.controls import tick
 from tests.lifecycle.machines import Machine
 
 VALUES = {"number": 1, "text": "1", "spaced": " 1 "}
@@ -15,11 +16,6 @@ ENDS = {
     "fail": ("fail", {"reason": "no"}),
     "stop": ("worker_abandon", {"stopped": "the brake"}),
 }
-
-
-def tick(*machines):
-    for machine in machines:
-        machine.memory.tick(1_000)
 
 
 async def end(machine, task, step):

@@ -10,8 +10,13 @@ A mesh of a current node and a released one, to show that a feature keeps them i
 import contextlib
 import time
 
+import trio
+
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX, Machine
 from tests.released.release import LATEST, ReleasedMachine
+
+#: Longer than the slowest timer with which 0.4.0 repairs a task.
+SILENT_S = 35
 
 
 @contextlib.contextmanager
@@ -38,3 +43,23 @@ def converge(first, second):
             break
         assert time.monotonic() < deadline
     assert ours["state_hash"] == theirs["state_hash"]
+
+
+async def agreed_hash(member, machine):
+    with trio.fail_after(300):
+        while True:
+            status = await trio.to_thread.run_sync(machine.ok, "status")
+            is_equal = status["frontier_hash"] == member.node.replica.frontier_hash().hex()
+            if is_equal and not status["lent"]:
+                return bytes.fromhex(status["state_hash"])
+            await trio.sleep(1)
+
+
+def wait_for_silence(new, old, tasks):
+    deadline, last, since = time.monotonic() + SILENT_S + 2 * RUN_S_MAX, None, time.monotonic()
+    while time.monotonic() - since < SILENT_S:
+        converge(new, old)
+        if (stamps := [new.ok("show", task)["updated"] for task in tasks]) != last:
+            last, since = stamps, time.monotonic()
+        assert time.monotonic() < deadline, "the nodes keep writing"
+        time.sleep(3)

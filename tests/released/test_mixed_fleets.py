@@ -8,7 +8,7 @@ import trio
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.features.access.runners import admit_runners, bodies, runs
 from tests.mesh.features.members import mesh_of
-from tests.released.mixed import converge, mixed_mesh
+from tests.released.mixed import agreed_hash, converge, mixed_mesh
 from tests.released.release import ReleasedMachine
 from tests.waiting import until
 
@@ -28,16 +28,6 @@ def test_a_released_node_accepts_a_runner_but_admits_none(tmp_path):
         converge(new, old)
         assert old.ok("show", task)["title"] == "Built"
         ReleasedMachine(tmp_path / "other", "0.4.0").fails(2, "join", ticket, *LOOPBACK_ONLY)
-
-
-async def agreed_hash(member, machine):
-    with trio.fail_after(300):
-        while True:
-            status = await trio.to_thread.run_sync(machine.ok, "status")
-            is_equal = status["frontier_hash"] == member.node.replica.frontier_hash().hex()
-            if is_equal and not status["lent"]:
-                return bytes.fromhex(status["state_hash"])
-            await trio.sleep(1)
 
 
 @pytest.mark.slow

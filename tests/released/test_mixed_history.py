@@ -6,21 +6,9 @@ import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin
-from tests.released.mixed import converge, mixed_mesh
+from tests.released.mixed import converge, mixed_mesh, wait_for_silence
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(400)]
-#: Longer than the slowest timer with which 0.4.0 repairs a task.
-SILENT_S = 35
-
-
-def wait_for_silence(new, old, tasks):
-    deadline, last, since = time.monotonic() + SILENT_S + 2 * RUN_S_MAX, None, time.monotonic()
-    while time.monotonic() - since < SILENT_S:
-        converge(new, old)
-        if (stamps := [new.ok("show", task)["updated"] for task in tasks]) != last:
-            last, since = stamps, time.monotonic()
-        assert time.monotonic() < deadline, "the nodes keep writing"
-        time.sleep(3)
 
 
 @pytest.mark.slow

@@ -3,8 +3,7 @@
 import pytest
 
 import mesh
-from tests.released.mixed import converge, mixed_mesh
-from tests.released.test_mixed_history import wait_for_silence
+from tests.released.mixed import converge, mixed_mesh, wait_for_silence
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(400)]
 

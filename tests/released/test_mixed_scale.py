@@ -10,9 +10,8 @@ import trio
 from mesh.replica.bootstrap import sender
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
 from tests.mesh.features.members import mesh_of
-from tests.released.mixed import converge, mixed_mesh
+from tests.released.mixed import agreed_hash, converge, mixed_mesh
 from tests.released.release import LATEST, ReleasedMachine
-from tests.released.test_mixed_fleets import agreed_hash
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]

@@ -5,8 +5,7 @@ import time
 import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX, Machine
-from tests.released.mixed import converge, mixed_mesh
-from tests.released.test_mixed_history import wait_for_silence
+from tests.released.mixed import converge, mixed_mesh, wait_for_silence
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(400)]
 

@@ -12,9 +12,9 @@ from mesh.node.restore import restore_home
 from mesh.storage import Home
 from tests.released.compare import differences
 from tests.released.queries import read_pruned_home
+from tests.released.recorded import comparable_status, recorded, relocated, without_prose
 from tests.released.release import SINCE_0_6
 from tests.released.sample import stop_clock, unpack
-from tests.released.test_stored_data import comparable_status, recorded, relocated, without_prose
 
 pytestmark = [pytest.mark.every_release, pytest.mark.parametrize("release", SINCE_0_6)]
 

@@ -21,18 +21,15 @@ from tests.mesh.integrations.frameworks import FRAMEWORKS
 from tests.released.compare import differences
 from tests.released.home import HERE
 from tests.released.queries import read_home, read_lifecycles, read_task_file
+from tests.released.recorded import comparable_status, recorded, relocated, without_prose
 from tests.released.refund_agent import TITLES, refund_agent
 from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7, SINCE_0_8
 from tests.released.replaying_agents import credit_agent, framework_agent
-from tests.released.sample import RECORDED_IN, stop_clock, unpack
+from tests.released.sample import stop_clock, unpack
 
 pytestmark = pytest.mark.full
 
 
-#: Keys that hold sentences for people. They must stay, but may be reworded.
-PROSE = {"why", "help", "caveats", "revoked"}
-#: Keys of `status` that describe the installation rather than the stored data.
-INSTALLATION = ("version", "home", "free_bytes", "disk")
 #: The released wording, and today's.
 PAUSED_WORKER_HINTS = (
     "or quota; it resumes by itself",
@@ -50,36 +47,8 @@ def facts(tmp_path, monkeypatch, release):
     return stop_clock(monkeypatch, unpack(tmp_path, release))
 
 
-def recorded(release, name):
-    return json.loads((HERE / release / f"{name}.json").read_text())
-
-
-def relocated(results, folder):
-    """Return *results* with the paths that they would have where the sample was recorded."""
-    return json.loads(json.dumps(results).replace(str(folder), str(RECORDED_IN)))
-
-
-def without_prose(value, key=None):
-    if isinstance(value, list):
-        return [without_prose(item, key) for item in value]
-    # Text under `fields` is stored data, so it is compared exactly.
-    if isinstance(value, dict) and key != "fields":
-        return {name: without_prose(item, name) for name, item in value.items()}
-    return "<text>" if key in PROSE and isinstance(value, str) and value else value
-
-
-def shape(value):
-    if isinstance(value, dict):
-        return {key: shape(item) for key, item in value.items()}
-    return type(value).__name__
-
-
 def by_name(items):
     return {item["name"]: item for item in items}
-
-
-def comparable_status(status):
-    return without_prose(status) | {key: shape(status[key]) for key in INSTALLATION}
 
 
 def comparable(results):

@@ -24,7 +24,28 @@ from mesh.core.inputs import Decide, PassOn
 from mesh.core.writes import AddToSet, ClaimTask, ReleaseTask, SetRegister
 from mesh.worknode.record import PERMITS, SUCCESSIONS
 from mesh.worknode.voters import FIELD, nearest_voters
+from simulations.faults import FAULTS as ALL_FAULTS
+from simulations.run import recover
+from simulations.strike import draw_schedule
 from simulations.watch import Violation, Watcher
+from simulations.world import SECOND_US, World
+
+FAULTS = (
+    "halves",
+    "isolated",
+    "bridge",
+    "one_way",
+    "drop",
+    "reorder",
+    "drift",
+    "step",
+    "freeze",
+    "pause",
+    "kill",
+    "power_loss",
+    "slow_disk",
+)
+
 
 if TYPE_CHECKING:
     from simulations.host import Host
@@ -174,3 +195,16 @@ class ExclusiveTaskLoad(Watcher):
         self._requests = {
             key: request for key, request in self._requests.items() if key[0] != host.number
         }
+
+
+def inject_faults(world: World, seed: int, *, for_s: int, faults: Sequence[str] = FAULTS) -> None:
+    """Inject these kinds of faults for *for_s* seconds, then heal and wait for convergence."""
+    begin_us, end_us = world.now_us, world.now_us + for_s * SECOND_US
+    kinds = [(kind, ALL_FAULTS[kind]) for kind in faults]
+    for strike in draw_schedule(Random(seed), kinds, hosts=len(world.hosts), for_s=for_s):
+        fault = ALL_FAULTS[strike.kind]
+        world.at(begin_us + strike.at_us, fault.begin, world, strike)
+        if strike.for_us:
+            world.at(min(begin_us + strike.at_us + strike.for_us, end_us), fault.end, world, strike)
+    world.run(until_s=end_us / SECOND_US)
+    recover(world)

@@ -14,7 +14,7 @@ from mesh.worknode.levels import LEVEL_PREFIX, Level
 from simulations.watch import Violation
 from simulations.world import World
 from tests.simulations.consensus_fields import FIELD, ConsensusFieldLoad
-from tests.simulations.test_exclusive_tasks import inject_faults
+from tests.simulations.exclusive_tasks import inject_faults
 from tests.tiers import Campaign, tiered
 
 pytestmark = pytest.mark.full

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from random import Random
-
 import pytest
 
 from capability.ids import CLASS_OWN, own_key, worknode_id
@@ -12,30 +9,11 @@ from capability.ops import NS_SELF
 from capability.permit import Voters
 from mesh.core.writes import Create, SetRegister
 from mesh.worknode.record import VOTERS
-from simulations.faults import FAULTS as ALL_FAULTS
 from simulations.host import Host
-from simulations.run import recover
-from simulations.strike import draw_schedule
 from simulations.watch import Violation
 from simulations.world import SECOND_US, World
-from tests.simulations.exclusive_tasks import ExclusiveTaskLoad
+from tests.simulations.exclusive_tasks import ExclusiveTaskLoad, inject_faults
 from tests.tiers import Campaign, tiered
-
-FAULTS = (
-    "halves",
-    "isolated",
-    "bridge",
-    "one_way",
-    "drop",
-    "reorder",
-    "drift",
-    "step",
-    "freeze",
-    "pause",
-    "kill",
-    "power_loss",
-    "slow_disk",
-)
 
 
 def run_with_faults(seed: int, *, hosts: int, tasks: int, minutes: int) -> ExclusiveTaskLoad:
@@ -74,19 +52,6 @@ def lose_host(host: Host) -> None:
     """Destroy a host's disk and key, so that it can never return as the same member."""
     host.die(is_power_loss=True)
     host.is_gone, host.is_honest = True, False
-
-
-def inject_faults(world: World, seed: int, *, for_s: int, faults: Sequence[str] = FAULTS) -> None:
-    """Inject these kinds of faults for *for_s* seconds, then heal and wait for convergence."""
-    begin_us, end_us = world.now_us, world.now_us + for_s * SECOND_US
-    kinds = [(kind, ALL_FAULTS[kind]) for kind in faults]
-    for strike in draw_schedule(Random(seed), kinds, hosts=len(world.hosts), for_s=for_s):
-        fault = ALL_FAULTS[strike.kind]
-        world.at(begin_us + strike.at_us, fault.begin, world, strike)
-        if strike.for_us:
-            world.at(min(begin_us + strike.at_us + strike.for_us, end_us), fault.end, world, strike)
-    world.run(until_s=end_us / SECOND_US)
-    recover(world)
 
 
 @pytest.mark.parametrize("seed", tiered(range(2), quick=0, full=1))

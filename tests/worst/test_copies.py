@@ -16,20 +16,10 @@ from mesh.node.repair import repair_home
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import converge, wait_until_member
 from tests.waiting import until
+from tests.worst.damage import blocked, flip, offset_of
 from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, up, write
-from tests.worst.test_damage import flip, offset_of
 
 pytestmark = pytest.mark.full
-
-
-async def blocked(home: Path, *peers: Node) -> str:
-    """Connect to the peers until writing is blocked, and return the reason."""
-    async with up(home, *peers) as node:
-        await until(lambda: bool(node.replica.writer.blocked), "the pen is stopped", within_s=30)
-        with pytest.raises(Precondition) as caught:
-            await write(node, "refused")
-        assert caught.value.hint == "run `mesh doctor`"
-        return caught.value.message
 
 
 async def test_restored_home_recovers_its_own_entries_and_resumes(tmp_path: Path) -> None:

@@ -28,19 +28,13 @@ from mesh.storage.schema import repair_marker
 from tests.cli.machine import Machine
 from tests.crash.homes import converge, found_mesh, ticket_of
 from tests.waiting import until
+from tests.worst.damage import flip, offset_of
 from tests.worst.homes import checkpoint, labelled, pair, tokens, up, write
 
 pytestmark = pytest.mark.full
 
 
 PAGE = 4096
-
-
-def flip(path: Path, at: int, length: int = 1) -> None:
-    data = bytearray(path.read_bytes())
-    for offset in range(at, min(at + length, len(data))):
-        data[offset] ^= 0x55
-    path.write_bytes(data)
 
 
 def pages(path: Path, table: str) -> list[int]:
@@ -67,14 +61,6 @@ def in_entry(part: str) -> Callable[[Path], tuple[int, int]]:
         return path.read_bytes().index(value) + len(value) // 2, 1
 
     return find
-
-
-def offset_of(path: Path, token: bytes) -> int:
-    """Return the file offset of the first entry that contains *token*."""
-    with closing(sqlite3.connect(path)) as connection:
-        query = "SELECT body FROM log WHERE instr(body, ?) ORDER BY n LIMIT 1"
-        ((body,),) = connection.execute(query, (b"\xa2" + token,)).fetchall()
-    return path.read_bytes().index(body) + body.index(token)
 
 
 LOCATIONS: dict[str, Callable[[Path], tuple[int, int]]] = {

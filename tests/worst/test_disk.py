@@ -26,6 +26,7 @@ from mesh.storage.wal import wal_of
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge
 from tests.waiting import until
+from tests.worst.damage import mount
 from tests.worst.homes import copy_home, pair, tokens, up, write
 
 pytestmark = pytest.mark.full
@@ -35,12 +36,6 @@ ROOT = Path(__file__).resolve().parents[2]
 DISK_BYTES = 3 * 1024 * 1024
 
 
-def _mount(*arguments: str) -> None:
-    done = subprocess.run(["mount", *arguments], capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        pytest.skip(f"nothing can be mounted here: {done.stderr.strip()}")
-
-
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Path]:
     """Mount a disk of 3 MiB."""
@@ -48,7 +43,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
         pytest.skip("a file system of its own needs Linux and root")
     mount_point = tmp_path / "disk"
     mount_point.mkdir()
-    _mount("-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "tmpfs", str(mount_point))
+    mount("-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "tmpfs", str(mount_point))
     try:
         yield mount_point
     finally:
@@ -135,7 +130,7 @@ def test_read_only_home_is_reported(tmp_path: Path, disk: Path) -> None:
     machine = Machine(disk / "a")
     machine.ok("init", "--name", "acme")
     machine.ok("create", "first")
-    _mount("-o", "remount,ro", str(disk))
+    mount("-o", "remount,ro", str(disk))
     for arguments in (["create", "x"], ["list"], ["up", *LOOPBACK_ONLY], ["doctor", "--repair"]):
         error = machine.fails(1, *arguments)
         assert "Read-only file system" in error["message"]
@@ -143,7 +138,7 @@ def test_read_only_home_is_reported(tmp_path: Path, disk: Path) -> None:
     run = machine.run("doctor")
     assert run.returncode == 1
     assert "Read-only file system" in run.stdout
-    _mount("-o", "remount,rw", str(disk))
+    mount("-o", "remount,rw", str(disk))
     assert [row["title"] for row in machine.ok("list")] == ["first"]
 
 

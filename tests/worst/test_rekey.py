@@ -11,13 +11,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from capability.ids import root_worknode
-from crdt.cells import COUNTER, REGISTER, CounterCell, RegisterCell
+from crdt.cells import REGISTER, RegisterCell
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.inputs import LOCAL
-from mesh.core.writes import Increment, SetRegister
+from mesh.core.writes import SetRegister
 from mesh.node.clock import OFFSET_VARIABLE, wall_ms
-from mesh.node.node import Node
 from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
 from mesh.storage import Home
@@ -28,6 +26,7 @@ from tests.crash.rounds import ROOT
 from tests.ports import free_address
 from tests.waiting import until, wait_until
 from tests.worst.homes import copy_home, labelled, pair, tokens, up, write
+from tests.worst.rekeying import count, total, wait_for_reissue
 
 pytestmark = pytest.mark.full
 
@@ -50,25 +49,6 @@ async def duplicated_home(tmp_path: Path) -> tuple[Path, Path, Path, Path]:
         await count(other, 5)
         await converge(gamma, other)
     return a, c, b, copy
-
-
-async def count(node: Node, amount: int) -> None:
-    await node.submit([Increment(root_worknode(node.mesh_id), 0, "spent", amount)])
-
-
-def total(node: Node) -> int:
-    cell = node.replica.store.cell(root_worknode(node.mesh_id), (0, "spent", COUNTER))
-    return cell.total if isinstance(cell, CounterCell) else 0
-
-
-async def wait_for_reissue(node: Node, *peers: Node) -> None:
-    await wait_until_member(node)
-    await until(
-        lambda: not node.replica.reissue.is_active,
-        "the work of the old key is reissued",
-        within_s=30,
-    )
-    await converge(node, *peers)
 
 
 @pytest.mark.full

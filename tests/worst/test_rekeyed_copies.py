@@ -18,9 +18,9 @@ from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import converge, ticket_of
 from tests.waiting import until
+from tests.worst.damage import blocked
 from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, up, write
-from tests.worst.test_copies import blocked
-from tests.worst.test_rekey import count, total, wait_for_reissue
+from tests.worst.rekeying import count, total, wait_for_reissue
 
 pytestmark = pytest.mark.full
 

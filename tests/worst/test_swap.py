@@ -20,8 +20,8 @@ from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_marker
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import read_trace, traced
+from tests.crash.rekeying import REKEY
 from tests.crash.rounds import ROOT
-from tests.crash.test_power import REKEY
 from tests.worst.homes import checkpoint, copy_home, pair, up
 
 pytestmark = pytest.mark.full

@@ -36,7 +36,7 @@ from pathlib import Path
 
 from mesh.core.limits import BEAT_MS
 from tests.acceptance.netns import Lan, skip_reason
-from tests.acceptance.test_landing import started
+from tests.acceptance.workers import started
 from tests.bench.hard_night import bill
 from tests.bench.hard_night.backlog import REQUEST_S, REQUEST_USD, RUN_USD, prepare
 from tests.bench.measure import machine

@@ -11,11 +11,8 @@ import pytest
 import trio
 
 from mesh.api.mcp.protocol import TOOLS
+from tests.cli.coding_agents.mcp_requests import lines
 from tests.cli.machine import ROOT, Machine
-
-
-def lines(*messages: dict[str, Any]) -> str:
-    return "".join(json.dumps({"jsonrpc": "2.0", **message}) + "\n" for message in messages)
 
 
 def test_server_keeps_running_without_a_node(founded: Machine) -> None:

@@ -13,58 +13,27 @@ import pytest
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
 from mesh.worker.git.clones.repository import Repository
-from mesh.worker.project.acceptance import Accepted
 from mesh.worker.project.file import PATH, parse
+from tests.cli.commands.clones import (
+    CUSTOM,
+    MAKEFILE,
+    PUSH,
+    _isolated,
+    accepted,
+    failures,
+    set_up,
+    shop,
+    work,
+)
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
-from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
+from tests.mesh.worker.git.projects import clone, landed_titles, sh
 from tests.mesh.worker.sandbox.site import opened_site
 from tests.released.mixed import converge
 
+__all__ = ["_isolated", "shop"]
+
+
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
-
-#: It approves every review, and otherwise creates the file that its task names.
-AGENT = (
-    'grep -q "^You are reviewing" && echo "APPROVE: ok" || { touch $MESH_TASK_TITLE; echo DONE:; }'
-)
-CUSTOM = ("--agent", "custom", "--", "sh", "-c", AGENT)
-MAKEFILE = r"printf 'test:\n\ttouch output\n\ttest ! -e bad\n' > Makefile"
-PUSH = "git add .; git commit -qm change; git push -q"
-
-
-@pytest.fixture(autouse=True)
-def _isolated(monkeypatch, tmp_path):
-    monkeypatch.setattr("tests.cli.machine.RUN_S_MAX", 240)
-    for name, value in {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}.items():
-        monkeypatch.setenv(name, value)
-
-
-@pytest.fixture
-def shop(tmp_path):
-    """A clone on a machine that has turned the sandbox off."""
-    folder = clone(make_origin(tmp_path), "shop")
-    sh(folder, f"git config mesh.sandbox false; {MAKEFILE}; {PUSH}")
-    return folder
-
-
-def set_up(machine, folder, *arguments):
-    """Return the exit code and the data or error of `mesh setup --yes`."""
-    arguments = ("--json", "setup", "--yes", *(arguments or CUSTOM))
-    run = machine.run(*arguments, cwd=folder, MESH_PROFILE="development")
-    document = json.loads(run.stdout)
-    return run.returncode, document.get("data") or document["error"]
-
-
-def work(machine, folder):
-    run = machine.run("work", "--until-empty", cwd=folder)
-    assert run.returncode == 0, run
-
-
-def failures(findings):
-    return {finding["check"]: finding["remedy"] for finding in findings if not finding["ok"]}
-
-
-def accepted(folder):
-    return Accepted.read(Repository.open(folder).common).values
 
 
 def at_terminal(machine, folder, answers, *arguments):

@@ -13,7 +13,7 @@ from cli.app import App
 from cli.commands.csv_reimport import apply_edits, exported_rows, read_foreign, refuse_own
 from mesh.core.errors import Conflict, UsageError
 from mesh.features.imports.lists import read_list
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 
 
 def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) -> bytes:

@@ -13,7 +13,7 @@ import pytest
 
 from mesh.storage import Home, encryption
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
-from tests.worst.test_disk import _mount
+from tests.worst.damage import mount
 
 PIPED = ("--passphrase-file", "-")
 PASSPHRASE = "grüne Wiese"
@@ -29,7 +29,7 @@ def machine(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Machine]
     mount_point.mkdir()
     feature = getattr(request, "param", "encrypt")
     subprocess.run(["mkfs.ext4", "-q", "-b", "4096", "-O", feature, image, "16M"], check=True)
-    _mount("-o", "loop", str(image), str(mount_point))
+    mount("-o", "loop", str(image), str(mount_point))
     created = Machine(mount_point / "home")
     yield created
     created.end()
@@ -61,7 +61,7 @@ def test_disk_has_no_plaintext_and_the_passphrase_unlocks_it(
     # Simulate a stolen disk.
     (tmp_path / "taken").write_bytes(image)
     subprocess.run(["umount", "--lazy", machine.home.parent], check=True)
-    _mount("-o", "loop", str(tmp_path / "taken"), str(machine.home.parent))
+    mount("-o", "loop", str(tmp_path / "taken"), str(machine.home.parent))
     for arguments in (["list"], ["up"], ["init", "--name", "other"]):
         assert "mesh encryption unlock" in machine.fails(5, *arguments)["hint"]
     machine.fails(6, "encryption", "unlock", *PIPED, stdin="a guess")

@@ -12,16 +12,10 @@ from pathlib import Path
 import pytest
 
 from mesh.observe.processes import identity, is_running
+from tests.cli.commands.probes import probe
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.ports import free_port
 from tests.waiting import wait_until
-
-
-def _get(port: int, path: str, host: str = "localhost") -> str:
-    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Host": host})
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        text: str = answer.read().decode()
-        return text
 
 
 def test_prometheus_metrics_match_stats(founded: Machine) -> None:
@@ -37,7 +31,7 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     assert data["disk"]["by"]["entries"] > 0 < data["disk"]["free_bytes"]
     assert [(row["name"], row["completed"]) for row in data["agents"]] == [("ada at acme", 1)]
     families = {
-        row.name: row for row in parser.text_string_to_metric_families(_get(port, "/metrics"))
+        row.name: row for row in parser.text_string_to_metric_families(probe(port, "/metrics"))
     }
     assert families["mesh_worknodes"].samples[0].value == data["mesh"]["worknodes"]
     took = {
@@ -48,8 +42,8 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     assert took["create"] == took["done"] == 1
     # DNS rebinding: a web page whose host name points here gets nothing.
     with pytest.raises(urllib.error.HTTPError, match="400"):
-        _get(port, "/metrics", host="evil.example")
-    assert json.loads(_get(port, "/health"))["healthy"]
+        probe(port, "/metrics", host="evil.example")
+    assert json.loads(probe(port, "/health"))["healthy"]
     assert founded.run("stats", "--format", "prometheus").stdout.startswith("# HELP mesh_node_info")
     first, *_, last = founded.run("stats", "--format", "influx").stdout.splitlines()
     assert first.startswith("mesh,node=acme uptime_seconds=") and "agent=ada\\ at\\ acme" in last

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.mesh.features.imports.test_plans import MERGED_STORY, PLAN, STORY, TEST_FIRST
+from tests.mesh.features.imports.plans import MERGED_STORY, PLAN, STORY, TEST_FIRST
 
 pytestmark = pytest.mark.integration
 

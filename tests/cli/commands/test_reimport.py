@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cli.main import main
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 
 LINES = "title,status\nDraw it,open\nBuild it,open\nPaint it,open\n"
 

@@ -7,7 +7,7 @@ import pytest
 from cli.app import App
 from cli.group import run
 from mesh.core.errors import MeshError
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 
 
 # Only an id with a digit can name the item that was imported from it.

@@ -3,30 +3,25 @@
 from __future__ import annotations
 
 import base64
-import os
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from mesh.api.socket import client
-from mesh.storage.home import Home
-from tests.browser import Browser, Page, chromium
-from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.browser import Browser, Page
+from tests.cli.commands.web_ui import MARKUP, PNG, browser, call, create, driver, fail, working
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.ports import free_address
 
-MARKUP = "<img src=x onerror=\"document.title='owned'\">"
+__all__ = ["browser", "driver"]
+
+
 #: Keys in the WebDriver protocol.
 TAB, ENTER, SHIFT, ESCAPE = "\ue004", "\ue007", "\ue008", "\ue00c"
-PNG = (
-    "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJ"
-    "AAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
-)
 #: It asks, delivers a draft, and delivers the final text after the rejection. The test holds the
 #: first run until it has seen the output, through a file that `$1` names.
 AGENT = """
@@ -42,43 +37,6 @@ esac
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as found:
-        yield found
-
-
-@pytest.fixture
-def driver(browser: Browser) -> Iterator[Browser]:
-    """The shared browser. A test's windows are closed after it, so that they stop reconnecting."""
-    first = browser.window_handles[0]
-    yield browser
-    for window in set(browser.window_handles) - {first}:
-        browser.switch_to.window(window)
-        browser.close()
-    browser.switch_to.window(first)
-    messages = [line["message"] for line in browser.get_log("browser")]
-    assert not [text for text in messages if "Content Security" in text or "Uncaught" in text]
-
-
-def call(machine: Machine, operation: str, **args: Any) -> Any:
-    """Call a running node directly, which is much cheaper than a command."""
-    path = Home(machine.home).find_socket()
-    assert path is not None
-    return client.call(path, operation, args, warn=len)
-
-
-def create(machine: Machine, title: str, **args: Any) -> str:
-    return str(call(machine, "create", title=title, **args)["id"])
-
-
-def fail(machine: Machine, title: str, reason: str) -> str:
-    task = create(machine, title, set={"max_retries": 0})
-    call(machine, "claim", node=task, session="fixer")
-    call(machine, "fail", node=task, session="fixer", reason=reason)
-    return task
-
-
 def upload(machine: Machine, task: str, name: str, text: str, **args: Any) -> None:
     content = base64.b64encode(text.encode()).decode()
     call(machine, "file_upload", node=task, name=name, content=content, **args)
@@ -87,18 +45,6 @@ def upload(machine: Machine, task: str, name: str, text: str, **args: Any) -> No
 def git(folder: Path, *arguments: str) -> str:
     command = ["git", "-c", "user.name=Ada", "-c", "user.email=ada@example.invalid", *arguments]
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True).stdout
-
-
-@contextmanager
-def working(machine: Machine, folder: Path, *arguments: str) -> Iterator[None]:
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
-    command = [sys.executable, "-m", "cli", "--home", str(machine.home), "work", *arguments]
-    environment |= {"PYTHONPATH": str(ROOT), "GIT_CONFIG_GLOBAL": os.devnull}
-    with subprocess.Popen(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL) as worker:
-        try:
-            yield
-        finally:
-            worker.kill()
 
 
 def test_a_question_an_answer_a_rejection_an_approval_and_the_landing(

@@ -4,10 +4,10 @@ import pytest
 
 import mesh
 from tests.browser import Page
-from tests.cli.commands.test_ui import browser, call, driver  # noqa: F401 - fixtures
-from tests.cli.commands.test_ui_control import look
+from tests.cli.commands.screens import look
+from tests.cli.commands.web_ui import browser, call, driver  # noqa: F401 - fixtures
+from tests.cli.hidden_text import ARABIC, CASES
 from tests.cli.machine import LOOPBACK_ONLY
-from tests.cli.test_visible_text import ARABIC, CASES
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]

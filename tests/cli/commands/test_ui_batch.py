@@ -6,9 +6,14 @@ import pytest
 
 import mesh
 from tests.browser import Page
-from tests.cli.commands.test_ui import MARKUP, browser, call, driver  # noqa: F401 - fixtures
-from tests.cli.commands.test_ui_control import look
-from tests.cli.commands.test_ui_python import node  # noqa: F401 - a fixture
+from tests.cli.commands.screens import look
+from tests.cli.commands.web_ui import (  # noqa: F401 - fixtures
+    MARKUP,
+    browser,
+    call,
+    driver,
+    node,
+)
 from tests.mesh.api.sdk.batch_runs import Worker, outcomes
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]

@@ -7,9 +7,9 @@ import json
 import pytest
 
 from tests.browser import Page, chromium
-from tests.cli.commands.test_ui import MARKUP, call, create
+from tests.cli.commands.web_ui import MARKUP, call, create
 from tests.cli.machine import Machine
-from tests.mesh.features.tasks.goals.test_breakdown import subtask
+from tests.mesh.features.tasks.goals.planning import subtask
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]
 

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
-import os
-from pathlib import Path
 
 import pytest
 
-from tests.browser import Page, chromium
-from tests.cli.commands.test_ui import MARKUP, call, create, working
-from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of, merge_of
-from tests.mesh.features.tasks.goals.test_breakdown import subtask
+from tests.cli.commands.screens import driver, land, look, page
+from tests.cli.commands.web_ui import MARKUP, call, create, working
+from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of
+from tests.mesh.features.tasks.goals.planning import subtask
+
+__all__ = ["driver", "page"]
+
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]
 #: It prints one long line, and works until it is told to stop.
@@ -21,34 +22,6 @@ case $(cat) in *"Stop now"*) echo stopping; while [ ! -e "$1" ]; do sleep 0.2; d
 echo "reading $(seq -s/ 150)"
 sleep 600
 """
-_OVERFLOWING = """
-const places = document.querySelectorAll('main, dialog[open], .log, .output');
-return [...places].filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.className);
-"""
-
-
-@pytest.fixture(scope="module")
-def driver():
-    with chromium() as found:
-        yield found
-
-
-@pytest.fixture
-def page(driver, running):
-    yield Page(driver, call(running, "ui")["url"], "overview")
-    driver.get("about:blank")
-    assert not [line for line in driver.get_log("browser") if "Uncaught" in line["message"]]
-
-
-def look(page, name):
-    """Require a readable page on a phone and a desktop. `SCREENSHOTS=FOLDER` keeps both."""
-    for width, height in ((390, 844), (1280, 800)):
-        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
-        page.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
-        assert not page.low_contrast("dark") + page.low_contrast("light")
-        if folder := os.environ.get("SCREENSHOTS"):
-            page.driver.save_screenshot(Path(folder, f"{name}-{width}.png"))
-        assert page.run(_OVERFLOWING) == [] and page.driver.title != "owned"
 
 
 def labels(page, selector):
@@ -62,12 +35,6 @@ def deliver(node, title, **fields):
     call(node, "change_begin", **own, repository=REPOSITORY, target="main", via="origin")
     call(node, "change_record", **own, repository=REPOSITORY, base=BASE, commit=commit_of(task))
     call(node, "done", **own, commit=commit_of(task))
-    return task
-
-
-def land(node, task):
-    landing = {"branch": "main", "commit": merge_of(task), "merged": commit_of(task)}
-    call(node, "landing_accept", node=task, session="lander", **landing)
     return task
 
 

@@ -10,10 +10,10 @@ import pytest
 
 from mesh.core.workers import job_session
 from mesh.observe.processes import identity
-from tests.cli.commands.test_ui import MARKUP, call, create
-from tests.cli.commands.test_ui_control import driver, land, look, page
+from tests.cli.commands.screens import driver, land, look, page
+from tests.cli.commands.web_ui import MARKUP, call, create
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of
-from tests.mesh.features.tasks.goals.test_breakdown import subtask
+from tests.mesh.features.tasks.goals.planning import subtask
 
 __all__ = ["driver", "page"]
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(600)]

@@ -4,9 +4,8 @@ import pytest
 import trio
 
 from tests.browser import Page
-from tests.cli.commands.test_ui import MARKUP, PNG, browser, call, driver  # noqa: F401 - fixtures
-from tests.cli.commands.test_ui_control import look
-from tests.cli.commands.test_ui_landing import Remote
+from tests.cli.commands.screens import look
+from tests.cli.commands.web_ui import MARKUP, PNG, Remote, browser, call, driver  # noqa: F401 - fixtures
 from tests.mesh.features.reporting.deliveries import REPOSITORY, commit_of, land
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]

@@ -4,32 +4,21 @@ from __future__ import annotations
 
 from contextlib import closing
 from functools import partial
-from typing import Any
 
 import pytest
 import trio
 
 from mesh.storage.attempt_logs import LogWriter, log_path
 from tests.browser import Browser, Page
-from tests.cli.commands.test_ui import MARKUP, browser, call, driver, fail  # noqa: F401 - fixtures
+from tests.cli.commands.web_ui import MARKUP, Remote, browser, call, driver, fail  # noqa: F401 - fixtures
 from tests.cli.machine import Machine
-from tests.mesh.features.files.test_transcript import recorded, said
-from tests.mesh.features.landing.test_pull_request_records import proposed
+from tests.mesh.features.files.transcripts import recorded, said
+from tests.mesh.features.landing.proposals import proposed
 from tests.mesh.features.members import Member
 from tests.mesh.features.reporting import deliveries
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, as_lander, delivered, land
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
-
-
-class Remote(Member):
-    """A member that is called through its socket."""
-
-    def __init__(self, machine: Machine) -> None:
-        self.call = partial(call, machine)
-
-    async def do(self, operation: str, /, session: str = "", **args: Any) -> Any:
-        return self.call(operation, session=session or None, **args)
 
 
 async def night(anna: Member) -> dict[str, str]:

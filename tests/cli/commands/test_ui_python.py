@@ -6,20 +6,14 @@ import pytest
 
 import mesh
 from tests.browser import Page
-from tests.cli.commands.test_ui import MARKUP, browser, call, driver  # noqa: F401 - fixtures
-from tests.cli.commands.test_ui_control import look
-from tests.cli.machine import LOOPBACK_ONLY
+from tests.cli.commands.screens import look
+from tests.cli.commands.web_ui import MARKUP, browser, call, driver, node  # noqa: F401 - fixtures
 from tests.waiting import wait_until
 
+__all__ = ["node"]
+
+
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
-
-
-@pytest.fixture
-def node(machine):
-    anna = machine("anna")
-    anna.ok("init")
-    anna.ok("up", *LOOPBACK_ONLY)
-    return anna
 
 
 def label(task):

@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from tests.browser import Page
-from tests.cli.commands.test_ui import MARKUP, browser, call, driver  # noqa: F401 - fixtures
-from tests.cli.commands.test_ui_control import look
+from tests.cli.commands.screens import look
+from tests.cli.commands.web_ui import MARKUP, browser, call, driver  # noqa: F401 - fixtures
 from tests.cli.machine import LOOPBACK_ONLY
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.pruning.apart import away, back, prune

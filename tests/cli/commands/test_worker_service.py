@@ -19,9 +19,9 @@ from cli.daemon.service_files import service_of
 from cli.daemon.worker_service import Definition, ServiceFiles, Supervisor
 from cli.output import diagnostics
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.mesh.worker.git.origins import script
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
-from tests.mesh.worker.git.remotes.test_remote import script
-from tests.mesh.worker.project.test_bare_commands import set_up
+from tests.mesh.worker.project.clones import set_up
 from tests.waiting import wait_until
 
 #: Runs each unit in an empty environment, again whenever it exits, until it is disabled.

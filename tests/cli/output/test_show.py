@@ -1,7 +1,7 @@
 """`mesh show` names built-in fields in words, and users' fields as they typed them."""
 
 from cli.output.tree import show
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def test_only_built_in_fields_get_a_label(tmp_path):

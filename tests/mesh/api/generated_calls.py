@@ -18,7 +18,7 @@ from mesh.core.errors import MeshError
 from mesh.operations.envelope import STATUS
 from mesh.operations.spec import Argument, Operation
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.api.http.test_listener import Site
+from tests.mesh.api.http.sites import Site
 
 #: Placeholders for the item under test, its parent, and a project that has no rules.
 TARGET, PARENT, ELSEWHERE = "<target>", "<parent>", "<elsewhere>"

@@ -40,7 +40,7 @@ from tests.mesh.api.generated_calls import (
     rest_calls,
     tool_calls,
 )
-from tests.mesh.api.http.test_listener import Site
+from tests.mesh.api.http.sites import Site
 from tests.mesh.features.members import LOOPBACK, Member, Members, mesh_of
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]

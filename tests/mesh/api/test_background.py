@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from mesh.api.background import RESTART_DELAY_S, run_with_restart
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def test_failed_task_is_logged_and_restarted(

@@ -6,8 +6,7 @@ import json
 import os
 import sqlite3
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -22,44 +21,10 @@ from mesh.api.bridge.rows import Source
 from mesh.api.bridge.sharing import SHARE, TURN_S_MAX, TURN_S_MIN, Divider
 from mesh.api.bridge.stores import FinalStatus, HiveDatabase
 from mesh.api.sdk.session import Session
-from tests.cli.commands.test_bridge import hive, store
-from tests.mesh.api.sdk.test_connection import served
+from tests.cli.commands.hives import store
+from tests.mesh.api.bridging import bridge_setup
 
 pytestmark = pytest.mark.full
-
-
-class BridgeSetup:
-    """A Claude Flow project and a node. Each `step` runs one step of a new bridge between them."""
-
-    def __init__(self, project: Path, home: Path, mesh: Session) -> None:
-        self.project, self.home, self.mesh = project, home, mesh
-        self.messages: list[str] = []
-
-    async def step(self, share: int | None = None) -> dict[str, int]:
-        counts = {"there": 0, "here": 0}
-        async with connect(session=SESSION, home=self.home) as mesh:
-            source = Source(self.project)
-            await Bridge(mesh, source, None, self.messages.append, share, counts).step()
-        return counts
-
-    def rows(self) -> dict[str, tuple[Any, ...]]:
-        with closing(sqlite3.connect(self.project / ".hive-mind/hive.db")) as database:
-            rows = database.execute("SELECT id, status, agent_id, result FROM tasks").fetchall()
-        return {row[0]: row[1:] for row in rows}
-
-    def write(self, statement: str) -> None:
-        with closing(sqlite3.connect(self.project / ".hive-mind/hive.db")) as database, database:
-            database.execute(statement)
-
-    async def tasks(self) -> dict[str, str | None]:
-        return {task.title: task.status for task in await self.mesh.list(kind="task")}
-
-
-@asynccontextmanager
-async def bridge_setup(path: Path, count: int = 4) -> AsyncIterator[BridgeSetup]:
-    hive(path / "lamp", count)
-    async with served(path / "a") as home, connect(session="boss", home=home) as mesh:
-        yield BridgeSetup(path / "lamp", home, mesh)
 
 
 async def test_each_side_gets_its_share_and_the_others_updates(tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ import trio
 
 from mesh import connect, open_node
 from mesh.api.socket import client
-from tests.mesh.api.http.test_listener import open_site
-from tests.mesh.node.test_node import founded
+from tests.mesh.api.http.sites import open_site
+from tests.mesh.node.nodes import founded
 
 SUGGESTION = "did you mean labels?"
 

@@ -9,7 +9,7 @@ from attrs import evolve
 
 from capability import permissions
 from capability.bodies import JOIN
-from capability.entry import KIND_PIN, Entry, decode_entry
+from capability.entry import KIND_PIN, decode_entry
 from capability.keys import SeedSigner
 from capability.ticket import Ticket
 from crdt.codec import encode
@@ -19,17 +19,15 @@ from mesh.core.inputs import LinkClosed, Received, Tick
 from mesh.engine.hello import HELLO_MS_MAX, NO_HELLO
 from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Goodbye, GoodbyeCode, Hello, Join, Roots, Rows
+from tests.mesh.engine.greetings import NEW, grant_of, join_hand, join_of, stamped
 from tests.mesh.replica.raw_writer import RawWriter
-from tests.mesh.replica.world import Mesh, new_mesh, seed
+from tests.mesh.replica.world import new_mesh, seed
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import FIRST_LINK, Caller
 from tests.mesh.swarm.homes import HOUR_MS, invite
 from tests.mesh.swarm.world import World
 
 pytestmark = pytest.mark.full
-
-
-NEW = SeedSigner(seed("new"))
 
 
 @pytest.fixture
@@ -44,28 +42,6 @@ def world() -> Iterator[World]:
     check.converges(world)
     ends = [(end, pipe.far) for end, pipe in sorted(world.pipes.items())]
     assert ends == [(("ann", 3), ("bob", 2)), (("bob", 2), ("ann", 3))], "the link is still there"
-
-
-def join_hand(world: World, ticket: Ticket) -> RawWriter:
-    """Return a signer of entries for a ticket's key, with an empty log."""
-    return RawWriter(
-        ticket.signer(), Mesh(SeedSigner(seed("ann")), world.mesh.genesis), ticket.grant
-    )
-
-
-def stamped(world: World) -> dict[str, object]:
-    return {"hlc": pack(world.hosts["ann"].now.wall_ms, 1)}
-
-
-def grant_of(world: World, ticket: Ticket, to: bytes = NEW.public, **what: object) -> Entry:
-    """Return the member grant that a ticket's bearer issues, with fields overridden."""
-    made = {"perms": permissions.MEMBER, "max_depth": 8} | what
-    return join_hand(world, ticket).grant(to, entry=stamped(world), **made)
-
-
-def join_of(caller: Caller, ticket: Ticket, *more: Entry) -> Join:
-    chain = (*ticket.chain, *(entry.encode() for entry in more))
-    return Join(chain, caller.proof(ticket.signer()))
 
 
 Case = Callable[[World, Caller, Ticket], Hello]

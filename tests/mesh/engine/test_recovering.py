@@ -13,7 +13,7 @@ from mesh.core.writes import Create
 from mesh.gossip.messages import GoodbyeCode, Join
 from mesh.replica.authority.revoke import membership_of
 from mesh.replica.authority.rotate import plan_takeover, sign_takeover
-from tests.mesh.engine.test_hello import NEW, grant_of, join_of
+from tests.mesh.engine.greetings import NEW, grant_of, join_of
 from tests.mesh.replica.raw_writer import RawWriter
 from tests.mesh.replica.world import Mesh
 from tests.mesh.swarm import check

@@ -6,7 +6,7 @@ from mesh.core.effects import Connect
 from mesh.core.inputs import DialFailed, Found, LinkClosed, Tick
 from mesh.core.limits import ADDRESSES_MAX
 from mesh.gossip.limits import HINTS_MAX
-from tests.mesh.gossip.test_membership import (
+from tests.mesh.gossip.overlays import (
     HERE,
     HIGH,
     LOW,

@@ -19,7 +19,7 @@ from mesh.gossip.limits import (
 from mesh.gossip.messages import GetById, GetHeaders, Headers, Rows
 from mesh.gossip.reconcile import Reconcile
 from mesh.gossip.session import Session
-from tests.mesh.gossip.test_hostile import PEER, ROOT, logged, ready, sent
+from tests.mesh.gossip.liar import PEER, ROOT, logged, ready, sent
 from tests.mesh.gossip.world import MESH, FakeReplica, chain, name
 
 PROOF = b"p" * 32

@@ -13,7 +13,7 @@ from mesh.gossip.views import LinkInfo, surplus
 from simulations.overlay import chosen
 from simulations.spread import links_of
 from simulations.world import World
-from tests.mesh.gossip.test_views import is_connected
+from tests.mesh.gossip.overlays import is_connected
 
 NOW_MS = 100_000
 #: Scaled-down limits, with which eight nodes are a large mesh.

@@ -12,7 +12,7 @@ from mesh.gossip.limits import COMMON_ROOTS_MAX, PROOFS_KNOWN_MAX, ROWS_LISTED_M
 from mesh.gossip.messages import Entries, Get, Message, NeedFull, Range, Roots, RootsReply, Rows
 from mesh.gossip.reconcile import Reconcile, Reconciled
 from mesh.gossip.session import Session
-from tests.mesh.gossip.test_hostile import AUTHOR, PEER, ROOT, lie, ready, sent
+from tests.mesh.gossip.liar import AUTHOR, PEER, ROOT, lie, ready, sent
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
 
 EMPTY = Reconciled([])

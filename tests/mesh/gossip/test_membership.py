@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from mesh.core.effects import Connect, Disconnect, Effect, Persist
-from mesh.core.inputs import Address, DialFailed, Found, LinkClosed, LinkOpened, Now, Tick
+from mesh.core.inputs import DialFailed, Found, LinkClosed, Tick
 from mesh.core.limits import (
     ADDRESSES_MAX,
     LINKS_MAX,
@@ -26,38 +26,19 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.targets import Target, decode_target
-
-ME, LOW, HIGH = b"m" * 32, b"a" * 32, b"z" * 32
-HERE: Address = ("10.0.0.1", 7001)
-THERE: Address = ("10.0.0.2", 7001)
-
-
-class Even(Random):
-    """A random source that always returns 0.5, which removes jitter."""
-
-    def random(self) -> float:
-        return 0.5
-
-
-def at(ms: int) -> Now:
-    return Now(ms, 1_000_000 + ms)
-
-
-def remembered(node: bytes, *addresses: Address, name: str = "") -> tuple[bytes, bytes]:
-    target = Target(node, 0, name)
-    for address in addresses:
-        target.add(address)
-    return node, target.encode()
-
-
-def membership(*peers: tuple[bytes, bytes]) -> Membership:
-    return Membership(ME, peers, Even())
-
-
-def opened(
-    link: int, peer: bytes, *, outbound: bool = False, address: Address | None = None
-) -> LinkOpened:
-    return LinkOpened(link, peer, outbound, address, b"h" * 32)
+from tests.mesh.gossip.overlays import (
+    HERE,
+    HIGH,
+    LOW,
+    ME,
+    THERE,
+    Even,
+    address,
+    at,
+    membership,
+    opened,
+    remembered,
+)
 
 
 def states(machine: Membership) -> list[str]:
@@ -335,10 +316,6 @@ def test_a_lost_dial_does_not_stop_the_redialling() -> None:
     assert machine.deadline == DIAL_MS_MAX
     assert machine.handle(Tick(), at(DIAL_MS_MAX)) == []
     assert machine.deadline == DIAL_MS_MAX + REDIAL_MS_MIN
-
-
-def address(index: int) -> Address:
-    return (f"10.1.{index // 256}.{index % 256}", 7001)
 
 
 def test_dials_hints_links_and_peers_are_bounded() -> None:

@@ -24,6 +24,7 @@ from mesh.gossip.undialable import RareDials
 from mesh.gossip.views import NOT_NEEDED, Views, gateways
 from simulations.spread import large_world, links_of, lose_half, measure
 from simulations.world import World
+from tests.mesh.gossip.overlays import is_connected
 
 #: Two hundred nodes with seven links each are five hops wide; a tree among them is deeper.
 HOPS_MAX = 12
@@ -130,19 +131,6 @@ def test_each_of_many_regions_links_to_some_others() -> None:
 
 def most_links(world: World) -> int:
     return max(len(links_of(host)) for host in world.up)
-
-
-def is_connected(world: World) -> bool:
-    """Whether the running hosts form a connected graph."""
-    by_key = {host.signer.public: host for host in world.up}
-    reached: set[bytes] = set()
-    todo = [next(iter(by_key))]
-    while todo:
-        here = todo.pop()
-        if here in by_key and here not in reached:
-            reached.add(here)
-            todo += links_of(by_key[here])
-    return len(reached) == len(by_key)
 
 
 def survives(world: World) -> None:

@@ -12,40 +12,10 @@ from mesh.api.sdk import step_questions
 from mesh.integrations.agent_run import warn_once
 from tests.mesh.integrations.desk import cost_of, results
 from tests.mesh.integrations.frameworks import LangChain, OpenAiAgents, Summary
-from tests.mesh.integrations.model import ANY_AMOUNT, REFUND, call, plan
+from tests.mesh.integrations.model import REFUND, call, plan
+from tests.mesh.integrations.refunds import REFUNDED, assert_one_refund, handler_of, refund_of
 
 pytestmark = pytest.mark.slow
-
-REFUNDED = ["order 17 is paid", "order 18 is paid", "refunded"]
-
-
-def refund_of(order):
-    return call("refund", order=order, amount=ANY_AMOUNT)
-
-
-def handler_of(agent, entry="run", prompt=REFUND):
-    async def run(task):
-        return await agent.run(prompt)
-
-    async def stream(task):
-        return await agent.stream(prompt)
-
-    async def thread(task):
-        return await asyncio.to_thread(agent.run_sync, prompt)
-
-    return {
-        "run": run,
-        "stream": stream,
-        "thread": thread,
-        "sync": lambda _: agent.run_sync(prompt),
-        "lambda": lambda _: agent.run(prompt),
-        "own_loop": lambda _: asyncio.run(agent.stream(prompt)),
-    }[entry]
-
-
-def assert_one_refund(desk, paid=3):
-    assert (desk.model.paid, sorted(desk.look_ups)) == (paid, [17, 18])
-    assert len(desk.questions) == 1 and desk.refunds == desk.questions
 
 
 @pytest.mark.parametrize("entry", ["run", "stream", "thread", "sync", "lambda", "own_loop"])

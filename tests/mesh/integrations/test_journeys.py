@@ -13,7 +13,7 @@ from mesh.testing import Cluster
 from tests.cli.machine import ROOT
 from tests.mesh.integrations.desk import Desk, cost_of, results
 from tests.mesh.integrations.model import call, plan
-from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, handler_of
+from tests.mesh.integrations.refunds import REFUNDED, assert_one_refund, handler_of
 from tests.released.mixed import mixed_mesh
 from tests.transcripts import follow
 

@@ -10,7 +10,7 @@ from tests.mesh.integrations.desk import cost_of, results
 from tests.mesh.integrations.frameworks import LangChain, Summary
 from tests.mesh.integrations.graphs import asking, durable, last_text, plain_agent
 from tests.mesh.integrations.model import REFUND, call, plan
-from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, handler_of, refund_of
+from tests.mesh.integrations.refunds import REFUNDED, assert_one_refund, handler_of, refund_of
 
 pytestmark = pytest.mark.slow
 

@@ -26,7 +26,7 @@ from tests.mesh.integrations.graphs import (
     plain_agent,
 )
 from tests.mesh.integrations.model import REFUND, call, plan
-from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, refund_of
+from tests.mesh.integrations.refunds import REFUNDED, assert_one_refund, refund_of
 from tests.released.mixed import mixed_mesh
 
 pytestmark = pytest.mark.full

@@ -13,7 +13,7 @@ from tests.cli.machine import ROOT
 from tests.mesh.integrations.desk import results
 from tests.mesh.integrations.frameworks import PydanticAi
 from tests.mesh.integrations.model import REFUND, call, plan
-from tests.mesh.integrations.test_agents import REFUNDED, assert_one_refund, handler_of, refund_of
+from tests.mesh.integrations.refunds import REFUNDED, assert_one_refund, handler_of, refund_of
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from mesh.replica.pruning.choice import Choice, Floors, prunable
 from mesh.replica.pruning.compose import compose
-from tests.mesh.node.test_node import LOOPBACK, ticket_from
+from tests.mesh.node.nodes import LOOPBACK, ticket_from
 from tests.waiting import until
 
 
@@ -64,3 +64,10 @@ async def agree(*nodes):
         return any(node.pruner.rewrite for node in nodes)
 
     await until(lambda: len(set(map(mark, nodes))) == 1 and not is_swapping())
+
+
+async def one_of_two_done(node):
+    """Return an open task and a finished one, whose pruning blanks the entries that they share."""
+    stays, done = await add_tasks(node, 2)
+    await finish(node, done)
+    return stays, done

@@ -10,8 +10,8 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from tests.mesh.node.helpers import signer
-from tests.mesh.node.test_links import two_endpoints
-from tests.mesh.node.test_node import LOOPBACK, converge, create, founded, ticket_from
+from tests.mesh.node.nodes import LOOPBACK, converge, create, founded, ticket_from
+from tests.mesh.node.wires import two_endpoints
 
 
 async def test_machine_with_more_addresses_than_the_limit_is_admitted(tmp_path: Path) -> None:

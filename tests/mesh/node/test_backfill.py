@@ -21,7 +21,7 @@ from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIE
 from mesh.storage import Home, SqliteStore, bootstrap
 from mesh.storage.bundles import pack_entries
 from tests.crash.homes import converge, found_mesh, invite
-from tests.mesh.node.test_bootstrap import bootstrapped, in_log, is_verified
+from tests.mesh.node.snapshots import bootstrapped, in_log, in_sync, is_verified, meta
 from tests.waiting import until
 from tests.worst.homes import tokens, up, write
 
@@ -34,17 +34,6 @@ def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(bootstrap, "BUNDLE_ENTRIES", 3)
     monkeypatch.setattr(backfill, "START_DELAY_MS", 3_600_000)
     return
-
-
-def meta(home: Path, key: str) -> bytes | None:
-    with SqliteStore(Home(home).database_path) as store:
-        return store.meta(key)
-
-
-def in_sync(node: Node) -> bool:
-    peers = node.status()["peers"]
-    assert isinstance(peers, list)
-    return [peer["in_sync"] for peer in peers] == [True]
 
 
 def some_task(node: Node) -> bytes:

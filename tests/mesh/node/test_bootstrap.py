@@ -19,18 +19,16 @@ from mesh.core.compression import decompress
 from mesh.core.errors import MeshError, StorageError
 from mesh.core.records import PutProof
 from mesh.node import bootstrap, bootstrap_verify
-from mesh.node.bootstrap import Bootstrap
 from mesh.node.bootstrap_checks import SIGNATURES, STATE, find_problems
 from mesh.node.driver import Driver
-from mesh.node.node import Node
 from mesh.replica.bootstrap import sender
 from mesh.replica.state.entry_store import META_UNVERIFIED
 from mesh.storage import Home, SqliteStore
 from mesh.storage.bundles import pack_entries, unpack_entries
 from mesh.storage.rules import bundle_checksum, snapshot_checksum
-from mesh.transport.routes import TCP_ONLY
 from tests.cli.machine import ROOT, Machine
 from tests.crash.homes import converge, found_mesh, invite
+from tests.mesh.node.snapshots import bootstrap_home, bootstrapped, in_log, is_verified
 from tests.mesh.replica.altered import altered
 from tests.waiting import until
 from tests.worst.homes import labelled, tokens, up, write
@@ -45,31 +43,6 @@ def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     monkeypatch.setattr(sender, "PART_BYTES", 100)
     return
-
-
-async def bootstrap_home(path: Path, peers=(), on_progress=lambda _: None, routes=TCP_ONLY) -> int:
-    """Download as `open_node` does, but do not start the node."""
-    with SqliteStore(Home(path).database_path) as store:
-        return await Bootstrap(on_progress).run(Home.open(path), store, peers, routes)
-
-
-async def bootstrapped(alpha: Node, path: Path) -> Path:
-    """Create the home of a new member that has bootstrapped from *alpha*."""
-    for number in range(3):
-        await write(alpha, f"a{number}")
-    home = await invite(alpha, path)
-    sizes: list[int] = []
-    assert await bootstrap_home(home, (), sizes.append) == alpha.replica.table.last
-    assert len(sizes) > 1 and sizes == sorted(sizes)
-    return home
-
-
-def is_verified(node: Node) -> bool:
-    return node.replica.entry_store.unverified_n == 0
-
-
-def in_log(node: Node, event: str) -> bool:
-    return event in node.home.log_path.read_text()
 
 
 @pytest.mark.full

@@ -9,7 +9,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.replica.bootstrap import sender
 from tests.mesh.features.members import mesh_of
-from tests.mesh.node.test_bootstrap import bootstrap_home
+from tests.mesh.node.snapshots import bootstrap_home
 from tests.waiting import until
 
 

@@ -9,7 +9,7 @@ from mesh.core.inputs import LinkClosed, LinkOpened, Measured, Received
 from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
 from mesh.node.link import MEASURE_S, PING_INTERVAL_S
 from mesh.node.links import Keepalive
-from tests.mesh.node.test_links import throttle, wired
+from tests.mesh.node.wires import throttle, wired
 
 
 async def test_an_idle_link_stays_and_both_sides_measure_it(autojump_clock: object) -> None:

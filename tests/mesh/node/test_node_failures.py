@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -14,14 +13,14 @@ import trio
 
 from capability.ids import root_worknode
 from mesh.core.errors import StorageError
-from mesh.core.records import Record
 from mesh.core.writes import Create
 from mesh.node import crashpoints
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home, SqliteStore
-from tests.mesh.node.test_node import LOOPBACK, converge, create, founded, ticket_from
+from tests.mesh.node.disks import FailingDisk
+from tests.mesh.node.nodes import LOOPBACK, converge, create, founded, ticket_from
 from tests.tiers import tiered
 from tests.waiting import until
 
@@ -44,24 +43,6 @@ async def main():
 
 trio.run(main)
 """
-
-
-class FailingDisk:
-    """Makes the commits of one home's store fail."""
-
-    def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.on = False
-        self.tries = 0
-        database = Home(home).database_path
-        commit = SqliteStore.commit
-
-        def maybe(store: SqliteStore, records: Sequence[Record]) -> None:
-            if self.on and store.path == database:
-                self.tries += 1
-                raise StorageError("database or disk is full")
-            commit(store, records)
-
-        monkeypatch.setattr(SqliteStore, "commit", maybe)
 
 
 async def wait_for_equal_state(first: Node, second: Node) -> None:

@@ -15,10 +15,17 @@ from mesh.replica.bootstrap import backfill, sender
 from mesh.replica.pruning.blanking import EMPTY_BODY
 from mesh.storage import Home, SqliteStore
 from mesh.storage.bundles import pack_entries
-from tests.mesh.node.pruned import add_tasks, agree, finish, invited, prune, running
-from tests.mesh.node.test_backfill import in_sync
-from tests.mesh.node.test_bootstrap import bootstrap_home, in_log
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
+from tests.mesh.node.pruned import (
+    add_tasks,
+    agree,
+    finish,
+    invited,
+    one_of_two_done,
+    prune,
+    running,
+)
+from tests.mesh.node.snapshots import bootstrap_home, in_log, in_sync
 from tests.waiting import until
 
 
@@ -32,13 +39,6 @@ def _small(monkeypatch):
     monkeypatch.setattr(backfill, "START_DELAY_MS", 0)
     monkeypatch.setattr(bootstrap_verify, "POLL_S", 0.01)
     monkeypatch.setattr(bootstrap_verify, "_run_check", in_process)
-
-
-async def one_of_two_done(node):
-    """Return an open task and a finished one, whose pruning blanks the entries that they share."""
-    stays, done = await add_tasks(node, 2)
-    await finish(node, done)
-    return stays, done
 
 
 async def borrower(lender, path):

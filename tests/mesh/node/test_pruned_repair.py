@@ -19,10 +19,18 @@ from mesh.replica.repair import reissue
 from mesh.storage import Home, SqliteStore
 from mesh.worknode.record import STUB
 from tests.crash.homes import ticket_of
-from tests.mesh.node.pruned import add_tasks, agree, finish, invited, offline, prune, running
-from tests.mesh.node.test_bootstrap import in_log
-from tests.mesh.node.test_node import founded
-from tests.mesh.node.test_pruned_loans import one_of_two_done
+from tests.mesh.node.nodes import founded
+from tests.mesh.node.pruned import (
+    add_tasks,
+    agree,
+    finish,
+    invited,
+    offline,
+    one_of_two_done,
+    prune,
+    running,
+)
+from tests.mesh.node.snapshots import in_log
 from tests.waiting import until
 from tests.worst.homes import copy_home
 

@@ -15,8 +15,8 @@ from mesh.replica.pruning import safeguards
 from mesh.replica.state.open_claims import OwnClaims
 from mesh.storage import SqliteStore
 from mesh.worknode.record import STUB
+from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import add_tasks, agree, finish, invited, offline, prune, running
-from tests.mesh.node.test_node import founded
 from tests.waiting import until
 
 TITLE = (0, "title", REGISTER)

@@ -6,8 +6,8 @@ import pytest
 
 from capability.ids import TRASH
 from mesh.core.writes import Append, Create, Move
+from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import add_tasks, agree, invited, offline, prune, running
-from tests.mesh.node.test_node import founded
 
 pytestmark = pytest.mark.full
 

@@ -15,8 +15,8 @@ from mesh.core.errors import Replaced
 from mesh.features.index.service import index_of
 from mesh.features.query import activity
 from mesh.operations.timeslice import TimeSlices
+from tests.mesh.node.nodes import founded
 from tests.mesh.node.pruned import add_tasks, agree, invited, prune, running
-from tests.mesh.node.test_node import founded
 from tests.waiting import until
 
 

@@ -17,7 +17,7 @@ from mesh.storage.bundles import BUNDLE_ENTRIES, Bundle, count_fitting, pack_ent
 from mesh.storage.salvage import salvage
 from tests.mesh.replica.histories import history
 from tests.mesh.storage.conformance import StoreContract, an_entry
-from tests.mesh.storage.test_sqlite import fail_next_commit
+from tests.mesh.storage.faults import fail_next_commit
 
 __all__ = ["fail_next_commit"]
 

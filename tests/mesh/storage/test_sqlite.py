@@ -23,6 +23,9 @@ from tests.mesh.storage.conformance import (
     put,
     state,
 )
+from tests.mesh.storage.faults import fail_next_commit
+
+__all__ = ["fail_next_commit"]
 
 
 @pytest.fixture
@@ -46,26 +49,6 @@ def test_a_commit_of_many_entries_takes_no_more_statements_than_one_of_two(store
     assert statements(1, 2) == statements(3, 60)
     assert store.events(0, 99) == [an_event(n) for n in range(1, 63)]
     assert [store.touching(a_node(n)) for n in range(1, 63)] == [[n] for n in range(1, 63)]
-
-
-@pytest.fixture
-def fail_next_commit(store: SqliteStore) -> Iterator[Callable[[], None]]:
-    """Fill the database: no page may be added until the commit has failed."""
-
-    def fail() -> None:
-        (pages,) = store._writer.execute("PRAGMA page_count").fetchone()
-        store._writer.execute(f"PRAGMA max_page_count = {pages}")
-        roll_back = SqliteStore._roll_back
-
-        def roll_back_and_free(self: SqliteStore, *, fenced: bool) -> bool:
-            is_rolled_back = roll_back(self, fenced=fenced)
-            store._writer.execute("PRAGMA max_page_count = 1000000")
-            return is_rolled_back
-
-        patch.setattr(SqliteStore, "_roll_back", roll_back_and_free)
-
-    with pytest.MonkeyPatch.context() as patch:
-        yield fail
 
 
 class TestSqliteStore(StoreContract):

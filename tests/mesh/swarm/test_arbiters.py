@@ -13,7 +13,7 @@ from mesh.swarm.arbiter_messages import Answer, Askers, Purpose, Question
 from mesh.swarm.arbiters import ANSWER_MS_MAX, PROBE_MS
 from mesh.swarm.permits import Ruling, Verdict
 from mesh.swarm.shares import weight
-from tests.mesh.swarm.test_confirmations import Scene
+from tests.mesh.swarm.simulated import Scene
 
 CHAIN = [(0, 1), (1, 2), (2, 3)]
 STAR = [(0, 1), (0, 2), (0, 3)]

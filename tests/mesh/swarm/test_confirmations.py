@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 from itertools import permutations
-from types import SimpleNamespace
 
 import pytest
-from attrs import define, field
 
-from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
-from crdt.cells import dot_entry
 from mesh.core.effects import Reply, Send
 from mesh.core.inputs import Confirm, Now
-from mesh.core.limits import BEAT_MS, KEEPALIVE_TIMEOUT_MS
-from mesh.core.ports import Peer
-from mesh.core.writes import ClaimTask, Create
+from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
 from mesh.engine import hello
 from mesh.swarm.confirmations import (
     CONFIRM_MS_MAX,
@@ -22,62 +16,13 @@ from mesh.swarm.confirmations import (
     QUIET_MS,
     RIVAL_MS_MAX,
     UNASKED_MS_MAX,
-    Confirmations,
     Seen,
     Written,
 )
-from mesh.swarm.heartbeats import Beats
 from mesh.swarm.selection import PROPAGATION_S
-from simulations.host import Host
-from simulations.watch import Watcher
-from simulations.world import World
+from tests.mesh.swarm.simulated import Scene, lone_machine
 
 pytestmark = pytest.mark.full
-
-
-@define(eq=False)
-class Scene(Watcher):
-    """Hosts with heartbeats on links that take the same time in each direction."""
-
-    world: World
-    #: By (host, request): the time of the reply, and each task's holder at that time.
-    replies: dict[tuple[int, int], float] = field(factory=dict)
-    holders: dict[tuple[int, int], dict[WorknodeId, bytes]] = field(factory=dict)
-    tasks: list[WorknodeId] = field(factory=list)
-
-    @classmethod
-    def of(cls, hosts: int, *, latency_ms: int, tasks: int = 2, edges=None) -> Scene:
-        world = World(1, latency=lambda *_: 1000 * latency_ms, beat_ms=BEAT_MS)
-        scene = cls(world)
-        founder = world.spawn(hosts, edges=edges)[0]
-        root = founder.running.replica.store.root
-        for key in (b"%d" % number for number in range(tasks)):
-            world.submit(founder, Create(root, "task", shared_key=key))
-            scene.tasks.append(worknode_id(root, CLASS_SHARED, key))
-        scene.run(20)
-        world.watch.add(scene)
-        return scene
-
-    def run(self, seconds: float) -> None:
-        self.world.run(until_s=self.world.now_s + seconds)
-
-    def claim(self, host: Host, task: WorknodeId) -> tuple[int, int]:
-        """Claim a task and ask for its confirmation."""
-        self.world.submit(host, ClaimTask(task, 45_000))
-        request = host.next_request()
-        host.put(Confirm(request))
-        return host.number, request
-
-    def confirmation_s(self, host: Host, task: WorknodeId) -> float:
-        began_s, request = self.world.now_s, self.claim(host, task)
-        self.run(3)
-        return self.replies[request] - began_s
-
-    def answered(self, host: Host, reply: Reply) -> None:
-        store, key = host.running.replica.store, (host.number, reply.request)
-        claims = {task: store.task_state(task).holder for task in self.tasks}
-        self.replies[key] = self.world.now_s
-        self.holders[key] = {t: store.order(dot_entry(c.at))[0] for t, c in claims.items() if c}
 
 
 @pytest.mark.parametrize("latency_ms", [1, 150, 700])
@@ -152,15 +97,6 @@ def test_a_rival_that_is_cut_off_is_awaited_until_its_link_closes() -> None:
     request = scene.claim(scene.world.hosts[0], scene.tasks[1])
     scene.run(KEEPALIVE_TIMEOUT_MS / 1000 + 0.5)
     assert request in scene.replies
-
-
-def lone_machine(lengths: dict[bytes, int]) -> Confirmations:
-    """Return the machine of the node `own`, with a link to `peer` and lanes of *lengths*."""
-    port = SimpleNamespace(row=lambda author, _: SimpleNamespace(seq=lengths[author]))
-    beats = Beats(b"", SimpleNamespace(public=b"own"), None, None, None)
-    machine = Confirmations(port, beats, lambda message: message)
-    machine.ready(1, Peer(b"peer", FEATURE_CONFIRM, (), ""), Now(0, 0))
-    return machine
 
 
 def test_messages_that_keep_overtaking_their_entries_are_still_answered() -> None:

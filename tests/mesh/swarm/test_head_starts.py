@@ -14,7 +14,7 @@ from mesh.swarm.shares import weight
 from mesh.worknode.backlog import Backlog
 from simulations.regional_work import WorkSharingLoad
 from tests.bench.width import burst
-from tests.mesh.swarm.test_confirmations import Scene
+from tests.mesh.swarm.simulated import Scene
 
 
 def idle_mesh(regions=("", "", "", "")):

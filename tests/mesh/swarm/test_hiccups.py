@@ -7,7 +7,7 @@ import pytest
 from mesh.core.limits import BEAT_MS
 from mesh.swarm.confirmations import RIVAL_MS_MAX
 from mesh.swarm.hiccups import RETURN_MS_MAX, WAIT_BEATS_MAX, WINDOW_BEATS
-from tests.mesh.swarm.test_confirmations import Scene
+from tests.mesh.swarm.simulated import Scene
 
 BEAT_S = BEAT_MS / 1000
 #: A silent link has closed after this time.

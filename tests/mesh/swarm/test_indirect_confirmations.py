@@ -17,7 +17,7 @@ from mesh.swarm.confirmations import (
     Seen,
     Written,
 )
-from tests.mesh.swarm.test_confirmations import Scene, lone_machine
+from tests.mesh.swarm.simulated import Scene, lone_machine
 
 pytestmark = pytest.mark.full
 

@@ -8,7 +8,7 @@ from attrs import evolve
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import Metered, Now
 from mesh.engine.wire import decode_message, encode_message
-from tests.mesh.swarm.test_confirmations import Scene
+from tests.mesh.swarm.simulated import Scene
 
 
 def test_the_latest_totals_reach_all_and_cannot_be_replayed_or_changed() -> None:

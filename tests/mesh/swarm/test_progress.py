@@ -15,7 +15,7 @@ from mesh.swarm.progress import FULL_MS, Progress, Report
 from mesh.worknode.reading import register
 from mesh.worknode.store import PROGRESS
 from simulations.host import Host
-from tests.mesh.swarm.test_confirmations import Scene
+from tests.mesh.swarm.simulated import Scene
 
 
 def working(hosts: int, tasks: int) -> Scene:

@@ -7,7 +7,7 @@ from mesh.core.inputs import Idle
 from mesh.swarm.offers import Offers
 from mesh.worknode.backlog import Backlog
 from simulations.host import Host
-from tests.mesh.swarm.test_confirmations import Scene
+from tests.mesh.swarm.simulated import Scene
 
 
 def picks(host: Host, count: int) -> list[WorknodeId]:

@@ -22,7 +22,7 @@ from mesh.worknode.node_profile import LEFT
 from simulations.regional_work import WorkSharingLoad
 from simulations.sharing import settled_world
 from simulations.world import World
-from tests.mesh.swarm.test_confirmations import Scene
+from tests.mesh.swarm.simulated import Scene
 from tests.tiers import tiered
 
 

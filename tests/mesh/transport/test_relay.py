@@ -31,7 +31,7 @@ from mesh.transport.relay.websocket import MESSAGE_BYTES_MAX
 from mesh.transport.routes import TCP_ONLY, Routes
 from mesh.transport.tcp import DialError
 from tests.crash.homes import converge, found_mesh, ticket_of
-from tests.mesh.node.test_bootstrap import bootstrap_home
+from tests.mesh.node.snapshots import bootstrap_home
 from tests.waiting import until
 from tests.worst.homes import LOOPBACK, write
 

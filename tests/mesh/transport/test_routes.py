@@ -18,7 +18,7 @@ from mesh.replica.bootstrap import sender
 from mesh.transport import ssh, tcp
 from mesh.transport.routes import open_routes
 from tests.crash.homes import converge, found_mesh, signer_of, ticket_of
-from tests.mesh.node.test_bootstrap import bootstrap_home
+from tests.mesh.node.snapshots import bootstrap_home
 from tests.waiting import until
 from tests.worst.homes import LOOPBACK, write
 

@@ -17,8 +17,9 @@ from mesh.worker import attachments
 from mesh.worker.agents.prompt import DEFAULT_TEMPLATE, render
 from mesh.worker.confinement import Resident
 from mesh.worker.protocols import Assignment, Command
+from tests.mesh.features.landing.proposals import nodes
 from tests.mesh.worker.git.projects import sh
-from tests.mesh.worker.test_steering import nodes, site
+from tests.mesh.worker.steered import site
 
 __all__ = ["nodes", "site"]
 pytestmark = pytest.mark.integration

@@ -14,7 +14,7 @@ from mesh.observe.masking import HIDDEN
 from mesh.observe.processes import inspect_process
 from mesh.worker.code_metrics import functions_of, read_lcov
 from mesh.worker.gates import run_gates
-from tests.cli.commands.test_git import Git, git, repository
+from tests.cli.commands.repositories import Git, git, repository
 from tests.cli.machine import Machine
 
 pytestmark = pytest.mark.full

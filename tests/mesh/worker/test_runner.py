@@ -8,8 +8,6 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -17,31 +15,8 @@ import pytest
 from mesh.core.branches import branch_of
 from mesh.observe.processes import inspect_process
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.mesh.worker.background import wait_for, worker
 from tests.waiting import wait_until
-
-
-@contextmanager
-def worker(machine: Machine, *arguments: str) -> Iterator[subprocess.Popen[str]]:
-    """`mesh work` in the background."""
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
-    with subprocess.Popen(
-        [sys.executable, "-m", "cli", "--home", str(machine.home), "work", *arguments],
-        stdout=subprocess.PIPE,
-        text=True,
-        cwd=machine.home.parent,
-        env=environment | {"PYTHONPATH": str(ROOT)},
-    ) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def wait_for(machine: Machine, title: str, status: str) -> None:
-    def has_status() -> bool:
-        return machine.ok("show", f"/acme/{title}")["status"] == status
-
-    wait_until(has_status, f"{title} is {status}", within_s=15)
 
 
 def test_each_task_is_done_once_with_its_output_as_the_result(running: Machine) -> None:

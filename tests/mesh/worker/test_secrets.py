@@ -16,7 +16,7 @@ from mesh.worker.agents.transcript import Launch
 from mesh.worker.file_secrets import secrets_in, without_forge_tokens
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.worktrees.local_files import spare_tracked_values
-from tests.mesh.observe.test_masking import SHAPES
+from tests.mesh.observe.secret_shapes import SHAPES
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh
 
 VALUE = "made-up-value"

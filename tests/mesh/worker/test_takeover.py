@@ -9,7 +9,8 @@ import pytest
 from mesh.runs.outcomes import Outcome
 from mesh.worker.execution import Execution
 from mesh.worker.process import SupervisedProcess
-from tests.mesh.worker.test_steering import nodes, site
+from tests.mesh.features.landing.proposals import nodes
+from tests.mesh.worker.steered import site
 
 __all__ = ["nodes", "site"]
 pytestmark = pytest.mark.integration

@@ -21,8 +21,8 @@ from mesh.worker.plain import PlainDriver
 from mesh.worker.runner import Worker
 from mesh.worker.workspaces import SharedFolder
 from tests.cli.machine import LOOPBACK_ONLY
+from tests.mesh.worker.background import wait_for, worker
 from tests.mesh.worker.git.projects import running_nodes
-from tests.mesh.worker.test_runner import wait_for, worker
 
 pytestmark = pytest.mark.integration
 

@@ -16,8 +16,8 @@ from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.task_state import Step
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.member import MemberHarness
+from tests.mesh.worknode.queries import NOW_MS, query_results
 
-NOW_MS = 2_000_000_000_000
 ANNA, BEN = b"anna", b"ben"
 
 
@@ -48,19 +48,6 @@ def with_history(random: Random) -> MemberHarness:
     harness.node.run(harness.node.replica.snapshot(least=0))
     harness.node.reload()
     return harness
-
-
-def query_results(backlog: Backlog) -> tuple[object, ...]:
-    nodes = sorted(backlog.store.worknodes)
-    return (
-        list(backlog.ready(NOW_MS)),
-        sorted(backlog.open()),
-        backlog.claimed(),
-        backlog.regions(),
-        [(backlog.obstacle(node, NOW_MS), backlog.region(node)) for node in nodes],
-        [backlog.urgency(node) for node in sorted(backlog.open())],
-        [(backlog.needed_by(node), backlog.needs(node)) for node in nodes],
-    )
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -13,7 +13,7 @@ import trio
 from mesh.features.tasks.steering.instructions import corrections_of
 from mesh.worknode.files import FILE_BYTES_MAX
 from mesh.worknode.text import id_bytes
-from tests.mesh.api.http.test_listener import Site, open_site
+from tests.mesh.api.http.sites import Site, open_site
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.api.http.test_listener import open_site
+from tests.mesh.api.http.sites import open_site
 
 #: Uses a client made by a third-party generator. It runs in a subprocess, for its own packages.
 PROGRAM = """

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mesh.api.mcp.protocol import TOOLS
-from tests.mesh.api.http.test_listener import Site, open_site
+from tests.mesh.api.http.sites import Site, open_site
 
 
 async def ask(site: Site, method: str, path: str, body: Any = None, status: int = 200) -> Any:

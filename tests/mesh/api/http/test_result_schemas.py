@@ -12,7 +12,7 @@ from jsonschema import Draft202012Validator
 from mesh.api.http import openapi
 from mesh.api.http.result_schemas import ResultSchemas
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.api.http.test_listener import open_site
+from tests.mesh.api.http.sites import open_site
 
 READS = (
     "status", "peers", "stats", "health", "roles", "list", "tree", "ready", "backlog", "agents",

@@ -10,7 +10,7 @@ import pytest
 
 from mesh.core.errors import Conflict, Denied
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.api.http.test_listener import Site, open_site
+from tests.mesh.api.http.sites import Site, open_site
 
 pytestmark = pytest.mark.full
 

@@ -9,7 +9,7 @@ import pytest
 
 from mesh.api.http import token_handlers
 from mesh.api.http.ui import FILES
-from tests.mesh.api.http.test_listener import Site, open_site
+from tests.mesh.api.http.sites import Site, open_site
 
 
 async def sign_in(site: Site) -> str:

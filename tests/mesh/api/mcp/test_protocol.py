@@ -10,7 +10,7 @@ import pytest
 
 from mesh.api.mcp.protocol import HANDSHAKES, MODERN, TOOLS, read
 from mesh.features.coding_agents.briefing import tokens
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 #: The token budget for all tool definitions together.
 TOOLS_TOKENS_MAX = 4_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from mesh import connect
-from tests.mesh.api.sdk.test_connection import served
+from tests.mesh.api.sdk.serving import served
 
 
 async def test_aliases_behave_like_the_primary_methods(tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ import mesh
 from mesh.api.offline import perform
 from mesh.api.sdk.step_line import Record
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import stages
-from tests.mesh.api.sdk.test_steps import serve
+from tests.mesh.api.sdk.serving import stages
+from tests.mesh.api.sdk.stepping import serve
 
 pytestmark = pytest.mark.integration
 

@@ -17,7 +17,7 @@ from mesh import Snooze, connect
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.sqlite.schema import TaskFile
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, UsageError
-from tests.mesh.api.sdk.test_connection import EXPECTED, run_four_tasks, served
+from tests.mesh.api.sdk.serving import EXPECTED, run_four_tasks, served
 
 pytestmark = pytest.mark.full
 

@@ -16,8 +16,8 @@ from mesh.testing import Cluster
 from mesh.triggers.effects import Cause, effects
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.text import id_bytes
-from tests.mesh.api.sdk.test_embedded import running
-from tests.mesh.api.sdk.test_serve import stages
+from tests.mesh.api.sdk.embedding import running
+from tests.mesh.api.sdk.serving import stages
 
 pytestmark = pytest.mark.integration
 

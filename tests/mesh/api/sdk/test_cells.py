@@ -8,7 +8,7 @@ import pytest
 
 import mesh
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_recipes import block, python
+from tests.mesh.api.sdk.pages import block, python
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(300)]

@@ -6,15 +6,13 @@ import pytest
 import yaml
 
 import mesh
-from tests.mesh.api.sdk import test_replay
-from tests.mesh.api.sdk.test_steps import serve
+from tests.mesh.api.sdk.stepping import approve, both_ways, serve, task
 
 pytestmark = pytest.mark.integration
-approve = test_replay.approve
-task = test_replay.task
+__all__ = ["approve", "task"]
 
 
-@test_replay.both_ways
+@both_ways
 def test_a_confirmation_works_as_a_callback(m, task, approve, replay):
     async def call(callback, *arguments):
         result = callback(*arguments)

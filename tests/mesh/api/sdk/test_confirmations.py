@@ -8,8 +8,8 @@ import pytest
 import mesh
 from mesh.features.tasks.steering import step_questions
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import stages
-from tests.mesh.api.sdk.test_steps import serve
+from tests.mesh.api.sdk.serving import stages
+from tests.mesh.api.sdk.stepping import serve
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration

@@ -7,22 +7,20 @@ Each worker has one job and works until nothing is left. A task's title says wha
 import os
 import shlex
 import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 
 import anyio
 import pytest
 
 import mesh
+from tests.mesh.api.sdk.serving import MESH, note
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.quick, pytest.mark.integration]
 #: A run that nothing stops gives up after this many seconds, and fails its test.
 HOLD_S = 60
-MESH = str(Path(sys.executable).with_name("mesh"))
 SCRIPT = f"""
 mesh() {{ {shlex.quote(MESH)} "$@"; }}
 echo "$MESH_TASK_TITLE" >> runs
@@ -39,11 +37,6 @@ case "$MESH_TASK_TITLE $MESH_TASK_ATTEMPT" in
 esac
 echo ok
 """
-
-
-def note(folder, line):
-    with (folder / "runs").open("a") as file:
-        print(line, file=file)
 
 
 def begin(folder, task):

@@ -6,7 +6,7 @@ import pytest
 
 import mesh
 from mesh.features.runs import run_stops
-from tests.mesh.api.sdk.test_serve import fill, stages
+from tests.mesh.api.sdk.serving import fill, stages
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

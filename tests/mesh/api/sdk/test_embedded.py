@@ -4,28 +4,17 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 import trio
 
 import mesh
-from mesh import Node, Snooze, open_node
+from mesh import Snooze
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, Unavailable, UsageError
-from tests.mesh.node.test_node import LOOPBACK, founded
+from tests.mesh.api.sdk.embedding import running
 
 pytestmark = pytest.mark.full
-
-
-@asynccontextmanager
-async def running(path: Path) -> AsyncIterator[Node]:
-    home = path / "a"
-    if not home.exists():
-        founded(home)
-    async with open_node(home, listen=LOOPBACK, mdns=False) as node:
-        yield node
 
 
 async def test_worknodes_are_created_queried_and_updated(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from mesh.features.automation import runner
 from mesh.features.files import replication
 from mesh.features.runs import claim_reaper
 from tests.cli.machine import Machine
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 from tests.waiting import until
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from mesh.api.embedded import open_node
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 
 
 async def test_paths_are_relative_to_the_program(

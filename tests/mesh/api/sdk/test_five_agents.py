@@ -10,7 +10,7 @@ import pytest
 
 from mesh import connect
 from tests import manual
-from tests.mesh.api.sdk.test_connection import served
+from tests.mesh.api.sdk.serving import served
 
 PAGE = "reference/python/swarms.md"
 

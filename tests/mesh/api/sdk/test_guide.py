@@ -9,13 +9,10 @@ from functools import partial
 import pytest
 
 import mesh
-from tests import manual
 from tests.cli.machine import ROOT
+from tests.mesh.api.sdk.pages import BLOCK, BLOCKS
 
 pytestmark = pytest.mark.integration
-BLOCK = re.compile(r"```python\n(.*?)```", re.DOTALL)
-PAGES = ("start/python-swarm", "reference/python/swarms", "guides/simulate-partitions")
-BLOCKS = [block for name in PAGES for block in BLOCK.findall(manual.page(f"{name}.md"))]
 LINES = [
     "Fast delivery {'mood': 'good', 'score': 0.9}",
     "It broke in a day {'mood': 'bad', 'score': 0.9}",

@@ -11,7 +11,7 @@ from mesh.core.chunks import META_BACKFILL
 from mesh.core.errors import Conflict, Unavailable
 from mesh.replica.bootstrap import backfill, sender
 from tests.mesh.features.members import LOOPBACK, mesh_of
-from tests.mesh.node.test_backfill import meta
+from tests.mesh.node.snapshots import meta
 
 pytestmark = pytest.mark.integration
 SECRET = "zq7xkj9wv3secret"

@@ -4,7 +4,7 @@ import pytest
 
 import mesh
 from mesh.runs import pacer
-from tests.mesh.api.sdk.test_serve import fill, stages
+from tests.mesh.api.sdk.serving import fill, stages
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration

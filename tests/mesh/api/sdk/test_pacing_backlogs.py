@@ -7,7 +7,7 @@ import pytest
 
 import mesh
 from mesh.storage.loop_registry import loop_registrations
-from tests.mesh.api.sdk.test_serve import stages
+from tests.mesh.api.sdk.serving import stages
 
 pytestmark = pytest.mark.integration
 

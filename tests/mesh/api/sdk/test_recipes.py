@@ -5,18 +5,17 @@ import os
 import re
 import socket
 import subprocess
-import sys
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
 import httpx
 import pytest
 
 import mesh
 from mesh.testing import Cluster
-from tests import manual
 from tests.cli.machine import ROOT
+from tests.mesh.api.sdk.pages import block, python
 from tests.mesh.api.sdk.provider import provider
 from tests.tiers import tiered
 from tests.waiting import wait_until
@@ -45,21 +44,6 @@ CALLS = ["think 1", "look up", "think 2", "refund", "think 3"]
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def block(page, name):
-    text = manual.page(page)
-    [code] = re.findall(rf"```python\n(# {name}\n.*?)```", text, re.DOTALL)
-    return code
-
-
-@contextmanager
-def python(*arguments, **options):
-    with subprocess.Popen([sys.executable, *arguments], text=True, **options) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
 
 
 def call_of(request):

@@ -14,11 +14,13 @@ import pytest
 import mesh
 from mesh.api.sdk import step_questions, steps
 from mesh.api.sdk.queues import NodeQueue
-from tests.mesh.api.sdk.test_serve import stages
-from tests.mesh.api.sdk.test_steps import serve
+from tests.mesh.api.sdk.serving import stages
+from tests.mesh.api.sdk.stepping import approve, both_ways, failure, flags, serve, task
+
+__all__ = ["approve", "task"]
+
 
 pytestmark = pytest.mark.integration
-both_ways = pytest.mark.parametrize("replay", [False, True], ids=["default", "replay"])
 
 
 class Provider:
@@ -39,36 +41,6 @@ class Provider:
 
     def pay(self, *arguments):
         return self._pay(*arguments)
-
-
-@pytest.fixture
-def task(m, jobs):
-    return m.create("Agent", under=jobs, retries=0)
-
-
-@pytest.fixture
-def approve(m, node_home, task):
-    """Serve *handler*, and say yes to each question, until the task has ended."""
-
-    def run(handler, **options):
-        with mesh.connect(home=node_home, session="ana") as ana:
-            serve(m, handler, task, **options)
-            while questions := m.questions(under=task):
-                for question in questions:
-                    ana.answer(question, "yes")
-                serve(m, handler, task, **options)
-
-    return run
-
-
-def flags(m, task):
-    return [flag["code"] for flag in m.show(task)["flags"]]
-
-
-def failure(m, task):
-    with pytest.raises(mesh.TaskFailed) as failed:
-        m.result(task)
-    return failed.value.reason
 
 
 def crediting(provider):

@@ -12,9 +12,9 @@ from genai_prices import Usage, calc_price
 from mesh.api.sdk import spending
 from mesh.api.sdk.responses import UNKNOWN_TOKENS, calls_of
 from mesh.api.sdk.spending import Spending
+from tests.mesh.api.sdk.pages import BLOCKS
 from tests.mesh.api.sdk.provider import CLAUDE, GPT, provider
-from tests.mesh.api.sdk.test_guide import BLOCKS
-from tests.mesh.api.sdk.test_serve import fill, stages
+from tests.mesh.api.sdk.serving import fill, stages
 
 pytestmark = pytest.mark.integration
 ASKED = [{"role": "user", "content": "Hello"}]

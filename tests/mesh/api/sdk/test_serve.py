@@ -25,8 +25,8 @@ from mesh.features.runs.takers import Takers
 from mesh.features.tasks.claiming import claims, ready
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text
-from tests.mesh.api.sdk.test_connection import served
-from tests.mesh.api.sdk.test_embedded import running
+from tests.mesh.api.sdk.embedding import running
+from tests.mesh.api.sdk.serving import fill, served, stages
 from tests.waiting import until, wait_until
 
 pytestmark = pytest.mark.integration
@@ -43,14 +43,6 @@ def performed(monkeypatch):
 
     monkeypatch.setattr(SocketSession, "perform", counted)
     return counts
-
-
-def fill(m, jobs, count, **more):
-    return [m.create(str(n), under=jobs, set={"max_retries": 0, **more}) for n in range(count)]
-
-
-def stages(m, tasks):
-    return [m.show(task).stage for task in tasks]
 
 
 # -- jobs ---------------------------------------------------------------------------------------

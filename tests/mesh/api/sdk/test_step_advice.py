@@ -7,13 +7,10 @@ import pytest
 
 import mesh
 from mesh.integrations.agent_run import AgentRun
-from tests.mesh.api.sdk import test_replay
-from tests.mesh.api.sdk.test_replay import failure
-from tests.mesh.api.sdk.test_steps import serve
+from tests.mesh.api.sdk.stepping import approve, failure, serve, task
 
 pytestmark = pytest.mark.integration
-approve = test_replay.approve
-task = test_replay.task
+__all__ = ["approve", "task"]
 WARNING = "differ only in an argument that is not compared"
 
 

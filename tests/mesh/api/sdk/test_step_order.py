@@ -9,13 +9,10 @@ import anyio.lowlevel
 import pytest
 
 import mesh
-from tests.mesh.api.sdk import test_replay
-from tests.mesh.api.sdk.test_replay import flags
-from tests.mesh.api.sdk.test_steps import serve
+from tests.mesh.api.sdk.stepping import approve, flags, serve, task
 
 pytestmark = pytest.mark.integration
-approve = test_replay.approve
-task = test_replay.task
+__all__ = ["approve", "task"]
 
 
 class Sellers:

@@ -12,7 +12,7 @@ import pytest
 import mesh
 from mesh.api.sdk.step_returns import changed_part, restored, text_for
 from tests.cli.machine import ROOT
-from tests.mesh.api.sdk.test_steps import PLAN, Pair, serve
+from tests.mesh.api.sdk.stepping import PLAN, Pair, serve
 
 
 @dataclass

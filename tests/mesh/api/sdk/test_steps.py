@@ -1,23 +1,18 @@
 """Steps, judged by the calls that their functions have seen."""
 
 import asyncio
-import dataclasses
-import enum
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, date, datetime
-from decimal import Decimal
-from pathlib import Path
 
 import anyio
-import attrs
 import pytest
 
 import mesh
 from mesh.api.sdk import steps
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import stages
+from tests.mesh.api.sdk.serving import stages
+from tests.mesh.api.sdk.stepping import PLAN, Pair, Plan, serve
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
@@ -39,12 +34,6 @@ def calls():
 @pytest.fixture
 def task(m, jobs):
     return m.create("Agent", under=jobs, retries=0)
-
-
-def serve(m, handler, under, **options):
-    """Serve until nothing is left; a task as *under* stands for its swarm."""
-    under = under["parent"] if isinstance(under, mesh.Worknode) else under
-    m.serve(handler, under=under, until_empty=True, **options)
 
 
 def three_steps(kind, calls, failing):
@@ -147,30 +136,6 @@ def test_steps_are_numbered_when_called_and_within_their_step(m, task, calls):
     assert seen == [["first 2", "second 1", "inner 3", "third 4"]] * 2
 
 
-class Colour(enum.Enum):
-    RED = "red"
-
-
-@dataclasses.dataclass
-class Plan:
-    day: date
-    at: datetime
-    order: uuid.UUID
-    amount: Decimal
-    file: Path
-    colour: Colour
-
-
-@attrs.define
-class Pair:
-    plans: list[Plan]
-    size: tuple[int, int]
-
-
-PLAN = Plan(
-    date(2026, 1, 2), datetime(2026, 1, 2, 3, tzinfo=UTC), uuid.UUID(int=1), Decimal("1.10"),
-    Path("a/b"), Colour.RED,
-)  # fmt: skip
 PLAN_JSON = {
     "day": "2026-01-02", "at": "2026-01-02T03:00:00+00:00", "order": str(uuid.UUID(int=1)),
     "amount": "1.10", "file": "a/b", "colour": "red",

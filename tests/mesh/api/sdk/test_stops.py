@@ -17,8 +17,7 @@ import pytest
 import mesh
 from mesh.api.sdk import interruption, serving
 from mesh.features.runs import loops
-from tests.mesh.api.sdk.test_contract import MESH
-from tests.mesh.api.sdk.test_serve import fill, stages
+from tests.mesh.api.sdk.serving import MESH, fill, stages
 from tests.waiting import until, wait_until
 
 pytestmark = pytest.mark.integration

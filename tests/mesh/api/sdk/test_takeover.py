@@ -14,8 +14,8 @@ import mesh
 from mesh.swarm.offers import Offers
 from mesh.testing import Cluster
 from mesh.worknode.text import id_bytes
-from tests.mesh.api.sdk.test_contract import MESH, note
-from tests.mesh.api.sdk.test_embedded import running
+from tests.mesh.api.sdk.embedding import running
+from tests.mesh.api.sdk.serving import MESH, note
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration

@@ -8,7 +8,7 @@ import pytest
 
 import mesh
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import fill
+from tests.mesh.api.sdk.serving import fill
 
 pytestmark = pytest.mark.integration
 SECRET = "correct-horse-battery-staple"

@@ -10,7 +10,7 @@ import mesh
 from mesh.api.sdk import results
 from mesh.api.sdk.connection import Request
 from mesh.testing import Cluster
-from tests.mesh.api.sdk.test_serve import fill
+from tests.mesh.api.sdk.serving import fill
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration

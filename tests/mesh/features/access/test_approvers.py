@@ -13,26 +13,11 @@ from mesh.features.agents.questions import threads_of
 from mesh.features.imports.items import Item, pack
 from mesh.features.tasks.steering.step_questions import about_to_resume, close_overdue
 from mesh.worknode.text import id_bytes
+from tests.mesh.features.access.confirming import ask, asking, outcome
 from tests.mesh.features.access.effects import LIST, QUESTION, new_scene
 from tests.mesh.features.members import mesh_of
 
 pytestmark = pytest.mark.full
-
-
-async def ask(member, task, key="call", text=QUESTION, **terms):
-    call = {"node": task, "key": key, "era": "0", "confirmation": True, "text": text}
-    return await member.do("steps_question", "desk", **call, **terms)
-
-
-async def asking(member, **terms):
-    task = await member.new("Complaint")
-    await member.do("claim", "desk", node=task)
-    await ask(member, task, **terms)
-    return task
-
-
-async def outcome(member, task, **terms):
-    return (await ask(member, task, dry_run=True, **terms))["answer"]
 
 
 @pytest.mark.parametrize("approver", [False, True])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import json
 from collections.abc import Callable
 from pathlib import Path
@@ -20,18 +19,12 @@ from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
 from capability.verdict import Verdict
 from mesh.core.errors import Conflict, NotFound, UsageError
+from tests.mesh.features.access.exports import verifier
 from tests.mesh.features.members import Members, mesh_of
 from tests.mesh.replica.checks import deliver, observer
 from tests.mesh.replica.histories import history
 
 pytestmark = pytest.mark.full
-
-
-PROGRAM = Path(__file__).resolve().parents[4] / "tools" / "verify_audit.py"
-spec = importlib.util.spec_from_file_location("verify_audit", PROGRAM)
-assert spec is not None and spec.loader is not None
-verifier = importlib.util.module_from_spec(spec)
-spec.loader.exec_module(verifier)
 
 
 async def revoke_and_adopt(mesh: Members) -> tuple[str, str]:

@@ -11,7 +11,7 @@ from mesh.node.setup import prepare_join
 from mesh.observe.masking import HIDDEN
 from mesh.observe.prose import masked_arguments
 from mesh.replica.authority.reusable import exchanged_for, reusable_tickets
-from tests.mesh.features.access.test_reusable_tickets import admit, belongs, exchange, reusable
+from tests.mesh.features.access.admissions import admit, belongs, exchange, reusable
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 

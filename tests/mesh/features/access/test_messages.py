@@ -11,9 +11,9 @@ from mesh.engine.status import REVOCATIONS_LISTED_MAX
 from mesh.gossip.messages import GoodbyeCode
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join, read_ticket
+from tests.mesh.features.access.admissions import admit, exchange, reusable
+from tests.mesh.features.access.confirming import asking
 from tests.mesh.features.access.recoverable import names, recoverable_mesh
-from tests.mesh.features.access.test_approvers import asking
-from tests.mesh.features.access.test_reusable_tickets import admit, exchange, reusable
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 

@@ -17,48 +17,15 @@ from mesh.core.errors import Denied, Unavailable
 from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
 from mesh.node.setup import init_mesh, prepare_join
-from mesh.node.ticket_exchange import ticket_for
 from mesh.replica.pruning import safeguards
 from mesh.worknode.text import id_text
-from tests.mesh.features.access.test_audit import verifier
+from tests.mesh.features.access.admissions import agree, drop_a_runner, runner
+from tests.mesh.features.access.exports import verifier
 from tests.mesh.features.members import LOOPBACK, Members, mesh_of
-from tests.mesh.node import pruned
-from tests.mesh.node.pruned import add_tasks, prune
-from tests.mesh.node.test_pruned_loans import one_of_two_done
+from tests.mesh.node.pruned import add_tasks, one_of_two_done, prune
 from tests.waiting import until
 
 pytestmark = pytest.mark.full
-
-
-YEAR_MS = 365 * 86_400_000
-
-
-async def agree(*members):
-    for member in members:
-        await member.node.seal()
-    await pruned.agree(*(member.node for member in members))
-
-
-async def runner(mesh, name, ticket):
-    home = mesh.folder / name
-    prepare_join(home, await ticket_for(home, ticket), name, wall_ms())
-    member = await mesh.open(name)
-    await agree(mesh.anna, member)
-    return member
-
-
-async def drop_a_runner(mesh):
-    """Leave a gap in anna's authority lane. Return a reusable ticket and the runner's key."""
-    anna = mesh.anna
-    ticket = (await anna.do("invite", reusable=True, ephemeral=True))["ticket"]
-    gone = await runner(mesh, "gone", ticket)
-    done = await add_tasks(gone.node, 1, done=True)
-    await agree(anna, gone)
-    await mesh.close("gone")
-    await anna.do("invite")
-    manifest = (await prune(anna.node, done, horizon_ms=wall_ms() + YEAR_MS)).manifest
-    assert (gone.node.node_key, 1) in manifest.departed
-    return ticket, gone.node.node_key
 
 
 async def test_machines_join_and_leave_across_gaps_in_the_inviters_lane(tmp_path):

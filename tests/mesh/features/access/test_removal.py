@@ -11,6 +11,8 @@ from mesh.features.monitoring.checks import CHECKS
 from mesh.node.clock import wall_ms
 from mesh.node.setup import read_ticket
 from mesh.replica.write.genesis import member_grant
+from tests.mesh.features.access.admissions import admit, agree, belongs, drop_a_runner, reusable
+from tests.mesh.features.access.confirming import asking, outcome
 from tests.mesh.features.access.recoverable import (
     names,
     offline,
@@ -19,9 +21,6 @@ from tests.mesh.features.access.recoverable import (
     still_members,
 )
 from tests.mesh.features.access.runners import runner_entries, take_in
-from tests.mesh.features.access.test_approvers import asking, outcome
-from tests.mesh.features.access.test_pruned import agree, drop_a_runner
-from tests.mesh.features.access.test_reusable_tickets import admit, belongs, reusable
 from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import add_tasks, prune
 from tests.waiting import until

@@ -22,12 +22,12 @@ from capability.limits import NEVER_MS
 from capability.ticket import Ticket, decode_ticket, reusable_audience
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.inputs import TakeIn
-from mesh.engine.hello import is_member
 from mesh.features.access import reusable_tickets
 from mesh.node import ticket_exchange
 from mesh.node.clock import wall_ms
-from mesh.node.setup import prepare_join, read_ticket
+from mesh.node.setup import read_ticket
 from mesh.node.ticket_exchange import ticket_for
+from tests.mesh.features.access.admissions import admit, belongs, exchange, reusable
 from tests.mesh.features.files.helpers import advance
 from tests.mesh.features.members import WAIT_S_MAX, mesh_of
 from tests.waiting import until
@@ -40,29 +40,8 @@ def _patient(monkeypatch):
     monkeypatch.setattr(reusable_tickets, "REACH_S", WAIT_S_MAX)
 
 
-async def reusable(member, **options):
-    options = {"role": "worker", "ephemeral": True, "no_address": True, **options}
-    return (await member.do("invite", reusable=True, **options))["ticket"]
-
-
-async def exchange(mesh, ticket, admitter, name="runner", **options):
-    peers = admitter.node.listen_addresses
-    return await ticket_for(mesh.folder / name, ticket, peers=peers, **options)
-
-
-async def admit(mesh, ticket, admitter, name="runner"):
-    prepare_join(mesh.folder / name, await exchange(mesh, ticket, admitter, name), name, wall_ms())
-    runner = await mesh.open(name)
-    await mesh.agree(runner, admitter)
-    return runner
-
-
 def rights(member):
     return member.node.replica.writer.session_grants.candidates(b"", member.node.now())[0]
-
-
-def belongs(member, *, at):
-    return is_member(at.node.replica, member.node.node_key, at.node.now())
 
 
 async def test_machines_join_at_once_while_the_inviter_is_off(tmp_path):

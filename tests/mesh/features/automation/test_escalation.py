@@ -9,7 +9,7 @@ import pytest
 
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.automation.runner import Runner
-from tests.mesh.features.automation.test_triggers import (
+from tests.mesh.features.automation.running import (
     HOUR_S,
     Clock,
     clock,
@@ -17,7 +17,7 @@ from tests.mesh.features.automation.test_triggers import (
     run_until_idle,
     titles,
 )
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 pytestmark = pytest.mark.full
 

@@ -13,7 +13,7 @@ from mesh.core.errors import Denied
 from mesh.features.automation.expiry import clean_up
 from mesh.features.automation.runner import Runner
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
+from tests.mesh.features.automation.running import Clock, clock, run_until_idle
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 

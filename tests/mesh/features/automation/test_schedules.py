@@ -11,7 +11,7 @@ import pytest
 from mesh.features.automation.runner import Runner
 from mesh.triggers import triggers
 from mesh.triggers.cron import step_warning
-from tests.mesh.features.automation.test_triggers import DAY_S, HOUR_S, run_until_idle
+from tests.mesh.features.automation.running import DAY_S, HOUR_S, run_until_idle
 from tests.mesh.features.members import mesh_of
 
 

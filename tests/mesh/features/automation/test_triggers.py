@@ -2,63 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 import trio
-from attrs import define
 
 from capability.ops import NS_PLAIN
 from mesh.core.errors import LocalError, MeshError, Precondition
-from mesh.core.inputs import Now
 from mesh.core.writes import SetRegister
 from mesh.features.automation import runner as controlling
 from mesh.features.automation.runner import Runner
-from mesh.node import node as nodes
-from mesh.node.clock import system_now
-from mesh.triggers import triggers
 from mesh.worknode.text import from_json, id_bytes
+from tests.mesh.features.automation.running import (
+    DAY_S,
+    HOUR_S,
+    Clock,
+    clock,
+    fail,
+    run_until_idle,
+    titles,
+)
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import single_node
 from tests.waiting import until
 
+__all__ = ["clock"]
+
+
 pytestmark = pytest.mark.full
-
-
-HOUR_S = 3_600
-DAY_S = 24 * HOUR_S
-
-
-@define
-class Clock:
-    """A clock that runs `ahead_s` seconds ahead of the system's."""
-
-    ahead_s: int = 0
-
-    def now(self) -> Now:
-        now = system_now()
-        return Now(now.mono_ms, now.wall_ms + 1_000 * self.ahead_s)
-
-
-@pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
-    fake = Clock()
-    monkeypatch.setattr(nodes, "system_now", fake.now)
-    monkeypatch.setattr(triggers, "SETTLE_MS", 0)
-    return fake
-
-
-async def titles(mesh: SingleNode, kind: str = "task") -> list[str]:
-    return sorted(task["title"] for task in await mesh.do("list", kind=kind))
-
-
-async def run_until_idle(runner: Runner) -> None:
-    """Step the runner until no work remains."""
-    while await runner.step():
-        pass
-    await runner.node.settled()
 
 
 async def test_schedule_fires_on_time_and_catches_up_the_last_missed_firing(
@@ -110,12 +82,6 @@ async def test_paused_trigger_does_not_catch_up(tmp_path: Path, clock: Clock) ->
         assert await mesh.do("trigger_list") == []
         with pytest.raises(Precondition, match="removed"):
             await mesh.do("trigger_resume", node=added["id"])
-
-
-async def fail(mesh: SingleNode, task: str, times: int) -> None:
-    for _ in range(times):
-        await mesh.do("claim", node=task)
-        await mesh.do("fail", node=task)
 
 
 async def test_an_event_fires_once_for_each_worknode_and_again_when_it_was_redriven(

@@ -13,7 +13,7 @@ from mesh.features.backup import snapshots
 from mesh.node.node import open_node
 from mesh.worknode.reading import register
 from mesh.worknode.store import PROGRESS
-from tests.mesh.node.test_node import create, founded
+from tests.mesh.node.nodes import create, founded
 
 
 @pytest.mark.full

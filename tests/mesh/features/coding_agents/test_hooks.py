@@ -11,7 +11,7 @@ import pytest
 from mesh.features.coding_agents.hook_formats import MOMENTS, HookResponse, moment_of, output
 from mesh.operations.specs.memory import TOOLS
 from tests.mesh.features.documented import CHARACTERS_MAX, DOCUMENTED, read, text_in
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 CASES: Final = [(tool, event) for tool, events in DOCUMENTED.items() for event in events]
 

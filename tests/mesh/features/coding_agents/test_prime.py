@@ -8,7 +8,7 @@ import pytest
 
 from mesh.features.coding_agents.briefing import COMMANDS, TOKENS_MAX, text_of, tokens
 from tests.mesh.features.documented import CHARACTERS_MAX
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def test_resuming_agent_gets_the_previous_state(tmp_path: Path) -> None:

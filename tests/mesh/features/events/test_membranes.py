@@ -10,7 +10,7 @@ import pytest
 from mesh.core.errors import Denied, NotFound, Precondition, UsageError
 from mesh.features.events.watch import EventStream
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 
 async def event_types(mesh: SingleNode, cursor: int, node: str | None = None) -> list[str]:

@@ -14,7 +14,7 @@ from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.text import TRASH_NAME
-from tests.mesh.node.test_node import LOOPBACK, founded
+from tests.mesh.node.nodes import LOOPBACK, founded
 from tests.mesh.replica.raw_writer import create, put
 from tests.mesh.replica.scenario import Scenario
 

@@ -8,25 +8,21 @@ from mesh.features.files import replication
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
 from mesh.features.tasks.finishing import reconciler
-from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
-from tests.mesh.features.files.test_housekeeping import sweeper
-from tests.mesh.features.files.test_replication import replicating
+from tests.mesh.features.files.helpers import (
+    advance,
+    attach,
+    blob,
+    evict,
+    read,
+    replicating,
+    sweeper,
+    wait_for_copies,
+)
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
-
-
-async def evict(member, *files):
-    """Evict the records, and forget that they have changed, as a restart does."""
-    await member.node.settled()
-    for _ in prepare_snapshot(member.node.replica.entry_store):
-        pass
-    (await FileStorage.of(member.node).index()).changed.clear()
-    finished = member.node.replica.store.worknodes.finished
-    assert all(id_bytes(file["id"]) in finished for file in files)
 
 
 async def test_an_evicted_file_is_listed_read_pinned_and_expired(tmp_path, monkeypatch):

@@ -12,19 +12,21 @@ from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
 from mesh.worknode import files
-from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
-from tests.mesh.features.files.test_logs import start_attempt
-from tests.mesh.features.files.test_replication import WAIT_S, replicating
+from tests.mesh.features.files.helpers import (
+    WAIT_S,
+    advance,
+    attach,
+    blob,
+    read,
+    replicating,
+    start_attempt,
+    sweeper,
+    wait_for_copies,
+)
 from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
-
-
-def sweeper(member, monkeypatch):
-    """Return a replicator whose every review is a sweep."""
-    monkeypatch.setattr(replication, "SWEEP_S", 0)
-    return Replicator(member.node, FileStorage.of(member.node))
 
 
 async def old_orphan(member):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,17 +11,13 @@ from hypothesis import strategies as st
 from mesh.core.errors import NotFound, Unavailable
 from mesh.features.files.log_publisher import LogPublisher
 from mesh.node.file_subjects import LogState, content_of, log_subject, parse_log_state
-from mesh.storage.attempt_logs import LogWriter, log_path
+from mesh.storage.attempt_logs import log_path
 from mesh.worknode.resolve import resolve
-from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.files.helpers import start_attempt
+from tests.mesh.features.members import mesh_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
-
-
-async def start_attempt(member: Member, task: str) -> closing[LogWriter]:
-    attempt = (await member.do("claim", node=task, session="worker"))["claim"]["attempt"]
-    return closing(LogWriter(log_path(member.node.home.path, task, attempt)))
 
 
 async def test_a_log_is_followed_live_and_outlives_its_node(tmp_path: Path) -> None:

@@ -22,8 +22,7 @@ from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.transfer.packs import FEATURE_PACKS
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.files.helpers import advance, attach, blob, read
-from tests.mesh.features.files.test_replication import replicating
+from tests.mesh.features.files.helpers import advance, attach, blob, read, replicating
 from tests.mesh.features.members import mesh_of
 
 pytestmark = pytest.mark.integration

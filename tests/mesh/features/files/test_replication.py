@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -14,7 +12,6 @@ from capability.ops import NS_COMMENT
 from mesh.core.errors import NotFound, Unavailable
 from mesh.core.writes import AddToSet
 from mesh.features.files import replication
-from mesh.features.files.replication import replicate
 from mesh.features.files.storage import FileStorage
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
@@ -24,23 +21,20 @@ from mesh.storage.blobs import BlobStore
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.worknode.files import COPIES
 from mesh.worknode.resolve import resolve
-from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
+from tests.mesh.features.files.helpers import (
+    WAIT_S,
+    advance,
+    attach,
+    blob,
+    read,
+    replicating,
+    wait_for_copies,
+)
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 DATA = os.urandom(3 * CHUNK_BYTES + 17)
-#: For fetches that must succeed, however slow the machine is.
-WAIT_S = 60
-
-
-@asynccontextmanager
-async def replicating(*members: Member) -> AsyncIterator[None]:
-    async with trio.open_nursery() as nursery:
-        for member in members:
-            nursery.start_soon(replicate, member.node, FileStorage.of(member.node).quota)
-        yield
-        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.full

@@ -12,18 +12,10 @@ import pytest
 from mesh.features.files.log_reader import OUTPUT_BYTES_MAX, LogSource
 from mesh.features.files.transcript import entries_of, text_of
 from mesh.storage.attempt_logs import LogWriter, log_path
+from tests.mesh.features.files.transcripts import RECORDED, recorded, said
 from tests.mesh.features.members import mesh_of
 
-RECORDED = Path(__file__).parents[2] / "worker" / "agents" / "recorded"
 AGENTS = ("claude", "codex", "gemini", "opencode")
-
-
-def recorded(name: str) -> str:
-    return (RECORDED / f"{name}.jsonl").read_text()
-
-
-def said(text: str) -> str:
-    return json.dumps({"type": "assistant", "message": {"content": [{"text": text}]}}) + "\n"
 
 
 @pytest.mark.parametrize("agent", AGENTS)

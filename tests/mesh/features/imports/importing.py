@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from mesh.features.imports.items import pack
+from mesh.features.imports.items import Item, pack, unpack
 from mesh.features.imports.lists import read_list
+from mesh.features.imports.plan import ImportPlan, Source, plan_import
 from mesh.node.node import open_node
 from mesh.operations.context import Context
+from mesh.worknode.kinds import KindRegistry
 from tests.mesh.features.members import Member
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
+from tests.mesh.replica.world import Node
 
 SAMPLES = Path(__file__).parent / "samples"
 
@@ -34,3 +37,13 @@ async def exported(member: Member, node: str | None = None) -> list[dict[str, An
     """Export a subtree, and return the views of its descendants in tree order."""
     text = (await member.do("export", node=node))["text"]
     return [json.loads(line) for line in text.split("\n")[1:-1]]
+
+
+def import_items(node: Node, items: Iterable[Item]) -> ImportPlan:
+    replica, issues = node.replica, unpack(pack(items))
+    source = Source(b"flow", "flow import")
+    plan = plan_import(replica, KindRegistry(), issues, under=replica.store.root, source=source)
+    for batch in plan.batches():
+        node.tick(1)
+        node.write(*batch)
+    return plan

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -13,13 +12,10 @@ import pytest
 
 from mesh.core.errors import UsageError
 from mesh.features.imports.claude_flow import StoreContents, read_all
-from mesh.features.imports.items import Item, pack, unpack
-from mesh.features.imports.plan import ImportPlan, Source, plan_import
-from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.view import Views
 from tests import outside_data
+from tests.mesh.features.imports.importing import import_items
 from tests.mesh.features.tracker import a_node, import_counts
-from tests.mesh.replica.world import Node
 
 COLUMNS = [
     "swarms",
@@ -38,16 +34,6 @@ COLUMNS = [
     "comments",
     "raw",
 ]
-
-
-def import_items(node: Node, items: Iterable[Item]) -> ImportPlan:
-    replica, issues = node.replica, unpack(pack(items))
-    source = Source(b"flow", "flow import")
-    plan = plan_import(replica, KindRegistry(), issues, under=replica.store.root, source=source)
-    for batch in plan.batches():
-        node.tick(1)
-        node.write(*batch)
-    return plan
 
 
 def counts_of(contents: StoreContents) -> dict[str, int]:

@@ -21,7 +21,7 @@ from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from tests.mesh.features.tracker import a_node, import_lines
-from tests.mesh.node.test_node import founded
+from tests.mesh.node.nodes import founded
 
 
 @frozen

@@ -10,7 +10,7 @@ import pytest
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists import read_list
-from tests.mesh.features.imports.test_claude_flow import import_items
+from tests.mesh.features.imports.importing import import_items
 from tests.mesh.features.tracker import a_node, import_counts
 
 TABLE = """Title,Status,Priority,Due,Owner,Labels,Blocked by,Room

@@ -9,24 +9,7 @@ import pytest
 
 from mesh.core.errors import UsageError
 from mesh.features.imports.lists import read_list
-
-PLAN = """\
-# Shop
-## Phase 1
-- [ ] T001 Model
-- [x] T002 Done
-- [ ] T003 [P] Form
-- [ ] T004 [P] Store
-### Checkpoint
-**Exit Criteria**:
-- [ ] Empty carts get 400
-## Phase 2
-- [ ] T005 Export (deferred)
-- [ ] T006 List
-  - [ ] T007 Sort (P)
-  - [ ] T008 Page (P)
-- [ ] T009 Ship
-"""
+from tests.mesh.features.imports.plans import CODE, MERGED_STORY, PLAN, STORY, TEST_FIRST
 
 
 def read(text):
@@ -104,27 +87,6 @@ def test_any_plan_keeps_all_its_text_and_has_no_cycle(is_by_heading):
         graph.prepare()
 
 
-CODE = "```python\nimport cart\n\n\n# No heading\n```"
-TEST_FIRST = f"""\
-# Cart
-### Task 1: Totals
-Files: cart.py
-- [x] **Step 1: Write a failing test**
-
-{CODE}
-
-- [ ] **Step 2: Implement it**
-
-Round to five cents.
-- and never up
-
-#### Background
-Coins.
-### Task 2: Rates
-- [ ] Commit
-"""
-
-
 def by_heading(text):
     items = read_list(text.encode(), "plan.md", in_order=True, by_heading=True).items
     return [item for item in items if item.kind == "task"]
@@ -179,16 +141,6 @@ def test_a_file_without_headings_of_tasks_is_refused(text, name):
 )
 def test_a_plan_that_may_not_run_as_it_is_read_causes_a_doubt(text, count):
     assert len(read_list(text.encode(), "plan.md", in_order=True).doubts) == count
-
-
-STORY = """\
-## Phase 3: User Story 1
-### Tests for User Story 1 (OPTIONAL)
-- [ ] T001 [P] [US1] Contract test for total()
-### Implementation for User Story 1
-- [ ] T002 [US1] Implement total()
-"""
-MERGED_STORY = "".join(line for line in STORY.splitlines(True) if not line.startswith("###"))
 
 
 @pytest.mark.parametrize("is_by_heading", [False, True])

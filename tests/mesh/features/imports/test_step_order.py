@@ -8,7 +8,7 @@ import pytest
 from mesh.features.imports.items import pack
 from mesh.features.imports.lists import read_list
 from mesh.worknode.backlog import Backlog
-from tests.mesh.features.files.test_evicted import evict
+from tests.mesh.features.files.helpers import evict
 from tests.mesh.features.imports.importing import exported, offline_member
 
 PLAN = b"# one\n- [ ] a\n- [ ] b\n# two\n- [ ] c\n- [ ] d\n# three\n- [ ] e\n- [ ] f"

@@ -17,7 +17,7 @@ from mesh.operations.timeslice import TimeSlices
 from mesh.storage import Home
 from mesh.storage.index_file import NAME, find_damage, has_tokenizer
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.index.test_service import SECRET, contents, titles
+from tests.mesh.features.index.inspecting import SECRET, contents, titles
 from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import prune
 from tests.released.release import LATEST, ReleasedMachine

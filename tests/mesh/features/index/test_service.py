@@ -16,13 +16,11 @@ from mesh.core.progress import report_progress_to
 from mesh.features.index import service, tables, text
 from mesh.features.index.items import Item, ItemReader
 from mesh.storage.index_file import NAME, has_tokenizer
+from tests.mesh.features.index.inspecting import SECRET, contents, titles
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.full
-
-
-SECRET = "zq7xkj9wv3secret"
 
 
 @pytest.fixture
@@ -36,14 +34,6 @@ def reads(monkeypatch: pytest.MonkeyPatch) -> list[WorknodeId]:
 
     monkeypatch.setattr(ItemReader, "read", recorded)
     return nodes
-
-
-async def titles(member: Member, query: str) -> set[str]:
-    return {task["title"] for task in await member.do("search", text=query)}
-
-
-def contents(home: Path) -> bytes:
-    return b"".join(path.read_bytes() for path in home.glob(f"{NAME}*"))
 
 
 async def test_a_query_waits_for_a_long_rebuild_and_says_what_is_left(tmp_path, monkeypatch):

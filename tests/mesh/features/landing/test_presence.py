@@ -12,7 +12,7 @@ from mesh.features.runs import claim_reaper
 from mesh.observe.processes import identity
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of, delivered
-from tests.mesh.features.reporting.test_waits import assert_said
+from tests.mesh.features.reporting.explanations import assert_said
 
 pytestmark = pytest.mark.integration
 MAIN = {"repository": REPOSITORY, "branch": "main"}

@@ -9,37 +9,22 @@ import pytest
 from mesh.core.errors import Conflict
 from mesh.features.landing import forge_writer
 from mesh.features.tasks.finishing.reconciler import reconcile
+from tests.mesh.features.landing.proposals import TREE, proposed
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import (
     REPOSITORY,
-    as_lander,
     commit_of,
-    delivered,
     merge_of,
 )
 from tests.work import counted
 
 pytestmark = pytest.mark.integration
-TREE = "c" * 40
 
 
 @pytest.fixture
 async def anna(tmp_path):
     async with mesh_of(tmp_path) as members:
         yield members.anna
-
-
-async def proposed(member, title="Add a", outcome="passed", **fields):
-    task = await delivered(member, title, pull_request=True)
-    commits = {"delivered": commit_of(task), "commit": merge_of(task)}
-    await as_lander(member, "receipt", task, **commits, tree=TREE, outcome=outcome)
-    record = [
-        list(pair) for pair in {"number": 7, "url": "https://forge.example/7", **fields}.items()
-    ]
-    await member.do(
-        "pull_request_record", "lander", node=task, delivered=commit_of(task), fields=record
-    )
-    return task
 
 
 async def merge(member, task, tree=TREE):

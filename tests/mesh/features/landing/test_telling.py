@@ -9,21 +9,26 @@ import pytest
 
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.features.memory import messages
+from tests.mesh.features.landing.proposals import (
+    CHANGED,
+    JOB,
+    PERSON,
+    alerted,
+    comment,
+    edit,
+    nodes,
+    states,
+    tell,
+)
 from tests.mesh.features.members import mesh_of
-from tests.mesh.worker.git.projects import running_nodes
 from tests.waiting import until
+
+__all__ = ["nodes"]
+
 
 pytestmark = pytest.mark.integration
 
-JOB, PERSON = "@worker-1:9:1", "@ana"
 COMMIT, SECOND, MERGE = "c" * 40, "e" * 40, "d" * 40
-CHANGED = "instructions_changed"
-
-
-@pytest.fixture
-def nodes(tmp_path):
-    with running_nodes(tmp_path) as running:
-        yield running
 
 
 def begin(job, task, *, records=True, trust=None, **target):
@@ -64,22 +69,6 @@ def land(lander, task, commit=COMMIT):
     accept(lander, task, commit)
 
 
-def tell(person, task, *, now=None):
-    return person.call("tell", {"to": task, "text": "Use Redis", "now": now})["effect"]
-
-
-def edit(person, task, name="description"):
-    person.call("update", {"node": task, "set": [[name, "Use Redis"]]})
-
-
-def comment(person, task):
-    person.call("comment", {"node": task, "text": "Use Redis"})
-
-
-def states(client, task):
-    return [one["state"] for one in client.show(task)["corrections"]]
-
-
 def attach(person, task):
     content = base64.b64encode(b"Use Redis").decode()
     person.call("file_upload", {"node": task, "name": "spec.md", "content": content})
@@ -87,12 +76,6 @@ def attach(person, task):
 
 def is_flagged(client, task):
     return CHANGED in [flag["code"] for flag in client.show(task)["flags"]]
-
-
-def alerted(client):
-    causes = client.call("report", {})["causes"]
-    found = [cause for cause in causes if cause["code"] == CHANGED and cause["needs_person"]]
-    return {task["id"] for cause in found for task in cause["tasks"]}
 
 
 def test_a_message_is_pending_until_a_run_has_it(nodes):

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import UsageError
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def test_a_decision_is_found_and_superseded(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from mesh.core.errors import NotFound
 from mesh.features.coding_agents.briefing import text_of
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 
 async def texts(mesh: SingleNode, session: str, **args: Any) -> list[str]:

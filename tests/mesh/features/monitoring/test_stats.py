@@ -4,7 +4,7 @@ import trio
 
 from mesh.features.index.service import current_index
 from mesh.features.monitoring.stats import _agents
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def test_other_calls_get_a_turn_between_the_pages_of_stats(tmp_path, monkeypatch):

@@ -12,15 +12,10 @@ from mesh.core.errors import Denied, MeshError, Precondition, UsageError
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.policy.spending import _Ledger
 from mesh.node.node import Node
-from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.members import mesh_of
+from tests.mesh.features.policy.spending import run
 
 pytestmark = pytest.mark.full
-
-
-async def run(member: Member, task: str, end: str = "done", **usage: object) -> None:
-    await member.do("claim", "bot", node=task)
-    await member.do("usage_record", "bot", node=task, **usage)
-    await member.do(end, "bot", node=task, **({"reason": "no libfoo"} if end == "fail" else {}))
 
 
 async def test_attempts_and_their_usage_are_summed_in_show_and_report(tmp_path: Path):

@@ -10,13 +10,12 @@ import trio
 from cli.output.query import report as report_text
 from mesh.api.socket.client import NodeError
 from mesh.features.tasks.claiming import precedence
-from tests.mesh.features.policy import test_hard_budgets
-from tests.mesh.features.policy.test_hard_budgets import Job, budget, part, running
+from tests.mesh.features.policy.spending import Job, budget, mesh, part, running
 
 pytestmark = pytest.mark.full
 
 
-mesh = test_hard_budgets.mesh
+__all__ = ["mesh"]
 
 
 async def must_yield(job):

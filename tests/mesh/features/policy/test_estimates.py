@@ -9,7 +9,7 @@ import trio
 
 from mesh.api.sdk.spending import Spending, free_models
 from mesh.features.monitoring.notices import _usage as notice_of
-from tests.mesh.features.policy.test_hard_budgets import budget, mesh, running
+from tests.mesh.features.policy.spending import budget, mesh, running
 
 __all__ = ["mesh"]
 

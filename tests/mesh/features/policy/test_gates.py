@@ -12,7 +12,7 @@ from mesh.core.writes import SetRegister
 from mesh.features.tasks.finishing.review import CHECKS
 from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def submit_for_check(worker: Member, validator: Member, task: str) -> str:

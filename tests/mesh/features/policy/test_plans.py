@@ -10,7 +10,7 @@ from mesh.core.errors import Denied, NotFound, PlanViolation, UsageError
 from mesh.features.coding_agents.briefing import text_of
 from mesh.features.monitoring.peer_down import stale_alert_writes
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 PHASES = ["design: docs/**", "build: src/**, tests/**"]
 

@@ -11,7 +11,7 @@ from mesh.api.socket.client import NodeError
 from mesh.core.errors import UsageError
 from mesh.features.policy.rates import STARTS_MAX, parse_rate, rate_text
 from mesh.features.policy.starts import Rate
-from tests.mesh.features.policy.test_hard_budgets import Job, mesh
+from tests.mesh.features.policy.spending import Job, mesh
 
 pytestmark = pytest.mark.full
 

@@ -15,8 +15,7 @@ from mesh.features.pruning.readiness import clock_ahead_ms
 from mesh.node.clock import THREAD_OFFSET
 from mesh.replica.state import arrivals
 from tests.mesh.features.pruning.apart import away, back
-from tests.mesh.features.pruning.test_keeper import pass_days
-from tests.mesh.features.pruning.test_policy import finish, finished, kept, mesh, prune
+from tests.mesh.features.pruning.finished_work import finish, finished, kept, mesh, pass_days, prune
 from tests.waiting import until
 
 __all__ = ["mesh"]

@@ -14,8 +14,8 @@ from mesh.features.imports.items import Item, pack, title_key
 from mesh.triggers.control import View
 from mesh.triggers.triggers import SETTLE_MS, Triggers
 from mesh.worknode.text import id_bytes, id_text
-from tests.mesh.api.sdk.test_connection import served
-from tests.mesh.api.test_bridge import bridge_setup
+from tests.mesh.api.bridging import bridge_setup
+from tests.mesh.api.sdk.serving import served
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.pruning.apart import away, back, finished, prune
 from tests.mesh.node.pruned import agree

@@ -7,25 +7,20 @@ from attrs import evolve
 
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.features.monitoring.checks import CHECKS
-from mesh.features.pruning import keeper_file, service
+from mesh.features.pruning import service
 from mesh.gossip.messages import Hello
 from mesh.node.clock import wall_ms
 from mesh.node.first_sync import CatchingUp, require_caught_up, why_claims_wait
 from mesh.node.setup import init_mesh
 from mesh.replica.pruning import safeguards
 from tests.mesh.features.members import Member
-from tests.mesh.features.pruning.test_policy import finished, kept, mesh, moment, prune
+from tests.mesh.features.pruning.finished_work import finished, kept, mesh, moment, pass_days, prune
 from tests.mesh.node.pruned import agree
 from tests.waiting import until
 
 __all__ = ["mesh"]
 
 (CHECK,) = (check for check in CHECKS if check.name == "pruning")
-
-
-def pass_days(member, days):
-    noted = keeper_file.load(member.node)
-    keeper_file.save(member.node, evolve(noted, ran_ms=noted.ran_ms - days * service.DAY_MS))
 
 
 async def holders(member):

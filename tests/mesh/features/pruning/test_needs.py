@@ -15,8 +15,8 @@ from mesh.storage.home import Home
 from mesh.worker.confinement import Seat
 from mesh.worker.sandbox import node_socket
 from mesh.worker.sandbox.relay import Relay
-from tests.mesh.api.sdk.test_connection import served
-from tests.mesh.features.pruning.test_policy import finish, finished, kept, mesh, prune
+from tests.mesh.api.sdk.serving import served
+from tests.mesh.features.pruning.finished_work import finish, finished, kept, mesh, prune
 
 __all__ = ["mesh"]
 

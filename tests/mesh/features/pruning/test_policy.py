@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-import trio
 
 from mesh.core.errors import Precondition
 from mesh.features.agents.registry import agent_writes, profile_field, profile_writes
@@ -11,41 +10,14 @@ from mesh.features.pruning import keeper, service
 from mesh.node.clock import wall_ms
 from mesh.worknode.node_profile import profile_id
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.access.test_reusable_tickets import admit, reusable
-from tests.mesh.features.members import mesh_of
+from tests.mesh.features.access.admissions import admit, reusable
+from tests.mesh.features.pruning.finished_work import finish, finished, kept, mesh, moment, prune
 from tests.mesh.node.pruned import agree
 
+__all__ = ["mesh"]
+
+
 COMMIT = "c" * 40
-
-
-@pytest.fixture
-async def mesh(tmp_path):
-    async with mesh_of(tmp_path) as members:
-        yield members
-
-
-async def finish(member, task, **outcome):
-    await member.do("claim", node=task)
-    await member.do("done", node=task, **outcome)
-    return task
-
-
-async def finished(member, title="finished", **args):
-    return await finish(member, await member.new(title, **args))
-
-
-async def prune(member, **args):
-    return await member.do("prune", yes=True, **(args or {"older_than": "0s"}))
-
-
-def kept(member, *items):
-    return [item for item in items if member.node.replica.store.exists(id_bytes(item))]
-
-
-async def moment():
-    """Return a time after all writes so far, and before all later ones."""
-    await trio.sleep(0.002)
-    return wall_ms()
 
 
 async def test_ended_tasks_go_with_their_outputs(mesh, tmp_path):

@@ -15,7 +15,7 @@ from mesh.features.policy.pruned_spending import NOTE, Amounts, Charge, read_not
 from mesh.replica.pruning.choice import Floors
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.policy.test_budgets import run
+from tests.mesh.features.policy.spending import run
 from tests.mesh.features.pruning.apart import away, back, prune
 from tests.mesh.node.pruned import agree
 from tests.waiting import until

@@ -8,7 +8,7 @@ import trio
 from cli.output import access, query
 from mesh.node.subscriptions import Reset
 from tests.mesh.features.pruning import apart
-from tests.mesh.features.pruning.test_policy import finished, mesh, moment, prune
+from tests.mesh.features.pruning.finished_work import finished, mesh, moment, prune
 from tests.mesh.node.pruned import agree
 
 __all__ = ["mesh"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def test_each_task_has_the_right_column_and_reason(tmp_path: Path) -> None:

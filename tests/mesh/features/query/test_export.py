@@ -15,7 +15,7 @@ from mesh.core.errors import UsageError
 from mesh.features.query import export as export_module
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 MARKUP = "<img src=x onerror=alert(1)> [a](javascript:b) *c* & `d`"
 FORMULAS = ("=1+1", "+1", "-1", "@SUM(A1)", "\uff1d1+1")

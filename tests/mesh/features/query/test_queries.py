@@ -13,7 +13,7 @@ from cli.output import tree
 from mesh.core.errors import Conflict, Unavailable, UsageError
 from mesh.features.query.reports import parse_period_start
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 pytestmark = pytest.mark.full
 

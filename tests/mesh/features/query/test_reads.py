@@ -17,8 +17,8 @@ from mesh.node.node import Node, open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.store import Origin, Store
-from tests.mesh.node.test_node import LOOPBACK, founded
-from tests.mesh.node.test_node_failures import FailingDisk
+from tests.mesh.node.disks import FailingDisk
+from tests.mesh.node.nodes import LOOPBACK, founded
 
 
 @asynccontextmanager

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import NotFound, UsageError
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 
 async def search_titles(mesh: SingleNode, text: str, **args: object) -> list[str]:

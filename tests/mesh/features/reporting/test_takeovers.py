@@ -7,7 +7,7 @@ import trio
 
 from cli.output import tasks
 from mesh.worknode.text import parse_nanoseconds
-from tests.mesh.features.policy.test_hard_budgets import mesh, running  # noqa: F401 - a fixture
+from tests.mesh.features.policy.spending import mesh, running  # noqa: F401 - a fixture
 
 
 @pytest.mark.full

@@ -8,9 +8,7 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
-from cli import overview
-from cli.output import memory, monitoring, query, tree
-from cli.output import tasks as shortcuts
+from cli.output import query
 from cli.worker.lifecycle import _lines
 from mesh.features.monitoring import monitor, senders
 from mesh.features.monitoring.alerts import Alerts, Problem
@@ -19,7 +17,7 @@ from mesh.features.monitoring.peer_down import alert_writes, resolve_writes
 from mesh.features.runs import paused_workers
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
-from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import (
     BASE,
     REPOSITORY,
@@ -28,28 +26,12 @@ from tests.mesh.features.reporting.deliveries import (
     land,
     problems,
 )
+from tests.mesh.features.reporting.explanations import assert_said
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 (LANDING,) = (check for check in CHECKS if check.name == "landing")
 REFUSAL = {"code": "credentials", "message": "Permission denied", "hint": "renew the key"}
-
-
-async def views(member: Member, task: str) -> list[str]:
-    front = await member.do("prime"), await member.do("backlog"), await member.do("causes")
-    return [
-        shortcuts.why(await member.do("why", node=task)),
-        tree.show(await member.do("show", node=task)),
-        query.report(await member.do("report")),
-        monitoring.health(await member.do("health")),
-        memory.inbox(await member.do("inbox", keep=True)),
-        overview.text_of(*front),
-    ]
-
-
-async def assert_said(member: Member, task: str, *phrases: str) -> None:
-    for text in await views(member, task):
-        assert all(phrase in text for phrase in phrases), text
 
 
 async def test_a_refusal_is_one_cause_for_all_its_tasks_on_another_machine(tmp_path: Path) -> None:

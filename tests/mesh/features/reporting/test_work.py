@@ -21,7 +21,7 @@ from tests.mesh.features.reporting.deliveries import (
     land,
     proposed,
 )
-from tests.mesh.features.tasks.goals.test_breakdown import propose
+from tests.mesh.features.tasks.goals.planning import propose
 
 pytestmark = pytest.mark.integration
 PARTS = ("done", "awaiting_person", "unfinished", "cancelled")

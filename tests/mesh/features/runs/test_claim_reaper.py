@@ -20,7 +20,7 @@ from mesh.storage.worker_registry import Registration, registrations
 from mesh.worknode.record_cache import RecordCache
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 from tests.waiting import until
 from tests.work import counted
 

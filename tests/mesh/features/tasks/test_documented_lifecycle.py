@@ -10,7 +10,7 @@ import pytest
 from mesh.core.errors import Conflict, Precondition
 from mesh.worknode.kinds import TASK_STATUSES
 from mesh.worknode.stage import Stage
-from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
+from tests.mesh.features.single_node import SingleNode, single_node
 
 PAGE = (Path(__file__).parents[4] / "docs/reference/tasks/tasks.md").read_text()
 STEPS = re.findall(r"^\| (\w+) \| `([^`]+)` \| (\w+) \|$", PAGE, re.MULTILINE)

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,36 +11,11 @@ import pytest
 
 from mesh.core.errors import Conflict, MeshError, Precondition, UsageError
 from mesh.core.writes import AddToSet
-from mesh.node.node import open_node
-from mesh.operations.context import Context
-from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.text import id_bytes, node_value
-from tests.mesh.node.test_node import LOOPBACK, founded
+from tests.mesh.features.single_node import SingleNode, single_node
 
 pytestmark = pytest.mark.full
-
-
-class SingleNode:
-    """One node, with helpers that perform operations as its agents."""
-
-    def __init__(self, context: Context) -> None:
-        self.context = context
-
-    async def do(self, name: str, session: str = "a", /, **args: Any) -> Any:
-        return await perform(self.context, OPERATIONS[name], {"session": session, **args})
-
-    async def new(self, title: str = "x", **args: Any) -> str:
-        return str((await self.do("create", title=title, **args))["id"])
-
-    async def ready(self, **args: Any) -> list[str]:
-        return [task["title"] for task in await self.do("ready", **args)]
-
-
-@asynccontextmanager
-async def single_node(path: Path) -> AsyncIterator[SingleNode]:
-    async with open_node(founded(path / "a"), listen=LOOPBACK, mdns=False) as node:
-        yield SingleNode(Context(node, is_running=True))
 
 
 async def test_task_has_one_holder_and_completes_once(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from mesh.worknode.contention import TALLY_PREFIX, Tally
 from mesh.worknode.levels import DECISIONS, level_of, stored_decisions
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.features.voting.test_voters import three_voters
+from tests.mesh.features.voting.voters import three_voters
 
 
 async def try_update(member: Member, node: str, value: str, **more: object) -> bool:

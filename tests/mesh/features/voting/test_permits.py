@@ -14,7 +14,7 @@ from mesh.core.inputs import Decide, Input, PassOn
 from mesh.node.node import Node
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.features.voting.test_voters import claimed
+from tests.mesh.features.voting.voters import claimed
 
 
 async def test_incomplete_claim_leaves_the_task_available(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from mesh.node.restore import restore_home
 from mesh.storage import Home
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of
-from tests.mesh.features.voting.test_voters import claimed, three_voters
+from tests.mesh.features.voting.voters import claimed, three_voters
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

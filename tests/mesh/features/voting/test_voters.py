@@ -10,43 +10,15 @@ import trio
 
 from capability.ops import NS_SELF, NS_WORK
 from capability.permit import Permit, Voters, statement
-from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable, UsageError
+from mesh.core.errors import MeshError, NotFound, Precondition, Unavailable, UsageError
 from mesh.core.writes import AddToSet, ClaimTask, SetRegister
 from mesh.features.voting.voters import CONFLICTS_MIN
 from mesh.worknode.record import PERMITS, VOTERS
 from mesh.worknode.text import id_bytes, id_text
-from tests.mesh.features.members import Member, Members, mesh_of
-from tests.waiting import until
+from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.voting.voters import claimed, three_voters
 
 pytestmark = pytest.mark.full
-
-
-async def three_voters(mesh: Members) -> tuple[Member, Member, Member]:
-    """Return three voting members that are all connected to each other."""
-    bert, carl = await mesh.join("bert"), await mesh.join("carl")
-    voters = (mesh.anna, bert, carl)
-    for member in voters:
-        await mesh.anna.do("voters_add", who=member.node.node_key.hex())
-    await mesh.agree(*voters)
-    for member in voters:
-        await until(
-            lambda voter=member: (
-                len(voter.node.peers_gone()) == 0 and len(voter.node.known_peers()) == 2
-            )
-        )
-    return voters
-
-
-async def claimed(member: Member, task: str) -> bool:
-    """Claim a task and return whether that won; retry while the voters are slow."""
-    with trio.fail_after(60):
-        while True:
-            try:
-                return bool((await member.do("claim", node=task))["claim"]["won"])
-            except Conflict:
-                return False
-            except Unavailable:
-                await trio.lowlevel.checkpoint()
 
 
 async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None:

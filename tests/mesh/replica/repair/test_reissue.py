@@ -6,20 +6,19 @@ import pytest
 
 from capability import ops, permissions
 from capability.bodies import CAVEAT_SESSION, SESSION
-from capability.data_body import decode_data, parse_op
-from capability.entry import KIND_DATA, Entry
+from capability.data_body import decode_data
+from capability.entry import KIND_DATA
 from capability.ids import session_id
 from capability.ops import Op
 from crdt.cells import DotCell
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
-from mesh.core.effects import Effect, Log, Persist
+from mesh.core.effects import Log, Persist
 from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.repair import reissue as module
 from mesh.replica.repair.recovery import (
     META_FORMER_KEYS,
-    WAIT_FOR_ALL,
     WAIT_FOR_ONE,
     encode_set_aside,
 )
@@ -32,43 +31,10 @@ from mesh.replica.repair.reissue import (
     reissue_order,
 )
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter
-from tests.mesh.replica.member import MemberHarness, entries_of
-from tests.mesh.replica.raw_writer import RawWriter, add, append, create, inc, put, raw_writer, rem
+from tests.mesh.replica.raw_writer import add, append, create, inc, put, raw_writer, rem
+from tests.mesh.replica.repair.rekeyed import RekeyedNode, operations_of
 
 DONE = tuple(PutMeta(key, b"") for key in (META_STRANDED, META_REISSUE, META_REISSUED))
-
-
-class RekeyedNode:
-    """Bob's node, whose former key is Carol's; her entries have not arrived here."""
-
-    def __init__(self) -> None:
-        self.harness = MemberHarness()
-        self.replica = self.harness.node.replica
-        self.old: RawWriter = raw_writer(self.harness.mesh, "carol")
-        self.harness.node.receive([self.harness.root.grant(self.old)])
-        self.task = self.harness.task
-        self.seen = 0
-
-    def reissue_of(self, *entries: Entry, mode: bytes = WAIT_FOR_ALL) -> Reissue:
-        former = frozenset({self.old.author})
-        return Reissue(
-            self.replica.entry_store, self.replica.writer, mode, reissue_order(entries), former
-        )
-
-    def run(self, reissue: Reissue, now: Now | None = None) -> tuple[list[Entry], list[Effect]]:
-        effects = reissue.run(now or self.harness.node.now)
-        self.harness.node.run(effects)
-        return entries_of(effects), effects
-
-    def reissued(self, *entries: Entry) -> list[Entry]:
-        return self.run(self.reissue_of(*entries))[0]
-
-
-def operations_of(entry: Entry) -> list[Op]:
-    data = decode_data(entry.body)
-    operations = [parse_op(data, index) for index in range(len(data.ops))]
-    assert None not in operations
-    return [op for op in operations if op is not None]
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from mesh.replica.repair.reissue import (
 )
 from mesh.replica.repair.rekeyed_rows import SealedRowFilter
 from tests.mesh.replica.raw_writer import add, create, inc, put, rem
-from tests.mesh.replica.repair.test_reissue import RekeyedNode, operations_of
+from tests.mesh.replica.repair.rekeyed import RekeyedNode, operations_of
 
 STARTED = encode((1, 0, ()))
 

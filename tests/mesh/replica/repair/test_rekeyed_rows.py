@@ -22,7 +22,7 @@ from mesh.replica.repair.startup_rows import META_STARTUP_ROWS
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, Row
 from tests.mesh.replica.raw_writer import inc, put
-from tests.mesh.replica.repair.test_reissue import RekeyedNode, operations_of
+from tests.mesh.replica.repair.rekeyed import RekeyedNode, operations_of
 from tests.mesh.replica.scenario import Scenario
 
 SOME = b"a" * 32

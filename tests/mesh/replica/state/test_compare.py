@@ -13,22 +13,12 @@ from hypothesis import strategies as st
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import causality, paged_index
 from mesh.replica.state.compare import difference, same_waiting_ops
-from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.state.load import load_entry_store
 from mesh.worknode import origin_index
 from tests.mesh.replica.checks import deliver, observer
 from tests.mesh.replica.histories import FUTURE_MS, history
 from tests.mesh.replica.raw_writer import put
 from tests.mesh.replica.scenario import Scenario
-from tests.mesh.replica.world import Node
-
-
-def loaded(node: Node) -> EntryStore:
-    """Load the state that a restart would find on the disk of *node*."""
-    replica = node.replica
-    return load_entry_store(
-        *(node.store,), mesh_id=replica.mesh_id, author=b"", wall_ms=node.now.wall_ms, rules=1
-    )
+from tests.mesh.replica.state.loading import loaded
 
 
 @pytest.mark.full

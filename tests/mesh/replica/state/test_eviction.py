@@ -34,7 +34,7 @@ from mesh.worknode.record import pack_record
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.member import MemberHarness
 from tests.mesh.replica.oracle import state_of
-from tests.mesh.worknode.test_backlog import query_results
+from tests.mesh.worknode.queries import query_results
 
 DIGESTS = [bytes([n]) * 32 for n in range(3)] + [bytes(31) + b"x"]
 

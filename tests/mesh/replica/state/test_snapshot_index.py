@@ -23,7 +23,7 @@ from mesh.storage.memory import MemoryStore
 from tests.mesh.replica.checks import observable_state, observer
 from tests.mesh.replica.raw_writer import put, raw_writer
 from tests.mesh.replica.scenario import Scenario
-from tests.mesh.replica.state.test_compare import loaded
+from tests.mesh.replica.state.loading import loaded
 
 numbers = st.integers(0, 2**63 - 1)
 names = st.sampled_from((b"", b"a" * 32, b"b" * 32))

@@ -10,8 +10,7 @@ import pytest
 from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.reviewing import Review
 from mesh.worker.agents.verdict import JUDGE_WORDS, REVIEW_WORDS, find_verdict
-from tests.mesh.worker.agents.test_driver import result_event, start
-from tests.mesh.worker.agents.test_verdicts import converse
+from tests.mesh.worker.agents.conversing import converse, result_event, start
 
 PROSE = (
     "I read the diff.",

@@ -27,8 +27,8 @@ from mesh.worker.agents.metering import Counts, Meter
 from mesh.worker.agents.transcript import Transcript
 from tests.agents.billing import MODELS, price
 from tests.agents.model import Tokens
-from tests.mesh.worker.agents.test_sessions import UUID, start
-from tests.mesh.worker.agents.test_turns import say
+from tests.mesh.worker.agents.attempts import UUID, start
+from tests.mesh.worker.agents.conversing import say
 
 __all__ = ["start"]
 

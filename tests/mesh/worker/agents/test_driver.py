@@ -18,36 +18,13 @@ from hypothesis import strategies as st
 
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
-from mesh.runs.outcomes import Fault, Outcome, Report
+from mesh.runs.outcomes import Fault, Outcome
 from mesh.worker.agents import run as agent_run
 from mesh.worker.agents.codex import reset_time
-from mesh.worker.agents.driver import AGENTS, PROFILES
-from mesh.worker.agents.run import FIRST_RETRY_S_MAX, AgentRun
-from mesh.worker.protocols import Abort, Command
-
-RECORDED = Path(__file__).with_name("recorded")
-
-
-def start(agent: str, **more: Any) -> AgentRun:
-    return AgentRun(Command((agent,)), AGENTS[agent], {"node": "abcd", "attempt": 1}, **more)
-
-
-def conclude(agent: str, output: str, exit_code: int = 0) -> Report:
-    run = start(agent)
-    try:
-        for at in range(0, len(output), 97):
-            run.feed("stdout", output[at : at + 97])
-    except Abort as abort:
-        return abort.report
-    return run.finish(exit_code)
-
-
-def recorded(agent: str, case: str) -> str:
-    return (RECORDED / f"{agent}-{case}.jsonl").read_text(encoding="utf-8")
-
-
-def result_event(answer: str, **more: object) -> str:
-    return json.dumps({"type": "result", "session_id": "s", "result": answer, **more})
+from mesh.worker.agents.driver import PROFILES
+from mesh.worker.agents.run import FIRST_RETRY_S_MAX
+from mesh.worker.protocols import Abort
+from tests.mesh.worker.agents.conversing import RECORDED, conclude, recorded, result_event, start
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from mesh.worker.agents.judging import Judge
 from mesh.worker.agents.planning import Breakdown
 from mesh.worker.protocols import Abort, Assignment
 from mesh.worker.workspaces import SharedFolder
-from tests.cli.commands.test_ui import call
+from tests.cli.commands.web_ui import call
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh
 
 GAP = '```json\n[{"title": "Docs", "acceptance_criteria": "x", "files": ["README"]}]\n```'

@@ -12,9 +12,9 @@ from mesh.worker.agents.driver import AGENTS, PROFILES
 from mesh.worker.agents.payers import declined, who_pays
 from mesh.worker.git.clones.project_values import STATE_FILE
 from tests.mesh.features.members import mesh_of
-from tests.mesh.worker.agents.test_driver import conclude, result_event
+from tests.mesh.worker.agents.conversing import conclude, result_event
 from tests.mesh.worker.git.projects import sh
-from tests.mesh.worker.sandbox.test_lender import STORE, stored, write
+from tests.mesh.worker.sandbox.logins import STORE, stored, write
 
 KEY = "made-up-key-of-an-application"
 

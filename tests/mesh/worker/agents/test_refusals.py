@@ -7,9 +7,8 @@ import pytest
 from mesh.runs.breaker import Breaker
 from mesh.runs.outcomes import Fault, Outcome
 from mesh.worker.agents.run import PROBE, REFUSED_RUNS_MAX
-from tests.mesh.worker.agents.test_driver import conclude, result_event
-from tests.mesh.worker.agents.test_sessions import failed, finish, resumed, start
-from tests.mesh.worker.agents.test_turns import STARTED, answer, say
+from tests.mesh.worker.agents.attempts import failed, finish, resumed, start
+from tests.mesh.worker.agents.conversing import STARTED, answer, conclude, result_event, say
 
 __all__ = ["start"]
 

@@ -9,8 +9,8 @@ import pytest
 from mesh.worker.agents.prompt import section
 from mesh.worker.agents.resuming import resuming
 from mesh.worker.agents.sizing import item
-from tests.mesh.worker.agents.test_sessions import finish, resumed, start
-from tests.mesh.worker.agents.test_turns import STARTED, answer, say
+from tests.mesh.worker.agents.attempts import finish, resumed, start
+from tests.mesh.worker.agents.conversing import STARTED, answer, say
 
 __all__ = ["start"]
 TITLES = ("Acceptance criteria", "Context", "Files", "Work log", "Your folder")

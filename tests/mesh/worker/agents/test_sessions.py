@@ -8,7 +8,6 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 from attrs import evolve
@@ -19,50 +18,15 @@ from mesh.storage import agent_sessions
 from mesh.storage.agent_sessions import KEEP_DAYS, SessionRecord
 from mesh.worker.agents import conversations
 from mesh.worker.agents.driver import AGENTS
-from mesh.worker.agents.jobs import Work
 from mesh.worker.agents.metering import Counts, Meter
-from mesh.worker.agents.models import Purpose, Role
-from mesh.worker.agents.run import AgentRun
-from mesh.worker.agents.sessions import Sessions
+from mesh.worker.agents.models import Role
 from mesh.worker.clock import SYSTEM
 from mesh.worker.git.worktrees.preparation import temporary_folder
-from mesh.worker.protocols import Assignment, Command
 from tests.mesh.features.members import mesh_of
-from tests.mesh.worker.agents.test_turns import STARTED, answer, say
+from tests.mesh.worker.agents.attempts import UUID, failed, finish, resumed, start
+from tests.mesh.worker.agents.conversing import STARTED, answer, say
 
-UUID = "a6f2965f-6bff-416b-9b4a-7eb075860a1b"
-
-
-@pytest.fixture
-def start(tmp_path, monkeypatch):
-    monkeypatch.setenv("HOME", str(tmp_path / "user"))
-    monkeypatch.delenv("CODEX_HOME", raising=False)
-
-    def start(agent="codex", role=Role.IMPLEMENT, folder="work", trust=(), model=None, **more):
-        client = SimpleNamespace(clock=SYSTEM, echo=print)
-        assignment = Assignment({"id": "task", "short": "task"}, 1, client, trust=trust)
-        session = Sessions(tmp_path, tmp_path).open(
-            assignment, Purpose("task", role), AGENTS[agent], tmp_path / folder, model
-        )
-        command = Command((agent,), b"The task\n", stall_s=60)
-        return AgentRun(command, AGENTS[agent], {}, job=Work("The task\n"), session=session, **more)
-
-    return start
-
-
-def finish(run, tokens=700, thread="one"):
-    end = {"type": "turn.completed", "usage": {"input_tokens": tokens}}
-    say(run, {**STARTED, "thread_id": thread}, answer("DONE: Yes.")[0], end)
-    assert run.follow_up(0) is None
-    return run.finish(0)
-
-
-def failed(message):
-    return STARTED, {"type": "turn.failed", "error": {"message": message}}
-
-
-def resumed(run):
-    return run.command.argv[2] if len(run.command.argv) > 1 else None
+__all__ = ["start"]
 
 
 def test_the_next_run_resumes_and_pays_only_for_itself(start):

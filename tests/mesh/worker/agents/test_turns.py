@@ -2,30 +2,17 @@
 
 from __future__ import annotations
 
-import json
-
 from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.driver import AGENTS
 from mesh.worker.agents.jobs import Work
 from mesh.worker.agents.run import AgentRun
 from mesh.worker.protocols import Command
+from tests.mesh.worker.agents.conversing import STARTED, answer, say
 
 
 def start(agent):
     attempt = {"node": "abcd", "attempt": 1}
     return AgentRun(Command((agent,)), AGENTS[agent], attempt, job=Work("The task\n"))
-
-
-def say(run, *events):
-    run.feed("stdout", "".join(f"{json.dumps(event)}\n" for event in events))
-
-
-def answer(text):
-    message = {"type": "item.completed", "item": {"type": "agent_message", "text": text}}
-    return message, {"type": "turn.completed"}
-
-
-STARTED = {"type": "thread.started", "thread_id": "one"}
 
 
 def test_a_turn_after_an_interruption_continues_the_session_and_decides():

@@ -13,13 +13,12 @@ from mesh.runs.breaker import Breaker
 from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.jobs import Work
-from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.agents.verdict import find_verdict
 from mesh.worker.plain import PlainRun
 from mesh.worker.protocols import Command
 from tests.cli.machine import Machine
-from tests.mesh.worker.agents.test_driver import conclude, recorded, result_event, start
+from tests.mesh.worker.agents.conversing import conclude, converse, recorded, result_event, start
 
 WORDS = ("DONE", "FAILED", "QUESTION")
 FORMATS = (
@@ -81,14 +80,6 @@ def test_a_final_verdict_is_found_in_any_format_after_any_text(seed: int):
 def test_a_doubtful_verdict_is_never_a_success(answer: str, word: str | None):
     verdict = find_verdict(answer, WORDS)
     assert (verdict and verdict.word) == word
-
-
-def converse(run: AgentRun, first: str, second: str, exit_code: int = 0) -> tuple[Command, Report]:
-    run.feed("stdout", first)
-    question = run.follow_up(0)
-    run.feed("stdout", second)
-    assert question is not None and run.follow_up(exit_code) is None
-    return question, run.finish(exit_code)
 
 
 @pytest.mark.parametrize(

@@ -10,19 +10,13 @@ from functools import partial
 import pytest
 
 from tests.cli.machine import ROOT
+from tests.mesh.worker.forge.proposals import WORK, clone_of
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import SINCE_0_2
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
-WORK = ("work", "--land", "main", "--until-empty")
-
-
-def clone_of(site, folder):
-    sh(folder, f"git clone -q {site.git_url} clone")
-    sh(folder / "clone", f"git config mesh.forgeUrl {site.url}; git config mesh.forgePoll 0.1")
-    return folder / "clone"
 
 
 def test_one_command_does_it_all_and_keeps_the_token_to_itself(machine, gitea, tmp_path):

@@ -22,29 +22,10 @@ from mesh.worker.forge.protocol import (
 from tests.mesh.worker.forge.front import Request, Response
 from tests.mesh.worker.forge.gitea_server import GiteaSite
 from tests.mesh.worker.forge.openapi import description
-from tests.mesh.worker.git.projects import sh
+from tests.mesh.worker.forge.proposals import BRANCH, adapter, propose, push
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
-BRANCH = "mesh/abcd1234.pr"
-
-
-def adapter(site, user="bot"):
-    return connect(Location.parse(site.url), {site.variable: site.token(user)})
-
-
-def push(site, folder, branch=BRANCH, script="printf 'a\\nb\\n' > file"):
-    if not (folder / "clone").exists():
-        sh(folder, f"git clone -q {site.git_url} clone")
-    return sh(
-        folder / "clone",
-        f"git checkout -q --detach origin/main; mkdir -p .gitea/workflows; {script}; git add .; "
-        f"git commit -qm change; git push -q origin HEAD:refs/heads/{branch}; git rev-parse HEAD",
-    )
-
-
-def propose(forge, branch=BRANCH):
-    return forge.create_pull(branch=branch, base="main", title="Título", body="text")
 
 
 def test_a_pull_request_is_opened_once_and_found_in_every_state(site, forge, tmp_path):

@@ -9,7 +9,7 @@ from mesh.worker.forge.discovery import Location, connect, printed_token
 from mesh.worker.forge.protocol import ForgeRefused, Result, Rules, State, TokenRefused
 from mesh.worker.shell import mask
 from tests.mesh.worker.forge.github_rules import Rulebook
-from tests.mesh.worker.forge.test_contract import adapter, propose, push
+from tests.mesh.worker.forge.proposals import adapter, propose, push
 
 pytestmark = pytest.mark.full
 COMMIT = "c" * 40

@@ -9,7 +9,7 @@ import pytest
 
 from tests import manual
 from tests.mesh.worker.git.projects import sh
-from tests.test_manual import BLOCK, reader
+from tests.reader import BLOCK, reader
 from tests.waiting import wait_until
 
 __all__ = ["reader"]

@@ -6,7 +6,7 @@ import pytest
 
 from mesh.worker.forge import decisions, watcher
 from tests.mesh.worker.forge.front import Response
-from tests.mesh.worker.forge.test_pull_requests import reaches
+from tests.mesh.worker.forge.proposals import reaches
 from tests.mesh.worker.git.projects import sh
 
 pytestmark = pytest.mark.full

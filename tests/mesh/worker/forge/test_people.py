@@ -10,8 +10,8 @@ from mesh.worker.forge.gitea import Gitea
 from mesh.worker.forge.protocol import State
 from mesh.worker.protocols import Abort
 from tests.mesh.worker.forge.front import Response, serving
-from tests.mesh.worker.forge.test_pull_requests import reaches
-from tests.mesh.worker.git.branches.test_landing_message import deliver
+from tests.mesh.worker.forge.proposals import reaches
+from tests.mesh.worker.git.deliveries import deliver
 from tests.mesh.worker.git.projects import sh
 
 pytestmark = pytest.mark.full

@@ -12,6 +12,7 @@ from mesh.worker.forge.settings import ForgeSettings
 from mesh.worker.forge.watcher import Watcher
 from mesh.worker.landing.settings import GitSettings
 from mesh.worknode.text import id_bytes
+from tests.mesh.worker.forge.proposals import reaches
 from tests.mesh.worker.git.projects import Worker, sh
 from tests.waiting import wait_until
 
@@ -23,10 +24,6 @@ def status(team, task):
         return landing_status(team.nodes.by_name["anna"].context.node.replica, id_bytes(task))
 
     return team.nodes.run(read)
-
-
-def reaches(team, worker, task, stage):
-    wait_until(lambda: (worker.land(), team.person.stage(task) == stage)[1], within_s=90)
 
 
 @pytest.mark.slow_with("gitea")

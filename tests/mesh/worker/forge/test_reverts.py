@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from mesh.core.errors import Precondition
-from tests.mesh.worker.forge.test_pull_requests import reaches
-from tests.mesh.worker.forge.test_stacks import Stack
+from tests.mesh.worker.forge.proposals import reaches
+from tests.mesh.worker.forge.stacks import Stack
 from tests.mesh.worker.git.projects import sh
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]

@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from tests.cli.machine import ROOT
-from tests.mesh.worker.forge.test_commands import WORK, clone_of
+from tests.mesh.worker.forge.proposals import WORK, clone_of
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import ReleasedMachine

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.worker.forge import decisions
 from tests.mesh.worker.forge.github_rules import Rulebook
-from tests.mesh.worker.git.remotes.test_remote import script
+from tests.mesh.worker.git.origins import script
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]

@@ -11,7 +11,7 @@ from mesh.worker.git.worktrees.preparation import prepare, throwaway
 from mesh.worker.services import Services
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import landed_titles, sh
-from tests.mesh.worker.git.worktrees.test_environments import set_up
+from tests.mesh.worker.git.worktrees.setting_up import set_up
 
 pytestmark = pytest.mark.full
 

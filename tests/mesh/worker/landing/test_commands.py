@@ -13,16 +13,11 @@ import pytest
 from mesh.observe.processes import identity, is_running
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
+from tests.mesh.worker.landing.observing import succeeds
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 MESH = f"{shlex.quote(sys.executable)} -m cli"
-
-
-def succeeds(machine: Machine, folder: Path, *arguments: str) -> str:
-    run = machine.run(*arguments, cwd=folder)
-    assert run.returncode == 0, run
-    return run.stdout
 
 
 @pytest.mark.quick

@@ -13,9 +13,9 @@ from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.agents.prompt import DEFAULT_TEMPLATE, render
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.protocols import Assignment
-from tests.mesh.worker.git.attempts.test_stacking import take
-from tests.mesh.worker.git.branches.test_change import push
 from tests.mesh.worker.git.conftest import Workers
+from tests.mesh.worker.git.deliveries import take
+from tests.mesh.worker.git.origins import push
 from tests.mesh.worker.git.projects import Worker, sh
 
 pytestmark = pytest.mark.integration

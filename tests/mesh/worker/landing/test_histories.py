@@ -22,8 +22,8 @@ from mesh.runs.outcomes import Outcome
 from mesh.worker.git.attempts.checkout import GitCheckout
 from mesh.worker.protocols import Abort
 from mesh.worker.shell import Shell
-from tests.mesh.worker.git.branches.test_change import files_on, push
 from tests.mesh.worker.git.conftest import Workers
+from tests.mesh.worker.git.origins import files_on, push
 from tests.mesh.worker.git.projects import Nodes, Worker, clone, make_origin, running_nodes, sh
 from tests.tiers import Campaign, tiered
 

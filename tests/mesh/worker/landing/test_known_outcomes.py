@@ -10,8 +10,8 @@ from mesh.runs.outcomes import Outcome
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.landing.reverter import Reverter
 from mesh.worker.protocols import Abort, Assignment
+from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import sh
-from tests.mesh.worker.landing.test_queue import push_as_person
 
 pytestmark = pytest.mark.full
 

@@ -14,8 +14,9 @@ from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing import job, sweeper, turn_runner, watch
 from mesh.worker.landing.merge import Merger
 from tests.mesh.features.reporting.deliveries import commit_of
+from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import Client, landed_titles, sh
-from tests.mesh.worker.landing.test_queue import counting, push_as_person
+from tests.mesh.worker.landing.observing import counting
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full

@@ -19,9 +19,10 @@ from mesh.worker.landing.check_definition import earlier_definition
 from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.manifests import SPLIT, with_old_settings
 from mesh.worker.protocols import Assignment
+from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import clone, sh
-from tests.mesh.worker.landing.test_old_tests import CHANGED, CHECKED, land, outcome
-from tests.mesh.worker.landing.test_queue import counting, push_as_person, state_of
+from tests.mesh.worker.landing.changed_tests import CHANGED, CHECKED, land, outcome
+from tests.mesh.worker.landing.observing import counting, state_of
 from tests.weakening import write
 
 pytestmark = pytest.mark.full

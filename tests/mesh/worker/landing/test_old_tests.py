@@ -18,8 +18,10 @@ from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.manifests import MANIFESTS, only_dependencies_differ
 from mesh.worker.landing.turn_runner import TurnRunner
 from mesh.worker.protocols import Assignment
+from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import clone, sh
-from tests.mesh.worker.landing.test_queue import counting, push_as_person, state_of
+from tests.mesh.worker.landing.changed_tests import CHANGED, CHECKED, land, outcome
+from tests.mesh.worker.landing.observing import counting, state_of
 from tests.weakening import FRAMEWORKS, PATTERNS, WAYS, write
 
 pytestmark = pytest.mark.full
@@ -27,7 +29,6 @@ pytestmark = pytest.mark.full
 
 CHECK = 'for test in tests/*; do sh "$test" || exit 1; done'
 CHEAT = "echo 3 > price; echo true > tests/price"
-CHECKED, CHANGED = "landed on main, checked", "landed on main, checked with changed tests"
 
 
 @pytest.fixture
@@ -36,17 +37,6 @@ def shop(worker, origin, tmp_path):
     push_as_person(origin, f"mkdir tests; echo 2 > price; {test}; echo true > tests/other")
     check, runs = counting(tmp_path, CHECK)
     return worker(branch="main", check=check, tests=("tests/**",)), runs
-
-
-def outcome(member, task):
-    shown = member.client.call("show", {"node": task})
-    return shown["landing"]["summary"], {flag["code"]: flag["message"] for flag in shown["flags"]}
-
-
-def land(member, script, lander=None):
-    member.do(task := member.client.new("Task"), script)
-    (lander or member).land()
-    return outcome(member, task)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,10 @@ from mesh.worker.git.branches.trailers import landing_message
 from mesh.worker.landing import target, turn_runner
 from mesh.worker.landing.check_files import check_files
 from mesh.worknode.resolve import resolve
+from tests.mesh.worker.git.deliveries import wait_of
+from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
+from tests.mesh.worker.landing.observing import counting, state_of
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
@@ -31,27 +34,6 @@ def read(nodes, function, task, node="anna"):
         return function(replica, resolve(replica, task))
 
     return nodes.run(run)
-
-
-def wait_of(member, task):
-    return next(item["wait"] for item in member.lander.queue(member.client) if item["id"] == task)
-
-
-def state_of(member):
-    return member.client.call("landing_target", member.lander.target.identity)
-
-
-def push_as_person(origin, script):
-    folder = origin.parent / "person"
-    folder = folder if folder.exists() else clone(origin, "person")
-    sh(folder, f"git pull -q; {script}; git add -A; git commit -qm person; git push -q")
-
-
-def counting(tmp_path, check):
-    """Return a check that logs the files of each tree that it sees, and a reader of that log."""
-    log = tmp_path / "checks"
-    log.touch()
-    return f"echo $(ls) >> {log}; {check}", lambda: log.read_text().splitlines()
 
 
 def test_a_receipt_names_the_checked_tree_and_a_flake_costs_nothing(

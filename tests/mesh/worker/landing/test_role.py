@@ -7,8 +7,8 @@ import pytest
 from cli.output import monitoring, query
 from mesh.worker.landing import role
 from tests.mesh.worker.git.conftest import Workers
+from tests.mesh.worker.git.deliveries import do_and_land
 from tests.mesh.worker.git.projects import Nodes, sh
-from tests.mesh.worker.git.remotes.test_remote import do_and_land
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 MESH = {"branch": "main", "via": "mesh"}

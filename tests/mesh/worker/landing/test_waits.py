@@ -17,8 +17,10 @@ from mesh.worker.landing import merge, waits
 from mesh.worker.landing.job import Host
 from mesh.worker.protocols import Abort
 from mesh.worker.queue import schedule
+from tests.mesh.worker.git.deliveries import wait_of
+from tests.mesh.worker.git.origins import push_as_person
 from tests.mesh.worker.git.projects import landed_titles, sh
-from tests.mesh.worker.landing.test_queue import push_as_person, state_of, wait_of
+from tests.mesh.worker.landing.observing import state_of
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full

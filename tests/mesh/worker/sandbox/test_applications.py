@@ -19,7 +19,7 @@ from mesh.observe.processes import identity
 from mesh.worker.project.file import PATH, parse
 from mesh.worker.services import Services
 from tests import manual
-from tests.cli.commands.test_clone_setup import CUSTOM, PUSH, accepted, failures, set_up
+from tests.cli.commands.clones import CUSTOM, PUSH, accepted, failures, set_up
 from tests.cli.machine import ROOT
 from tests.mesh.worker.git.projects import landed_titles
 from tests.mesh.worker.sandbox.site import MARKS

@@ -7,15 +7,14 @@ import os
 import re
 import shlex
 import subprocess
-import sys
 
 import pytest
 
+from tests.mesh.worker.sandbox.programs import FETCH
 from tests.mesh.worker.sandbox.site import MARKS, opened_site
 
 pytestmark = MARKS
 
-FETCH = f"{sys.executable} -c 'import sys, urllib.request as r; r.urlopen(sys.argv[1]).read()'"
 #: What any command can do.
 ALLOWED = {
     "edit_commit_amend_rebase": "for n in 1 2; do echo $n > $n-$MESH_TASK_SHORT; git add .; "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.mesh.worker.git.test_own_code import CHECK, install
+from tests.mesh.worker.git.installs import CHECK, install
 from tests.mesh.worker.sandbox.site import MARKS
 
 pytestmark = MARKS

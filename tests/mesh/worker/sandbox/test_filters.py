@@ -10,8 +10,8 @@ import pytest
 from mesh.worker.git.clones.process import GitError
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.worktrees.worktree import Worktree
+from tests.mesh.worker.sandbox.programs import program
 from tests.mesh.worker.sandbox.site import MARKS
-from tests.mesh.worker.sandbox.test_visibility import program
 
 pytestmark = MARKS
 EDIT = "echo 'echo ran >> ~/filter.log; cat' > filter.sh"

@@ -14,16 +14,10 @@ from mesh.worker.git.branches.task_branch import TaskBranch
 from mesh.worker.git.clones.process import Git, GitError
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.worktrees.worktree import Worktree
+from tests.mesh.worker.sandbox.programs import COMMIT, run
 from tests.mesh.worker.sandbox.site import MARKS
 
 pytestmark = MARKS
-COMMIT = "echo new > new && git add new && git commit -qm new"
-
-
-def run(shell, script, folder):
-    result = shell.run(f"set -e; {script}", folder)
-    assert not result.has_failed, result.output
-    return result.output
 
 
 @pytest.mark.parametrize("after", ["true", "git gc -q", "git pack-refs --all"])

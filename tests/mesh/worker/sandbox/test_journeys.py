@@ -14,8 +14,8 @@ from mesh.core.errors import Unavailable
 from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import identity, inspect_process, is_running
 from tests.cli.machine import ROOT
+from tests.mesh.worker.sandbox.programs import FETCH
 from tests.mesh.worker.sandbox.site import MARKS
-from tests.mesh.worker.sandbox.test_authority import FETCH
 from tests.waiting import wait_until
 
 pytestmark = MARKS

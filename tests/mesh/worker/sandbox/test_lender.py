@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import time
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
@@ -13,20 +12,8 @@ import pytest
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.sandbox import lender as lending
 from mesh.worker.sandbox.lender import Lender
+from tests.mesh.worker.sandbox.logins import STORE, program, stored, write
 from tests.waiting import wait_until
-
-STORE = ".claude/.credentials.json"
-
-
-def stored(name, lifetime_s=3_600):
-    tokens = {"accessToken": name, "refreshToken": f"secret-{name}"}
-    tokens["expiresAt"] = int(time.time() + lifetime_s) * 1_000
-    return json.dumps({"claudeAiOauth": tokens, "mcpOAuth": {"server": "secret"}})
-
-
-def write(path, text):
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(text)
 
 
 def lender(**options):
@@ -42,12 +29,6 @@ def home(tmp_path, monkeypatch):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(lending, "_POLL_S", 0.01)
     return tmp_path
-
-
-def program(home, name, script, version="2.1.301"):
-    tell = f'[ "$1" = --version ] && exec echo "{version} (Claude Code)"'
-    write(home / "bin" / name, f"#!/bin/sh\n{tell}\n{script}")
-    (home / "bin" / name).chmod(0o755)
 
 
 def test_eight_jobs_of_two_workers_cause_one_renewal_and_get_no_refresh_token(home):

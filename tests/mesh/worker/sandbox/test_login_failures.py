@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import os
 
+from tests.mesh.worker.sandbox.logins import STORE, program, write
+from tests.mesh.worker.sandbox.programs import FETCH
 from tests.mesh.worker.sandbox.site import MARKS
-from tests.mesh.worker.sandbox.test_authority import FETCH
-from tests.mesh.worker.sandbox.test_lender import STORE, program, write
 
 pytestmark = MARKS
 REJECTED = {"type": "result", "is_error": True, "api_error_status": 401, "result": "Bad token"}

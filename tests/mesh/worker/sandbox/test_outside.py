@@ -7,9 +7,9 @@ import os
 
 import pytest
 
+from tests.mesh.worker.sandbox.logins import write
+from tests.mesh.worker.sandbox.programs import FETCH
 from tests.mesh.worker.sandbox.site import ADDRESS, MARKS
-from tests.mesh.worker.sandbox.test_authority import FETCH
-from tests.mesh.worker.sandbox.test_lender import write
 
 pytestmark = MARKS
 

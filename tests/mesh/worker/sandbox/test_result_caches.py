@@ -19,9 +19,9 @@ from mesh.worker.landing.settings import GitSettings
 from mesh.worker.project.acceptance import accept
 from mesh.worker.services import Services
 from mesh.worker.shell import Shell
+from tests.mesh.worker.sandbox.programs import put
 from tests.mesh.worker.sandbox.site import MARKS
-from tests.mesh.worker.sandbox.test_visibility import put
-from tests.mesh.worker.setup.test_toolchains import ROOTS
+from tests.mesh.worker.setup.toolchains import ROOTS
 
 pytestmark = [pytest.mark.slow, *MARKS[1:]]
 

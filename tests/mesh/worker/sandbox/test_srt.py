@@ -14,8 +14,8 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.observe.process_tree import ProcessTree
 from mesh.worker.confinement import Seat
 from mesh.worker.process import SupervisedProcess
+from tests.mesh.worker.sandbox.programs import COMMIT, run
 from tests.mesh.worker.sandbox.site import MARKS, SRT
-from tests.mesh.worker.sandbox.test_git_view import COMMIT, run
 
 pytestmark = MARKS
 #: Skips a tool's options, and runs the command unconfined.

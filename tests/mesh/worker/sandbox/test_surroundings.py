@@ -13,9 +13,8 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.worker import confinement
 from mesh.worker.confinement import Seat
 from tests.cli.machine import LOOPBACK_ONLY
+from tests.mesh.worker.sandbox.programs import COMMIT, FETCH, run
 from tests.mesh.worker.sandbox.site import MARKS
-from tests.mesh.worker.sandbox.test_authority import FETCH
-from tests.mesh.worker.sandbox.test_git_view import COMMIT, run
 
 pytestmark = MARKS
 

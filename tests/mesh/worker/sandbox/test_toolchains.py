@@ -19,9 +19,8 @@ from pathlib import Path
 import pytest
 
 from mesh.worker.sandbox.versions import differences
+from tests.mesh.worker.sandbox.programs import SECRET, put, run
 from tests.mesh.worker.sandbox.site import ADDRESS, MARKS
-from tests.mesh.worker.sandbox.test_git_view import run
-from tests.mesh.worker.sandbox.test_visibility import SECRET, put
 
 pytestmark = [pytest.mark.slow, *MARKS[1:]]
 REAL_HOME, REAL_PATH = Path.home(), os.environ["PATH"]

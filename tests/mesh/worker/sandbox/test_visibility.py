@@ -16,25 +16,11 @@ from mesh.worker.sandbox.setup import confining, open_sandbox
 from mesh.worker.sandbox.versions import differences
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import sh
+from tests.mesh.worker.sandbox.programs import SECRET, program, put, run
 from tests.mesh.worker.sandbox.site import MARKS
-from tests.mesh.worker.sandbox.test_git_view import run
 from tests.tiers import tiered
 
 pytestmark = MARKS
-SECRET = "planted-secret"
-
-
-def put(path, text=SECRET, mode=0o644):
-    path.parent.mkdir(parents=True, exist_ok=True)
-    # It may be a hard link to a file of a real installation.
-    path.unlink(missing_ok=True)
-    path.write_text(f"{text}\n")
-    path.chmod(mode)
-    return path
-
-
-def program(path, text="echo works"):
-    return put(path, f"#!/bin/sh\n{text}", 0o755)
 
 
 class Machine:

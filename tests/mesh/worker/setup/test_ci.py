@@ -8,7 +8,7 @@ import pytest
 
 from mesh.worker.setup import shell_lists
 from mesh.worker.setup.omissions import Reason
-from tests.mesh.worker.setup.test_survey import CI, surveyed, workflow
+from tests.mesh.worker.setup.repositories import CI, surveyed, workflow
 
 PROJECT = {"Makefile": "test:", "web/a": ""}
 VET = {"steps": [{"run": "go vet"}]}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 from random import Random
 
@@ -13,6 +12,7 @@ from mesh.worker.git.clones.process import Git
 from mesh.worker.project.file import parse, render
 from mesh.worker.setup.proposal import propose
 from tests.mesh.worker.git.projects import sh
+from tests.mesh.worker.setup.repositories import PYTEST, package
 
 
 def proposed(texts):
@@ -21,12 +21,6 @@ def proposed(texts):
     return propose(Files(modes, {name.rstrip("*"): text for name, text in texts.items()}.get))
 
 
-def package(test="node --test", scripts=None, **more):
-    scripts = {"test": test, **(scripts or {})} if test else scripts or {}
-    return {"package.json": json.dumps({"scripts": scripts, **more})}
-
-
-PYTEST = {"tests/test_a.py": "def test(): pass"}
 PROJECT = '[project]\nname = "a"\n'
 VENV = "python3 -m venv .venv && .venv/bin/pip install"
 IN_VENV = ". .venv/bin/activate && python"

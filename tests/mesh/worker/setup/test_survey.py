@@ -6,31 +6,15 @@ from random import Random
 
 import pytest
 
-from mesh.worker.git.clones.committed_files import Files
 from mesh.worker.git.clones.parts import patterns_of_tests, sources
 from mesh.worker.project.file import InvalidFile, parse, render
 from mesh.worker.setup import diagnosis, draft, dropped, omissions
 from mesh.worker.setup.omissions import Reason
-from mesh.worker.setup.survey import Survey
 from mesh.worker.shell import ShellResult
-from tests.mesh.worker.setup.test_proposal import PYTEST, package
+from tests.mesh.worker.setup.repositories import CI, PYTEST, files, package, surveyed, workflow
 
-CI = ".github/workflows/ci.yml"
 CTEST = "ctest --test-dir build --output-on-failure --no-tests=error"
 GO = {"go.mod": ""}
-
-
-def files(texts):
-    return Files(dict.fromkeys(texts, "100644"), texts.get)
-
-
-def surveyed(texts):
-    return Survey.of(files(texts), "main")
-
-
-def workflow(*steps, on="push", **job):
-    listed = [{"run": step} if isinstance(step, str) else step for step in steps]
-    return {CI: json.dumps({"on": on, "jobs": {"ci": {**job, "steps": listed}}})}
 
 
 WEB = {"web/package.json": package(scripts={"lint": "eslint"})["package.json"]}

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -16,12 +14,10 @@ from mesh.worker.git.clones.repository import Repository
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.setup.proposal import propose
 from tests.mesh.worker.sandbox.site import MARKS, opened_site
+from tests.mesh.worker.setup.toolchains import ROOTS, USER
 
 pytestmark = [pytest.mark.slow, *MARKS[1:]]
 
-USER = Path.home()
-MANAGERS = {"RUSTUP_HOME": ".rustup", "CARGO_HOME": ".cargo", "PYENV_ROOT": ".pyenv"}
-ROOTS = {name: os.environ.get(name, str(USER / folder)) for name, folder in MANAGERS.items()}
 
 PYTHON = {
     "shop.py": "PRICE = 42\n",

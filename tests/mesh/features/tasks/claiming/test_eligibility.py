@@ -9,7 +9,7 @@ from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes
 from mesh.worknode.urgency import DAY_MS
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def titles(member, session="", **options):

@@ -12,11 +12,12 @@ import pytest
 import trio
 
 from mesh.core.errors import Precondition, UsageError
+from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.operations.context import Context
-from tests.mesh.features.tasks.test_lifecycle import SingleNode
-from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
+from tests.mesh.features.single_node import SingleNode
+from tests.mesh.node.nodes import LOOPBACK, founded, ticket_from
 from tests.waiting import until
 
 pytestmark = pytest.mark.full

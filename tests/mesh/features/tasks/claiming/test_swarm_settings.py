@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import BackPressure, Precondition
-from tests.mesh.features.automation.test_triggers import Clock, clock
+from tests.mesh.features.automation.running import Clock, clock
 from tests.mesh.features.members import Member, mesh_of
 
 pytestmark = pytest.mark.full

@@ -9,7 +9,7 @@ import trio
 from attrs import define, field
 
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.policy.test_hard_budgets import Job, mesh  # noqa: F401 - a fixture
+from tests.mesh.features.policy.spending import Job, mesh  # noqa: F401 - a fixture
 from tests.waiting import until
 
 pytestmark = pytest.mark.full

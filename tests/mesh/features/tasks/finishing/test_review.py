@@ -17,7 +17,7 @@ from mesh.worknode.delivery import LAND
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import from_json, id_bytes
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 COMPLETE = [["status", "completed"]]
 

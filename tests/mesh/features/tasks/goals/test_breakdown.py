@@ -17,26 +17,10 @@ from mesh.features.tasks.goals.proposal import (
     parse_proposal,
 )
 from mesh.worker.agents.planning import planning_prompt
-from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.members import mesh_of
+from tests.mesh.features.tasks.goals.planning import PLANNER, PROPOSAL, propose, stages, subtask
 
 pytestmark = pytest.mark.full
-
-
-PLANNER = "@worker-1:1:1"
-
-
-def subtask(ref: str, **more: object) -> dict:
-    criteria, files = [f"{ref} works"], [f"{ref}.py"]
-    return {
-        "ref": ref,
-        "title": ref.title(),
-        "acceptance_criteria": criteria,
-        "files": files,
-        **more,
-    }
-
-
-PROPOSAL = json.dumps([subtask("parser"), subtask("total", after=["parser"])])
 
 
 @pytest.mark.parametrize(
@@ -79,17 +63,6 @@ def test_any_damaged_proposal_is_refused_or_is_a_valid_graph(seed: int):
         for _ in parsed:
             done |= {task.ref for task in parsed if done.issuperset(task.after)}
         assert len(done) == 3 and all(task.title and task.files for task in parsed)
-
-
-async def propose(member: Member, goal: str, proposal: str = PROPOSAL) -> list[str]:
-    await member.do("claim", PLANNER, node=goal)
-    await member.do("done", PLANNER, node=goal, subtasks=proposal)
-    return [task["id"] for item in await member.do("review") for task in item["subtasks"]]
-
-
-async def stages(member: Member, *tasks: str) -> list[str]:
-    await reconcile(member.node)
-    return [(await member.do("show", node=task))["stage"] for task in tasks]
 
 
 async def test_an_executive_approves_and_the_subtasks_complete_the_goal(tmp_path: Path):

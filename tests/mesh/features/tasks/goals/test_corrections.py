@@ -14,7 +14,7 @@ from mesh.features.policy.plan_alerts import end_plan_alerts
 from mesh.features.tasks.goals.file_requests import files_in
 from mesh.operations.attempt_scope import attempt_token
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.features.tasks.goals.test_breakdown import PLANNER, propose, stages, subtask
+from tests.mesh.features.tasks.goals.planning import PLANNER, propose, stages, subtask
 
 pytestmark = pytest.mark.full
 

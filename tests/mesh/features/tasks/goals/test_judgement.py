@@ -13,16 +13,12 @@ from mesh.features.tasks.finishing.reconciler import reconcile
 from mesh.features.tasks.goals.judgement import ROUNDS_MAX
 from mesh.worker.agents.goal_workspace import goal_prompt
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.goals.test_breakdown import PLANNER, propose, stages, subtask
+from tests.mesh.features.tasks.goals.planning import PLANNER, fail, plan, propose, stages, subtask
 
 pytestmark = pytest.mark.full
 
 
 CRITERIA = ["Prices are parsed", "The README no longer says UNSUPPORTED"]
-
-
-def plan(*refs):
-    return json.dumps([subtask(ref) for ref in refs])
 
 
 async def finish(member, *tasks):
@@ -205,11 +201,6 @@ async def test_a_person_decides_if_no_agent_can_judge(tmp_path, monkeypatch):
         assert await stages(anna, goal) == ["failed"] and not await offers(anna)
         await anna.do("review", node=goal, approve=True)
         assert await stages(anna, goal) == ["done"]
-
-
-async def fail(member, task):
-    await member.do("claim", "worker", node=task)
-    await member.do("fail", "worker", node=task, reason="The API does not exist")
 
 
 async def test_a_subtask_that_fails_for_good_goes_to_the_planner_once(tmp_path):

@@ -9,7 +9,7 @@ import trio
 
 from mesh.core.errors import BackPressure, Conflict, Precondition, UsageError
 from mesh.features.runs.claim_reaper import release_dead_claims
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 
 async def test_dependency_applies_until_it_is_waived(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.features.tree.batch import parse_plan
-from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.mesh.features.single_node import single_node
 
 pytestmark = pytest.mark.full
 

@@ -10,7 +10,7 @@ import pytest
 from mesh.core.errors import Denied, Precondition
 from mesh.features.tasks.goals.file_requests import UNATTENDED_MAX
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.goals.test_breakdown import PLANNER, propose, stages, subtask
+from tests.mesh.features.tasks.goals.planning import PLANNER, propose, stages, subtask
 
 pytestmark = pytest.mark.full
 

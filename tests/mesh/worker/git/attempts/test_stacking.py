@@ -8,19 +8,14 @@ import pytest
 
 from mesh.runs.outcomes import Outcome
 from mesh.worker.protocols import Abort
-from tests.mesh.worker.git.branches.test_change import files_on, patch_of, push
 from tests.mesh.worker.git.conftest import Workers
+from tests.mesh.worker.git.deliveries import take
+from tests.mesh.worker.git.origins import files_on, patch_of, push
 from tests.mesh.worker.git.projects import Nodes, Worker, sh
 from tests.tiers import tiered
 
 pytestmark = pytest.mark.integration
 STRICT = [["max_retries", 0]]
-
-
-def take(member: Worker) -> str | None:
-    """Claim the task that `mesh work` would get."""
-    task = member.client.call("ready", {"claim": True, **member.workspace.task_filter})
-    return task and task["id"]
 
 
 def pair(member: Worker, script: str = "echo old > first") -> tuple[str, str]:

@@ -9,8 +9,8 @@ import pytest
 
 from mesh.runs.outcomes import Outcome
 from mesh.worker.git.worktrees.worktree import Worktree
-from tests.mesh.worker.git.branches.test_change import files_on, push
 from tests.mesh.worker.git.conftest import Workers
+from tests.mesh.worker.git.origins import files_on, push
 from tests.mesh.worker.git.projects import sh
 from tests.tiers import tiered
 

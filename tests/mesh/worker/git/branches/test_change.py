@@ -11,29 +11,11 @@ from mesh.core.errors import PlanViolation
 from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.gates import run_gates
 from tests.mesh.worker.git.conftest import Workers
-from tests.mesh.worker.git.projects import Nodes, Worker, clone, sh
+from tests.mesh.worker.git.origins import files_on, patch_of, push
+from tests.mesh.worker.git.projects import Nodes, Worker, sh
 from tests.tiers import tiered
 
 pytestmark = pytest.mark.integration
-
-
-def files_on(origin: Path, branch: str = "main") -> set[str]:
-    return set(sh(origin, f"git ls-tree -r --name-only {branch}").split()) - {
-        ".gitignore",
-        "shared",
-    }
-
-
-def push(origin: Path, script: str, subject: str = "colleague") -> None:
-    """Push a person's commit to the target."""
-    folder = origin.parent / "person"
-    folder = folder if folder.exists() else clone(origin, "person")
-    sh(folder, "git fetch -q; git reset -q --hard origin/main")
-    sh(folder, f"{script}; git add -A; git commit -qm {subject}; git push -q")
-
-
-def patch_of(member: Worker, task: str) -> str:
-    return str(member.client.call("diff", {"node": task})["patch"])
 
 
 def last_attempt(member: Worker, task: str) -> dict[str, str]:

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from mesh.runs.outcomes import Outcome, Report
 from mesh.worker.git.branches.commit_body import credit_text, summary_text
-from tests.mesh.worker.git.branches.test_change import push
 from tests.mesh.worker.git.conftest import Workers
-from tests.mesh.worker.git.projects import Worker, sh
+from tests.mesh.worker.git.deliveries import deliver
+from tests.mesh.worker.git.origins import push
+from tests.mesh.worker.git.projects import sh
 from tests.tiers import tiered
 
 HOSTILE = (
@@ -38,17 +38,6 @@ def test_agents_text_closes_no_issue_and_passes_for_no_trailer(seed: int):
         body = f"{summary_text(credits_)}\n{credit_text(credits_)}"
         active = r"(?m)^\s*([\w-]+ ?:|---|BREAKING CHANGE)|(#|GH-|issues/)\d|@\w|\[skip|[\0\x1b\r]"
         assert not re.search(active, body), body
-
-
-def deliver(member: Worker, task: str, script: str, summary: str, *, is_agent=True) -> None:
-    checkout = member.begin(task)
-    sh(checkout.folder, script)
-    report, client = checkout.finish(Report(Outcome.DONE, summary)), member.client
-    for record in report.records:
-        client.call(record.operation, record.arguments)
-    if is_agent:
-        client.call("usage_record", {"node": task, "agent": "claude", "model": "sonnet"})
-    client.call("done", {"node": task, "result": report.text, **report.done_arguments})
 
 
 @pytest.mark.integration

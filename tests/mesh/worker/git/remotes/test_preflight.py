@@ -15,8 +15,8 @@ from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.remotes import preflight
 from mesh.worker.git.remotes.remote import NoLander
 from tests.mesh.worker.git.conftest import Workers
+from tests.mesh.worker.git.origins import branches, script
 from tests.mesh.worker.git.projects import Worker, sh
-from tests.mesh.worker.git.remotes.test_remote import branches, script
 
 pytestmark = pytest.mark.integration
 

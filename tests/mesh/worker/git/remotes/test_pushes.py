@@ -18,8 +18,9 @@ from mesh.worker.git.remotes import publishing, push_rate
 from mesh.worker.git.remotes.push_rate import PushRate, RateReached
 from mesh.worker.git.remotes.server_link import ServerLink
 from mesh.worker.landing.publishing import Publisher
+from tests.mesh.worker.git.deliveries import do_and_land, wait_of
+from tests.mesh.worker.git.origins import branches, script
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
-from tests.mesh.worker.git.remotes.test_remote import branches, do_and_land, script, wait_of
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]

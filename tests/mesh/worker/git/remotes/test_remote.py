@@ -14,35 +14,15 @@ from mesh.worker.git.remotes import failures
 from mesh.worker.git.remotes.remote import ChangeRefused, TargetRefused, TargetVanished
 from mesh.worker.landing.publishing import Publisher
 from tests.mesh.worker.git.conftest import Workers
-from tests.mesh.worker.git.projects import Worker, landed_titles, sh
+from tests.mesh.worker.git.deliveries import do_and_land, wait_of
+from tests.mesh.worker.git.origins import branches, script
+from tests.mesh.worker.git.projects import landed_titles, sh
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 #: A pre-push hook, and a server's update hook, that refuse commits with the file `secret`.
 SCANNER = 'read _ new _ _; ! git cat-file -e "$new:secret" || { echo found a secret; exit 1; }'
 SERVER_SCANNER = '! git cat-file -e "$3:secret" || { echo found a secret; exit 1; }'
-
-
-def script(path: Path, text: str) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o755)
-
-
-def branches(origin: Path) -> list[str]:
-    return sh(origin, "git branch --format='%(refname:short)'").split()
-
-
-def do_and_land(member: Worker, title: str, commands: str = "") -> str:
-    task = member.client.new(title)
-    member.do(task, commands or f"touch {title}")
-    member.land()
-    return task
-
-
-def wait_of(member: Worker, task: str) -> dict:
-    queue = member.lander.queue(member.client)
-    return next(delivery["wait"] for delivery in queue if delivery["id"] == task)
 
 
 def test_hooks_see_the_commit_and_never_the_users_checkout(

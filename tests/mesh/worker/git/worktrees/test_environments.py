@@ -6,25 +6,18 @@ from contextlib import closing
 import pytest
 
 from mesh.worker import confinement, outside
-from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.worktrees import copies, environments, path_caches
 from mesh.worker.git.worktrees.environments import Use
 from mesh.worker.git.worktrees.preparation import prepare, throwaway
-from mesh.worker.project.acceptance import accept
 from mesh.worker.queue import schedule
 from mesh.worker.queue.turn import Check, Checked, Merged, Push, Turn
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.services import Services
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
+from tests.mesh.worker.git.worktrees.setting_up import set_up
 
 pytestmark = pytest.mark.full
-
-
-def set_up(origin, name="one", **values):
-    repository = Repository.open(clone(origin, name))
-    accept(repository, {"target": "main", **values})
-    return repository
 
 
 class Installer:
