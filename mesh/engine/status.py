@@ -161,7 +161,6 @@ def status_of(
     # List only members as peers. If this node is not a member itself, it cannot tell who the
     # members are, and lists every known node.
     known = [view for view in peers if view.node and (view.node in members or not is_member)]
-    skews = [state.skew_ms(now) for state in links.values() if state.hello is not None]
     rows = _peers(replica, links=links, syncs={it.link: it for it in syncs}, peers=known, now=now)
     _add_indirect(replica, rows, {key: indirect[key] for key in members & indirect.keys()}, names)
     return {
@@ -173,7 +172,7 @@ def status_of(
         **counts,
         **_bootstrap_status(replica),
         "clock": {
-            "skew_ms": _median(skews),
+            "skew_ms": peer_skew_ms(links.values(), now),
             "ahead_ms": max(0, milliseconds(replica.entry_store.clock.last) - now.wall_ms),
         },
         "peers": [rows[node] for node in sorted(rows)],
@@ -269,6 +268,11 @@ def _revocation_row(
         "at": iso(milliseconds(act.header.hlc)),
         "reason": act.cut.text if act.cut is not None else "",
     }
+
+
+def peer_skew_ms(links: Iterable[LinkState], now: Now) -> int | None:
+    """Return how far the peers' clocks are ahead of this node's, as a median; None if alone."""
+    return _median([state.skew_ms(now) for state in links if state.hello is not None])
 
 
 def _median(values: list[int]) -> int | None:

@@ -44,7 +44,7 @@ from mesh.core.regions import region_name
 from mesh.core.status_texts import NODE_STOPS
 from mesh.core.timing import Timing
 from mesh.core.writes import Write
-from mesh.engine.status import heard_through_others
+from mesh.engine.status import heard_through_others, peer_skew_ms
 from mesh.gossip.catch_up import CatchUps
 from mesh.gossip.messages import Hello
 from mesh.gossip.session import LinkSync
@@ -311,6 +311,10 @@ class Node:
         """Return the opening (hello) message in which each connected peer described itself."""
         states = self._parts.driver.engine.links.values()
         return {state.peer: state.hello for state in states if state.hello is not None}
+
+    def skew_ms(self) -> int | None:
+        """Return how far the peers' clocks are ahead of this node's; None if none is connected."""
+        return peer_skew_ms(self._parts.driver.engine.links.values(), self.now())
 
     def distances(self) -> dict[str, float]:
         """Return the lowest round-trip time in ms to a connected peer, per region."""

@@ -165,6 +165,7 @@ async def _budgets(node: Node, _: str) -> list[Problem]:
 
 
 async def _workers(node: Node, _: str) -> list[Problem]:
+    await refresh_backlog(node, TimeSlices(node))
     paused = Waits(Context(node, is_running=True)).workers
     return [_problem(found) for found in paused if found.wait["needs_person"]]
 
@@ -218,7 +219,7 @@ CHECKS: Final = (
     Check("backups", _backups, 600, 30, False, "high"),
     Check("processes", _processes, 5, 1, False, "high", cool_down_s=60),
     Check("budgets", _budgets, 5, 5, False, "medium", is_shared=True),
-    Check("workers", _workers, 5, 1, False, "high", is_shared=True),
+    Check("workers", _workers, 5, 5, False, "high", is_shared=True),
     Check("landing", _landing, 10, 10, False, "high", cool_down_s=600, is_shared=True),
     Check("services", _services, 30, 5, False, "high", after_s=30, is_shared=True, is_warning=True),
     Check("members", _members, 10, 5, False, "high", is_shared=True, is_warning=True),

@@ -48,10 +48,8 @@ async def require_ready(node: Node) -> None:
 
 def clock_ahead_ms(node: Node) -> float | None:
     """Return how far this node's clock is ahead of its peers'; None if none is connected."""
-    match node.status()["clock"]:
-        case {"skew_ms": int(skew_ms) | float(skew_ms)}:
-            return -skew_ms
-    return None
+    skew_ms = node.skew_ms()
+    return None if skew_ms is None else -skew_ms
 
 
 def require_no_offer(node: Node) -> None:

@@ -25,6 +25,8 @@ from mesh.transport.tcp import AddressInUse
 from tests.mesh.node.nodes import LOOPBACK, converge, create, founded, ticket_from
 from tests.waiting import until
 
+pytest.importorskip("mesh.engine.engine")
+
 
 def test_package_imports_lazily() -> None:
     assert mesh.open_node is embedded.open_node
