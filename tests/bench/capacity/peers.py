@@ -72,6 +72,8 @@ class _Link:
     channel: Channel
     #: Set by the node's first heartbeat. It relays no entries on the link before that.
     accepted: trio.Event = field(factory=trio.Event)
+    #: Set by the first comparison of roots. The node takes no data from the link before that.
+    compared: trio.Event = field(factory=trio.Event)
     _output: bytearray = field(factory=bytearray)
     _wake: trio.Event = field(factory=trio.Event)
 
@@ -155,6 +157,8 @@ class Peers:
             self._links.append(link)
         link = await self._dial(address, self._observer)
         self._nursery.start_soon(self._beat, self._observer, link)
+        for source in self._links:
+            await source.compared.wait()
 
     async def _dial(self, address: tuple[str, int], signer: SeedSigner) -> _Link:
         keys = ChannelKeys.create(signer, self._log.mesh_id)
@@ -267,6 +271,7 @@ class Peers:
                 link.accepted.set()
             case Roots(auth_root, data_root, nonce):
                 link.send(RootsReply(auth_root, data_root, nonce, equal=True))
+                link.compared.set()
             case Rows(exchange, base, last=True):
                 link.send(Rows(exchange, base, 0, last=True, rows=()))
             case Written(seq):
