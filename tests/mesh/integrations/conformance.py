@@ -12,6 +12,7 @@ from pydantic_ai.durable_exec import conformance
 import mesh
 from mesh.integrations.agent_run import AgentRun
 from mesh.integrations.pydantic_ai import MeshDurability
+from mesh.integrations.rejected_calls import OrderedCalls
 
 
 class Engine:
@@ -60,6 +61,8 @@ class TestMesh(conformance.DurableEngineSuite):
     async def engine(self, node_home, monkeypatch):
         if "WITHOUT_STEPS" in os.environ:
             monkeypatch.setattr(AgentRun, "step", lambda _run, _name, work: work())
+            # This check works only inside a step.
+            monkeypatch.setattr(OrderedCalls, "check", lambda _calls, _run: None)
         async with mesh.connect(home=node_home) as m:
             yield Engine(m)
 
