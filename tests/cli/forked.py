@@ -96,7 +96,8 @@ def write_launcher(path: Path, *arguments: str) -> None:
     """Write a program for shells that stands for `python ARGUMENTS`; see `fork_client`."""
     command = shlex.join([sys.executable, *arguments])
     lines = ["#!/bin/sh", f'exec {command} "$@"', ""]
-    if IS_ENABLED and _test_allows_fork:
+    # The server supervises the process with a call that conda's builds of Python lack.
+    if IS_ENABLED and _test_allows_fork and hasattr(os, "pidfd_open"):
         address = _server(ROOT)
         client = [sys.executable, "-IS", str(Path(__file__).with_name("fork_client.py")), address]
         # What a task's command starts must stay in its process tree and its sandbox.

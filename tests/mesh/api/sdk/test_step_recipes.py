@@ -29,7 +29,8 @@ def defined(code, **names):
     tree.body = [it for it in tree.body if not isinstance(it, ast.With | ast.If | ast.Expr)]
     module = ModuleType("recipe")
     vars(module).update(names)
-    exec(compile(tree, "recipe", "exec"), vars(module))
+    # Without the brackets, a traceback looks for the file, and Python 3.15 warns.
+    exec(compile(tree, "<recipe>", "exec"), vars(module))
     return module
 
 
