@@ -17,9 +17,10 @@ HARNESS = (
     "tests/tiers.py",
     "tests/waiting.py",
 )
-#: The same for these helpers, which find the processes that a test has to end, or only wait.
+#: The same for these helpers, which find the processes that a test has to end.
 HARNESS_NAMES = {"_has_children", "_is_node_of", "is_process_of"}
-HARNESS_NAMES |= {
+#: The same for these helpers of the last release, which only wait. A release empties the set.
+REWRITTEN_WAITS = {
     "converge",
     "eventually",
     "until",
@@ -75,7 +76,7 @@ def _lost(old, new, path):
         lost -= _gained(old, new)
     if path == MAIN_CONFTEST:
         lost = {statement for statement in lost if "fixture'" in statement.code}
-    return {statement.name for statement in lost} - HARNESS_NAMES
+    return {statement.name for statement in lost} - HARNESS_NAMES - REWRITTEN_WAITS
 
 
 @cache
