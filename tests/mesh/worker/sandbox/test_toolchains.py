@@ -127,7 +127,10 @@ def test_uv_with_a_managed_python(user):
 
 
 def test_pyenv_and_pip(user):
-    root = user.install(found("pyenv").parents[1], ".pyenv")
+    original = found("pyenv").parents[1]
+    root = user.install(original, ".pyenv")
+    # A copied Python still loads libpython from the folder in which it was built.
+    user.site.sh(f"git config mesh.allowRead {original / 'versions'}")
     shutil.rmtree(root / "shims")
     user.on_path(".pyenv/shims", ".pyenv/bin")
     user.site.sh("pyenv rehash")
