@@ -8,4 +8,4 @@ MiB and each command 15 ms. A test checks that the two agree.
 from typing import Final
 
 DISTRIBUTION: Final = "worknode-mesh"
-VERSION: Final = "0.9.0"
+VERSION: Final = "0.10.0"
