@@ -28,6 +28,7 @@ COMMITS = {
     "0.6.0": "d6d55f02082215ccd327c0f87e387eb74b30adcc",
     "0.7.0": "05b0e22e96ac6d16335e328ecf702cd7b77e3e93",
     "0.8.0": "ff32363ab330587b54ba5a6729f8754e55c8d691",
+    "0.9.0": "ef453f5eab3c100bb1d8943811ed99dedcb83ac8",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS
@@ -43,6 +44,8 @@ SINCE_0_6 = tuple(COMMITS)[5:]
 SINCE_0_7 = tuple(COMMITS)[6:]
 #: The releases that store errors of steps, and have the integrations of agent frameworks.
 SINCE_0_8 = tuple(COMMITS)[7:]
+#: The releases that have sleeps, messages, approvers, batches by input and durable graphs.
+SINCE_0_9 = tuple(COMMITS)[8:]
 
 
 def release_source(release: str) -> Path:
