@@ -330,6 +330,10 @@ class Ledger:
         act = self.links.acts.get(leaf)
         return () if act is None or act.confers is None else self._validator.cuts.of(act.confers)
 
+    def is_cut_off(self, grant: Authority, seq: int) -> bool:
+        """Whether a revocation ends *grant* before the entry *seq* of its holder's data lane."""
+        return self._validator.cuts.is_beyond(grant, seq)
+
     # The required part of each lane.
 
     def pinned(self, author: NodeKey, lane: int) -> Path | None:

@@ -246,6 +246,10 @@ class MovableTree(Generic[Id]):
         move = self._effective.get(child)
         return None if move is None else move.key
 
+    def took_effect(self, key: MoveKey) -> bool:
+        """Whether the move with this key is known, and was not skipped to avoid a cycle."""
+        return self._holds(key) and self._replaced[self._index(key)] is not _SKIPPED
+
     def children(self, parent: Id) -> tuple[Id, ...]:
         """
         Return the current children of *parent*, ascending by id.

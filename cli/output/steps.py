@@ -24,6 +24,11 @@ def who_may_confirm(question: Mapping[str, Any]) -> str:
     if not question.get("approver"):
         return "a person on any member with the permission WRITE or APPROVE may say yes"
     names = one_line(", ".join(question["approvers"])) or "no member has it here"
+    if question.get("moved"):
+        return (
+            "the task has been moved, so only a person on a member with the permission APPROVE "
+            f"both where it was created and where it is now may say yes: {names}"
+        )
     return f"only a person on a member with the permission APPROVE may say yes: {names}"
 
 
@@ -41,7 +46,7 @@ def _answered_lines(task: Mapping[str, Any]) -> list[str]:
         asked = truncate(one_line(question["text"]))
         signature = f"signed by {one_line(answer['signed_by'])}"
         if answer.get("counts") is False:
-            signature += ", which does not count: it is no approver's"
+            signature += ", which does not count: it is no approver's in this place"
         lines += [
             f"  answered  {asked}",
             f"            {truncate(one_line(answer['text']))}; {signature}",

@@ -72,6 +72,7 @@ class Question(TypedDict):
     confirmation: NotRequired[bool]
     approver: NotRequired[bool]
     approvers: NotRequired[list[str]]
+    moved: NotRequired[bool]
     deadline: NotRequired[str]
 
 

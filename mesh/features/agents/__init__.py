@@ -13,6 +13,7 @@ Identity:
 - `principals` resolves a name to a node, an agent or a ticket.
 - `authority` tells what the caller's grants allow, and whether the caller is a person.
 - `approvers` names the members whose yes counts where a confirmation needs an approver.
+- `places` decides who has APPROVE where a moved task is, and which yeses survive a move.
 - `assignment` decides under which names a task counts as the caller's.
 
 What agents have done on a task:

@@ -13,6 +13,7 @@ at once. For a step question, that counts as none.
 A yes from a member with APPROVE comes with an *approval*: a record that names the question and its
 text, in a namespace that replicas of every release guard with that permission. The answer's comment
 alone would prove nothing, since it needs only COMMENT, and its author chooses the name in it.
+Replicas check that permission where the task was created, and `places` checks it where the task is.
 
 An imported question or answer is recognized by the time (`at`) in its comment. It is only history,
 and no run reads it.
@@ -26,10 +27,12 @@ from typing import Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN
+from crdt.cells import LOG, DotCell, dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append, SetRegister
-from mesh.features.agents.approvers import approver_names
+from mesh.features.agents.approvers import approvers_of
+from mesh.features.agents.places import approval_counts
 from mesh.features.agents.principals import display_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -72,7 +75,7 @@ class Answer(Said):
     """
 
     signed_by: NotRequired[str]
-    #: Only on a yes that needs an approver: whether it is an approver's.
+    #: Only on a yes that needs an approver: whether it counts as an approver's where the task is.
     counts: NotRequired[bool]
     timed_out: NotRequired[bool]
     withdrawn: NotRequired[bool]
@@ -83,12 +86,14 @@ class Terms(TypedDict, total=False):
     What only a step question has: that it takes just yes or no, and when it is closed.
 
     With `approver`, a yes needs APPROVE. While the question is open, `approvers` names members that
-    have that permission.
+    have that permission. `moved` says that the task was moved to a place with other approvers, so
+    that a yes needs APPROVE at both places.
     """
 
     confirmation: bool
     approver: bool
     approvers: list[str]
+    moved: bool
     deadline: str
 
 
@@ -235,7 +240,10 @@ def question_view(context: Context, task_id: WorknodeId, thread: Thread) -> Ques
         if thread.needs_approver and says_yes(first.answer):
             first.answer["counts"] = any(reply.has_approval for reply in thread.replies)
     elif thread.needs_approver:
-        question["approvers"] = approver_names(context, task_id)
+        approvers = approvers_of(context, task_id)
+        question["approvers"] = approvers.names
+        if approvers.differ_by_place:
+            question["moved"] = True
     return question
 
 
@@ -245,7 +253,7 @@ def open_threads(replica: Replica, task_id: WorknodeId) -> list[Thread]:
 
 def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
     threads: list[Thread] = []
-    approvals = [(signer, it) for _, signer, it in log(replica, task_id, NS_APPROVAL, APPROVALS)]
+    approvals = _approvals(replica, task_id)
     for hlc, signer, value in log(replica, task_id, NS_COMMENT, COMMENTS):
         match comment := to_json(value):
             case {"type": "question" | "answer" as kind, "text": str(text), "author": str(by)}:
@@ -272,6 +280,17 @@ def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
                 thread.replies.append(reply)
                 thread.question["answer"] = thread.replies[0].answer
     return threads
+
+
+def _approvals(replica: Replica, task_id: WorknodeId) -> list[tuple[NodeKey, object]]:
+    """Return the signer and record of each approval that counts where the task is."""
+    cell = replica.store.cell(task_id, (NS_APPROVAL, APPROVALS, LOG))
+    dots = cell.dots if isinstance(cell, DotCell) else {}
+    return [
+        (replica.author_of(at), record)
+        for at, (_, record) in dots.items()
+        if approval_counts(replica, task_id, dot_entry(at))
+    ]
 
 
 def _thread(key: str, signer: NodeKey, said: Said, comment: Json) -> Thread:

@@ -17,7 +17,7 @@ from capability.permissions import APPROVE, OWN, WRITE
 from mesh.core.errors import Denied, Precondition
 from mesh.core.workers import is_job_session
 from mesh.core.writes import Append, Create, Move, SetRegister, Write
-from mesh.features.agents.approvers import approver_names, keeper_name, may_approve
+from mesh.features.agents.approvers import approvers_of, is_approver, keeper_name
 from mesh.features.agents.authority import is_person, permission_filter, require_not_revoked
 from mesh.features.agents.questions import (
     COMMENTS,
@@ -84,6 +84,8 @@ def _check_answer(context: Context, task: WorknodeId, answer: Json, threads: lis
     is_approvers = bool(confirmations) and permission_filter(context, APPROVE)(task)
     if not is_approvers and not _may_write(context, task):
         require_not_revoked(context)
+        if says_yes(answer) and any(it.needs_approver for it in confirmations):
+            _require_approver(context, task)
         raise Denied(
             f"to answer on task {short_id(context.node.replica, task)}, you need the permission "
             "WRITE, or APPROVE for a confirmation",
@@ -109,13 +111,26 @@ def _check_yes(context: Context, task: WorknodeId, confirmations: list[Thread]) 
             "only a person can confirm this, not a handler, a worker's command or a coding agent",
             hint="use `mesh answer` in a terminal of your own, or the web UI",
         )
-    if any(it.needs_approver for it in confirmations) and not may_approve(context, task):
-        names = ", ".join(approver_names(context, task)) or "a member that has it"
-        raise Denied(
-            "a yes to this confirmation needs the permission APPROVE, which you lack here",
-            hint=f"answer on {names}; or on {keeper_name(context)}, run: "
-            "mesh grant NAME --role validator",
+    if any(it.needs_approver for it in confirmations):
+        _require_approver(context, task)
+
+
+def _require_approver(context: Context, task: WorknodeId) -> None:
+    if is_approver(context, task):
+        return
+    approvers = approvers_of(context, task)
+    names = ", ".join(approvers.names) or "a member that has it"
+    reason = "a yes to this confirmation needs the permission APPROVE, which you lack here"
+    if approvers.differ_by_place:
+        reason = (
+            f"task {short_id(context.node.replica, task)} has been moved, so a yes needs the "
+            "permission APPROVE both where the task was created and where it is now"
         )
+    raise Denied(
+        reason,
+        hint=f"answer on {names}; or on {keeper_name(context)}, run: "
+        "mesh grant NAME --role validator",
+    )
 
 
 # -- the brake ------------------------------------------------------------------------------------

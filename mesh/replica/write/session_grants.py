@@ -70,6 +70,13 @@ def _has_role(issued: AuthorityEntry) -> bool:
     return bool(issued.under.perms & ~issued.confers.perms & ~DELEGATE)
 
 
+def restricting(issued_grants: Sequence[AuthorityEntry]) -> list[AuthorityEntry]:
+    """Return those of a session's grants to which it is limited; none if it may do as its node."""
+    confined = [issued for issued in issued_grants if _is_confined(issued)]
+    # Of several roles, the latest counts.
+    return confined or [issued for issued in issued_grants if _has_role(issued)][-1:]
+
+
 def _existing_item(op: Op, draft: Sequence[Op]) -> WorknodeId:
     """Return the item that *op* writes to, or its nearest ancestor that *draft* does not create."""
     item = op.node
@@ -130,9 +137,7 @@ class SessionGrants:
         issued_grants = self._of_session(session) if session else ()
         if any(self._is_revoked(issued) for issued in issued_grants):
             return  # Falling back to the node's grant would defeat the revocation.
-        narrow = [issued for issued in issued_grants if _is_confined(issued)]
-        # Of several roles, the latest counts.
-        narrow = narrow or [issued for issued in issued_grants if _has_role(issued)][-1:]
+        narrow = restricting(issued_grants)
         own = self._valid_authorities(narrow or issued_grants)
         # A session limited to a subtree or a role must not fall back to the node's permissions.
         others = () if narrow else chain(() if root is None else (root,), self._of_node())

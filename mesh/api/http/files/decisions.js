@@ -13,17 +13,18 @@ const WORK_AHEAD = new Set(['breakdown', 'follow_up', 'files']);
 export const questionText = (text) => h('p.text.question', {}, text);
 
 /** A form that answers one `question` of a task, or without one all that are open. */
-export function answerForm(node, { id: question, confirmation, deadline, approvers } = {}) {
+export function answerForm(node, { id: question, confirmation, deadline, approvers, moved } = {}) {
   const due = deadline && h('span.meta.due', {}, `Open until ${new Date(deadline).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`);
   if (!confirmation) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', {}, 'Answer')], { node, ...(question && { question }) });
   return h('div.actions', { 'data-key': `confirm ${question}` },
     button('.primary', 'confirm', 'Yes', { node, question, word: 'yes' }), button('', 'confirm', 'No', { node, question, word: 'no' }), due,
-    h('span.meta.due', {}, whoMayConfirm(approvers)));
+    h('span.meta.due', {}, whoMayConfirm(approvers, moved)));
 }
 
-function whoMayConfirm(approvers) {
+function whoMayConfirm(approvers, moved) {
   if (!approvers) return 'Any member with the permission WRITE or APPROVE may say yes';
-  return `Only a member with the permission APPROVE may say yes: ${approvers.join(', ') || 'none has it here'}`;
+  const places = moved ? ' both where the task was created and where it is now' : '';
+  return `Only a member with the permission APPROVE${places} may say yes: ${approvers.join(', ') || 'none has it here'}`;
 }
 
 export const actions = {
