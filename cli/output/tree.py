@@ -190,6 +190,8 @@ def _task_state(task: Mapping[str, Any]) -> list[str]:
         lines.append(f"  why       {task['why']}")
     if task.get("decided_by") is not None:
         lines.append(f"  decided   by a majority of {one_line(', '.join(task['decided_by']))}")
+    if task.get("not_exclusive"):
+        lines.append(f"  ordinary  {task['not_exclusive']}")
     if task.get("expected_s") is not None:
         lines.append(f"  expected  {span(task['expected_s'])}, estimated from its siblings")
     return lines

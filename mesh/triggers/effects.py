@@ -39,6 +39,7 @@ from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.reading import Readable, read_fields
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, node_of, node_value
 
@@ -99,7 +100,7 @@ def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effec
         LocalError: A field of a new item is invalid or refers to something missing.
     """
     action = trigger.action
-    if isinstance(create := action.get(CREATE_WITH_INPUT) or action.get("create"), dict):
+    if (create := _creation_spec(trigger)) is not None:
         yield _create(replica, trigger, cause, create)
     if isinstance(notify := action.get("notify"), dict):
         yield _notify(replica, trigger, cause, notify)
@@ -107,6 +108,20 @@ def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effec
         yield _escalate(replica, trigger, cause, escalate)
     if trigger.program and trigger.owner == replica.author:
         yield _start(replica, trigger, cause)
+
+
+def creates_tasks(trigger: Trigger) -> bool:
+    spec = _creation_spec(trigger)
+    return spec is not None and _kind_of(spec) in CLAIMABLE
+
+
+def _creation_spec(trigger: Trigger) -> dict[str, Json] | None:
+    spec = trigger.action.get(CREATE_WITH_INPUT) or trigger.action.get("create")
+    return spec if isinstance(spec, dict) else None
+
+
+def _kind_of(spec: dict[str, Json]) -> str:
+    return str(spec.get("kind") or "task")
 
 
 def key_of(trigger: Trigger, cause: Cause, what: str) -> bytes:
@@ -142,7 +157,7 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, J
         parsing,
         author=replica.author,
         parent=trigger.place,
-        kind=str(spec.get("kind") or "task"),
+        kind=_kind_of(spec),
         title=expand_placeholders(replica, str(spec.get("title") or ""), trigger, cause),
         fields=fields,
         key=key_of(trigger, cause, "create"),

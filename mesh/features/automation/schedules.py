@@ -19,6 +19,7 @@ from mesh.features.automation.triggers import (
 )
 from mesh.features.query.listing import parse_context
 from mesh.features.reporting.suspended_triggers import why_suspended
+from mesh.features.voting.keyed_tasks import warn_of_trigger
 from mesh.operations.args import ScheduleArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
@@ -70,6 +71,7 @@ async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
         writes = list(composed.writes)
     if writes:
         await context.submit(writes)
+    warn_of_trigger(context, composed.node)
     return {**trigger_view(context, composed.node), "existed": existed}
 
 

@@ -21,6 +21,7 @@ from mesh.features.processes.supervisor import ProcessSupervisor
 from mesh.features.query.listing import parse_context
 from mesh.features.reporting.suspended_triggers import why_suspended
 from mesh.features.tree.handlers import archive
+from mesh.features.voting.keyed_tasks import warn_of_trigger
 from mesh.operations.args import (
     TriggerAddArgs,
     TriggerListArgs,
@@ -135,6 +136,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     _dry_run(context, composed.node, parent, fields)
     links = _project_writes(context, composed.node, project) if parent != project else []
     await context.submit([*composed.writes, *links])
+    warn_of_trigger(context, composed.node)
     return {**trigger_view(context, composed.node), "existed": False}
 
 

@@ -24,6 +24,7 @@ from mesh.features.imports.items import list_key, unpack
 from mesh.features.imports.plan import BEADS, ISSUES_PER_STEP, ImportPlan, Source, plan_import
 from mesh.features.imports.records import Issue, Remark, read_lines
 from mesh.features.imports.report import ImportResult
+from mesh.features.voting.keyed_tasks import warn_of_import
 from mesh.operations.args import ImportBeadsArgs, ImportItemsArgs, ImportKnownArgs, ImportPlaceArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.imports import CLAUDE_FLOW
@@ -164,6 +165,7 @@ async def _plan(
 async def _apply(context: Context, plan: ImportPlan, issues: int) -> None:
     writes = 0
     replica = context.node.replica
+    warn_of_import(context, plan.under)
     for batch in plan.steps():
         if batch:
             await _submit(context, plan, batch)

@@ -26,6 +26,7 @@ from mesh.operations.specs.tasks import BATCH_MAX
 from mesh.worknode.compose import create_writes
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.pruned import not_found
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, node_value
 from mesh.worknode.voters import nearest_voters
@@ -199,7 +200,7 @@ async def compose_batch(
             nonce=os.urandom(NONCE_BYTES),
         )
         ids.append(composed.node)
-        if (why := whys[top]) and step.kind == "task":
+        if (why := whys[top]) and step.kind in CLAIMABLE:
             writes += exclusive_task_writes(
                 composed, nearest_voters(replica.store, top)[1], why, has_key=False
             )

@@ -38,6 +38,11 @@ from mesh.features.query.listing import parse_context
 from mesh.features.tree.made_items import maker_of, note_made
 from mesh.features.tree.task_history import Costs, TaskHistory, costs_of, history_of
 from mesh.features.voting import field_writes
+from mesh.features.voting.keyed_tasks import (
+    warn_of_covered_triggers,
+    warn_of_keyed_task,
+    why_not_exclusive,
+)
 from mesh.features.voting.levels import Levels, levels_of
 from mesh.features.voting.voters import exclusive_task_writes, voter_names, why_exclusive
 from mesh.operations.args import (
@@ -108,6 +113,8 @@ class TaskDetails(WorkView, Levels, Costs, TaskHistory, Attachments, _ShownInput
     waits_for: list[str]
     needed_by: list[str]
     decided_by: list[str] | None
+    #: Why it is an ordinary task, although it is below `exclusive=always`.
+    not_exclusive: str | None
     #: The children that listings show: neither results nor attached files.
     subitems: int
     took_s: int | None
@@ -189,9 +196,28 @@ async def _create(context: Context, args: CreateArgs) -> Created:
             context.warn("it is a follow-up: it starts only once approved, and your task goes on")
         else:
             _warn_if_hidden(context, composed.node)
-    elif args["attach"]:
-        context.warn("the item exists, so nothing was attached; to add files: mesh attach")
+        if has_key and args["kind"] in CLAIMABLE:
+            warn_of_keyed_task(context, parent, batch=args["batch"])
+    else:
+        _warn_of_existing(context, composed.node, parent, args)
     return {**context.response(composed.node), "existed": existed}
+
+
+def _warn_of_existing(
+    context: Context, item: WorknodeId, parent: WorknodeId, args: CreateArgs
+) -> None:
+    """Say what a call that has found the item with its key has left undone."""
+    replica = context.node.replica
+    if args["attach"]:
+        context.warn("the item exists, so nothing was attached; to add files: mesh attach")
+    # A map warns once of an archived parent, instead of once for each row.
+    is_told = args["batch"] is not None and is_archived(replica.store, parent)
+    if args["kind"] in CLAIMABLE and is_archived(replica.store, item) and not is_told:
+        short = short_id(replica, item)
+        context.warn(
+            f"the task with this key, {short}, is archived, so it keeps its old result and does "
+            f"not run; to start again, use a new key, or restore it: mesh unarchive {short}"
+        )
 
 
 def _warn_if_input_is_unreadable(context: Context, *, has_input: bool) -> None:
@@ -297,6 +323,7 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         "waits_for": [] if obstacle is None else [id_text(other) for other in obstacle.on],
         "needed_by": [id_text(other) for other in context.node.tasks.needed_by(worknode_id)],
         "decided_by": voter_names(context, worknode_id),
+        "not_exclusive": why_not_exclusive(replica, worknode_id),
         "subitems": _count_subitems(replica.store, worknode_id),
         "took_s": took,
         "expected_s": expected_s(replica, worknode_id) if took is None else None,
@@ -361,6 +388,7 @@ async def _update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumm
     _warn_if_ineffective(context, worknode_id, writes)
     _warn_of_conflicts(context, worknode_id)
     warn_of_older_members(context, writes)
+    warn_of_covered_triggers(context, writes)
     return context.response(worknode_id)
 
 

@@ -22,6 +22,7 @@ from mesh.features.voting.handover import hand_over, publish
 from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reachable, stuck_tasks
 from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
+from mesh.replica.replica import Replica
 from mesh.worknode.compose import Composed
 from mesh.worknode.levels import LevelName, levels_at
 from mesh.worknode.names import ancestors_of, short_id
@@ -31,6 +32,11 @@ from mesh.worknode.task_state import LOST
 from mesh.worknode.text import id_text
 from mesh.worknode.voters import FIELD, nearest_voters, voters_at
 
+#: The field that says whether the new tasks below an item are exclusive, and its values.
+SETTING: Final = "exclusive"
+ALWAYS: Final = "always"
+_AUTO: Final = "auto"
+_NEVER: Final = "never"
 #: In automatic mode, use voters once conflicts reach this count and this share of recent tasks or
 #: changes. Estimates: a single dropped link does not justify waiting for a majority.
 CONFLICTS_MIN: Final = 3
@@ -221,22 +227,27 @@ async def why_exclusive(
     """
     Return why a new task should be exclusive, or None if it should not.
 
-    The user may request it, or an ancestor's setting may.
+    The user may request it, or an ancestor's setting may. No setting covers a task with a key, for
+    the reason that `keyed_tasks` gives.
     """
     if is_requested:
         return "requested at creation"
     if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica
+    choice, owner = exclusive_setting(replica, parent)
+    if choice == ALWAYS:
+        return f"set for all tasks below {short_id(replica, owner)}"
+    return await _auto_reason(context, parent) if choice == _AUTO else None
+
+
+def exclusive_setting(replica: Replica, parent: WorknodeId) -> tuple[str, WorknodeId]:
+    """Return the field `exclusive` that applies to new tasks of *parent*, and the item with it."""
     for ancestor in (parent, *ancestors_of(replica.store, parent)):
-        choice = read_fields(replica, ancestor).register(NS_PLAIN, "exclusive")
-        if choice == "always":
-            return f"set for all tasks below {short_id(replica, ancestor)}"
-        if choice == "auto":
-            return await _auto_reason(context, parent)
-        if choice == "never":
-            return None
-    return None
+        choice = read_fields(replica, ancestor).register(NS_PLAIN, SETTING)
+        if isinstance(choice, str) and choice in {ALWAYS, _AUTO, _NEVER}:
+            return choice, ancestor
+    return _NEVER, replica.store.root
 
 
 async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:

@@ -206,7 +206,8 @@ _SHOW: Final = Operation(
     help="Show an item with all its fields.",
     text="ITEM is an id, an id prefix, or a path of names. Example: `mesh show 4ozx`.",
     answer="the item. A task has `claim`, `result`, `alternates`, `why` it cannot start, "
-    "`waits_for`, `decided_by` if it is exclusive, `took_s` or `expected_s` (estimated from its "
+    "`waits_for`, `decided_by` if it is exclusive, `not_exclusive` with the reason if it is "
+    "ordinary below `exclusive=always`, `took_s` or `expected_s` (estimated from its "
     "siblings), `attempts`, `failure`, `questions`, `escalations`, its `target` branch, `wait`, "
     "`landing`, `flags`, the `summary` of its whole change and, on request, its `work_log`. "
     "Also the attached `files`, the subtree's `usage`, the `budgets` that "
