@@ -26,6 +26,7 @@ from mesh.features.policy.gates import is_own_delivery, review_gates
 from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import Spending, spending_on
 from mesh.features.policy.when_apart import absences, apart_obstacle
+from mesh.features.query.listing import filter_of
 from mesh.features.tasks.claiming.delegation import grant_lasts
 from mesh.features.tasks.claiming.hard_budgets import hard_obstacle, is_free
 from mesh.features.tasks.claiming.hiccups import WAITS, awaited_hiccup, holds_back
@@ -37,6 +38,7 @@ from mesh.features.tasks.steering.instructions import conflicting_fields
 from mesh.features.tasks.steering.trust import Trust
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
+from mesh.operations.specs.tree import FILTERS
 from mesh.replica.replica import Replica
 from mesh.swarm.hiccups import Hiccup
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
@@ -64,6 +66,7 @@ class TaskFilter:
             reverts that they return.
         stack: A target on whose waiting deliveries the caller may stack a task.
         trust: Whose instructions the caller takes; empty for anyone's.
+        conditions: The filters of `mesh list` that the caller has given, by their names.
         accept: A further condition on the task's id.
         is_loop: Whether the caller is a worker or a Python loop, and so waits during a hiccup.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
@@ -80,6 +83,7 @@ class TaskFilter:
     runs_agent: bool = False
     stack: str | None = None
     trust: tuple[str, ...] = ()
+    conditions: tuple[tuple[str, object], ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
     is_loop: bool = False
     remembers: bool = False
@@ -101,6 +105,7 @@ class TaskFilter:
             repairs=args.get("repairs") is True,
             runs_agent=args.get("runs_agent") is True,
             stack=stack if isinstance(stack := args.get("stack"), str) else None,
+            conditions=tuple((it.name, args[it.name]) for it in FILTERS if args.get(it.name)),
         )
 
 
@@ -158,6 +163,7 @@ class Eligibility:
     under: WorknodeId | None = field(init=False)
     refusals: Refusals | None = field(default=None, init=False)
     _skills: frozenset[str] | None = field(init=False)
+    _meets_conditions: _TaskPredicate | None = field(init=False)
     _trust: Trust | None = field(init=False)
     _rates: ReachedRates | None = field(init=False)
     _absences: Absences | None = field(init=False)
@@ -171,6 +177,7 @@ class Eligibility:
         skills = self.task_filter.skills
         self.under = resolve(self.context.node.replica, under) if under else None
         self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
+        self._meets_conditions = filter_of(self.context, dict(self.task_filter.conditions))
         names = self.task_filter.trust
         self._trust = Trust.of(self.context, names) if names else None
         self._rates = None if self.task_filter.includes_later else ReachedRates(self.context)
@@ -180,7 +187,8 @@ class Eligibility:
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
         self._grant_lasts = grant_lasts(self.context.node)
-        if self.task_filter.remembers and token is None:
+        # A condition may come true with time, or hold for one session only.
+        if self.task_filter.remembers and token is None and not self.task_filter.conditions:
             self.refusals = self._known_refusals()
 
     def _known_refusals(self) -> Refusals:
@@ -239,13 +247,15 @@ class Eligibility:
         return False
 
     def selects(self, task_id: WorknodeId) -> bool:
-        """Return whether a task is visible to the caller and matches its subtree and skills."""
+        """Return whether the caller sees a task, and has asked for such tasks."""
         node = self.context.node
         skills = self._skills
         if skills is not None and (row := node.tasks.row(task_id)) is not None:
             extra = {VALIDATE} if self.task_filter.checks else set()
             if not row.skills <= skills | extra:
                 return False
+        if self._meets_conditions is not None and not self._meets_conditions(task_id):
+            return False
         is_below = self.under is None or self.under in ancestors_of(node.replica.store, task_id)
         return is_below and self.context.can_see(task_id)
 

@@ -121,7 +121,6 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
     rest = sorted(
         filter(eligibility.selects, set(backlog.open()).difference(free)), key=backlog.urgency
     )
-    rest = list(filter(task_filter.accept, rest))
     explained: list[ExplainedTask] = []
     for task_id in [*free, *rest][:limit]:
         obstacle = None if len(explained) < len(free) else eligibility.obstacle(task_id)
