@@ -144,13 +144,19 @@ class PolledQueue:
     async def watch(self, claims: Sequence[Watched]) -> dict[tuple[str, int], News]:
         news = {}
         for task, attempt, _ in claims:
-            try:
-                await self.link.ask("renew", node=task, answer="short")
-            except (Conflict, NotFound):
+            if await self._held_attempt(task) != attempt:
                 news[task, attempt] = News(ClaimState.SUPERSEDED)
         if not news:
             await anyio.sleep(_FIRST_POLL_S)
         return news
+
+    async def _held_attempt(self, task: str) -> int | None:
+        """Return the attempt for which the session holds *task*, by whichever of its jobs."""
+        try:
+            claim = (await self.link.ask("renew", node=task, answer="short"))["claim"]
+        except (Conflict, NotFound):
+            return None
+        return int(claim["attempt"]) if claim and claim["won"] else None
 
     async def spend(self, _task: str, _attempt: int, _spent: list[list[Any]]) -> News:
         raise Unsupported.of("task.spend")
@@ -160,13 +166,16 @@ class PolledQueue:
     ) -> News:
         raise Unsupported.of("task.step", "0.7.0")
 
-    async def end(self, call: Call, _attempt: int) -> ClaimState | None:
+    async def end(self, call: Call, attempt: int) -> ClaimState | None:
         """
         End a loop's run, and return the claim's state if the claim was lost.
 
-        A lost claim can still submit a result, but no other outcome.
+        A lost claim can still submit a result, but no other outcome. The operations act on the
+        session's latest claim, so nothing is sent if another job holds that one.
         """
         task = call.arguments["node"]
+        if await self._held_attempt(task) not in {attempt, None}:
+            return ClaimState.SUPERSEDED
         try:
             is_done = call.operation == "done"
             status = (await self.link.ask("show", node=task))["status"] if is_done else None

@@ -114,6 +114,19 @@ class Caller:
         return max(own, key=lambda claim: claim.attempt, default=None)
 
 
+def holds_attempt(context: Context, task_id: WorknodeId, attempt: int) -> bool:
+    """
+    Whether the caller's claim for *attempt* is the task's current one.
+
+    Many jobs may share a session, so a run must ask this, and not whether its session has the task.
+    """
+    replica = context.node.replica
+    holder = replica.store.task_state(task_id).holder
+    if holder is None or holder.attempt != attempt:
+        return False
+    return Caller.of(context).has_made(replica, holder)
+
+
 def holder_name(context: Context, claim: Step) -> str:
     """Return the display name of the agent that made the given claim on a task."""
     return actor_name(context, context.node.replica.author_of(claim.at), claim.session)

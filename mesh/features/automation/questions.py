@@ -44,6 +44,7 @@ from mesh.features.agents.questions import (
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
+from mesh.features.runs.running_tasks import RunningTasks
 from mesh.features.tasks.goals import file_requests
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.features.tasks.steering import step_questions
@@ -145,6 +146,9 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
                 f"your claim on task {short_id(replica, task_id)} has ended",
                 hint="stop working on it",
             )
+        # The question ends the claim. Until the run has ended too, no other job of its session may
+        # claim the task, or the run's further questions would end that job's claim.
+        context.services.get(RunningTasks).supervise(context, (task_id, own.attempt))
         earlier = list(filter(call.has_asked, threads_of(replica, task_id)))
         if waiting := [thread for thread in earlier if not thread.replies]:
             await _wait_again(context, task_id, waiting[-1].question["text"])

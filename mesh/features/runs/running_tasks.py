@@ -130,6 +130,11 @@ class RunningTasks:
             self._prune()
             self._by_task[task] = _Run(context.session, attempt, until_s, is_supervised)
 
+    def supervise(self, context: Context, run: RunId) -> None:
+        """Record that a loop's run has evidently begun, and so will report its end."""
+        if self.has(run):
+            self.note(context, run)
+
     def _prune(self) -> None:
         if len(self._by_task) >= self._prune_at:
             self._by_task = {task: run for task, run in self._by_task.items() if run.is_recent}

@@ -26,13 +26,19 @@ from mesh.core.events import Event
 from mesh.core.sessions import is_detected
 from mesh.core.writes import FinishTask, ReleaseTask
 from mesh.features.agents.authority import require_not_revoked
-from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
+from mesh.features.agents.claim_views import (
+    Caller,
+    WorkView,
+    holds_attempt,
+    is_lease_expired,
+    work_view,
+)
 from mesh.features.runs import takers
 from mesh.features.runs.metering import note_worker
 from mesh.features.runs.run_stops import Jobs
-from mesh.features.runs.running_tasks import RunningTasks
+from mesh.features.runs.running_tasks import RunId, RunningTasks
 from mesh.features.tasks.claiming import hiccups
-from mesh.features.tasks.claiming.claims import ClaimOptions, claim_best, confirm, is_held_here
+from mesh.features.tasks.claiming.claims import ClaimOptions, claim_best, confirm
 from mesh.features.tasks.claiming.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.claiming.rates import next_room_s
 from mesh.features.tasks.claiming.ready import count, offered
@@ -268,7 +274,7 @@ class _Waiter:
                     return None
                 if await _fail_if_taken_too_often(self.context, view):
                     continue
-                may_start = await self._outlasts_hiccup(self._selected[-1])
+                may_start = await self._outlasts_hiccup(*_run_of(view))
                 return self._hand_out(view) if may_start else None
 
     def _hand_out(self, view: WorkView) -> WorkerClaim:
@@ -277,7 +283,7 @@ class _Waiter:
         _note_run(self.context, view, is_supervised=False)
         return {"task": view, "empty": False}
 
-    async def _outlasts_hiccup(self, task: WorknodeId) -> bool:
+    async def _outlasts_hiccup(self, task: WorknodeId, attempt: int) -> bool:
         """
         Hold a new claim whose confirmation a hiccup has cut short. Return whether it may start.
 
@@ -297,7 +303,7 @@ class _Waiter:
                 await catch_up(node, _CATCH_UP_S)
             await confirm(self.context)
             hiccups.warn_if_alone(self.context)
-            if not is_held_here(self.context, task):
+            if not holds_attempt(self.context, task, attempt):
                 return False
         return True
 
@@ -433,13 +439,29 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     return not (counts["ready"] or counts["claimed"] or counts["later"])
 
 
-def _note_run(context: Context, view: WorkView, *, is_supervised: bool) -> WorknodeId:
+def _run_of(view: WorkView) -> RunId:
     task = id_bytes(view["id"])
     held = view["claim"]
     assert task is not None and held is not None
-    run = task, held["attempt"]
-    context.services.get(RunningTasks).note(context, run, is_supervised=is_supervised)
+    return task, held["attempt"]
+
+
+def _note_run(context: Context, view: WorkView, *, is_supervised: bool) -> WorknodeId:
+    task, attempt = _run_of(view)
+    context.services.get(RunningTasks).note(context, (task, attempt), is_supervised=is_supervised)
     return task
+
+
+def _still_held(context: Context, claimed: list[WorkView]) -> list[WorkView]:
+    """Return the *claimed* tasks whose claims still hold. The others' runs never begin."""
+    held = []
+    for view in claimed:
+        run = _run_of(view)
+        if holds_attempt(context, *run):
+            held.append(view)
+        else:
+            context.services.get(RunningTasks).finish(run)
+    return held
 
 
 def _claimed(context: Context, view: WorkView) -> WorkerClaim:
@@ -558,7 +580,8 @@ async def claim_several(
                 tasks.insert(0, claimed["task"])
     if refusal is not None and (not tasks or isinstance(refusal, Unknown)):
         raise refusal
-    return tasks, is_empty
+    # A claim may have ended while the others of this request were waiting for their confirmation.
+    return _still_held(context, tasks), is_empty
 
 
 async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim | None:

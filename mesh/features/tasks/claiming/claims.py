@@ -33,6 +33,7 @@ from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
     holder_name,
+    holds_attempt,
     is_lease_expired,
     is_unresponsive,
     next_step_hint,
@@ -48,7 +49,7 @@ from mesh.features.agents.registry import (
 )
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.spending import hard_budgets
-from mesh.features.query.listing import Brief, brief, filter_of
+from mesh.features.query.listing import Brief, brief
 from mesh.features.tasks.claiming.arbitration import TakenElsewhere, permitted
 from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.claiming.eligibility import TaskFilter, over_budget
@@ -118,7 +119,7 @@ async def ready(
     context: Context, args: ReadyArgs
 ) -> WorkView | Sequence[WorknodeSummary] | Brief | None:
     await refresh_backlog(context.node, TimeSlices(context.node))
-    task_filter = evolve(TaskFilter.of(args), accept=filter_of(context, args))
+    task_filter = TaskFilter.of(args)
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
         try:
@@ -190,7 +191,8 @@ async def claim_best(
         if on_selected is not None:
             on_selected(task)
         with suppress(Conflict, Precondition):  # Another agent claimed it first.
-            if await _claim_selected(context, task, pause, options, task_filter):
+            attempt = await _claim_selected(context, task, pause, options, task_filter)
+            if attempt is not None and holds_attempt(context, task, attempt):
                 node.waiting.found(session)
                 return work_view(context, task)
     return None
@@ -202,18 +204,19 @@ async def _claim_selected(
     pause_s: float,
     options: ClaimOptions,
     task_filter: TaskFilter,
-) -> bool:
+) -> int | None:
     """
-    Begin a new attempt at a task and have that confirmed; False if something now prevents it.
+    Claim a task and wait for the confirmation. Return the attempt's number, or None if it failed.
 
     Several jobs may use one session. If two of them claimed the same task, both claims would
     succeed and name the same attempt. So only one job at a time claims a task, and no job claims a
-    task that this node already holds.
+    task that this node already holds. The claim may end during any wait, and another job of the
+    session may make the next one. So the caller must check the attempt before it starts a job.
     """
     node = context.node
     promised = context.node.tasks.promised
     if task in promised:
-        return False
+        return None
     async with AsyncExitStack() as until_confirmed:
         promised.add(task)
         try:
@@ -222,35 +225,34 @@ async def _claim_selected(
                 await node.settled()
             await until_confirmed.enter_async_context(paced(node, task))
             if not _may_begin(context, task, task_filter):
-                return False
+                return None
             async with permitted(context, task) as permit:
                 if permit.was_awaited and not _may_begin(context, task, task_filter):
-                    return False
-                await _claim(context, task, options, task_filter.stack)
+                    return None
+                attempt = await _claim(context, task, options, task_filter.stack)
         finally:
             promised.discard(task)
         if node.beats.links:
             await confirm(context, permit.barred)
-            require_claim_not_lost(context, task)
-            if node.tasks.exceeds_limit(task):
+            if holds_attempt(context, task, attempt) and node.tasks.exceeds_limit(task):
                 # Another machine has claimed another task for the same slot, a moment earlier.
                 await context.submit([ReleaseTask(task)])
-                return False
-    return True
+                return None
+    return attempt
 
 
 def _may_begin(context: Context, task: WorknodeId, task_filter: TaskFilter) -> bool:
     """Check again what may have changed while the claim on a selected task was waiting."""
     node = context.node
     _reject_manually_started(context, task)
-    if is_catching_up(node) or is_held_here(context, task):
+    if is_catching_up(node) or _is_held_here(context, task):
         return False
     if task_filter.is_loop and holds_back(node, awaited_hiccup(node), task):
         return False
     return _limit_error(context, task) is None
 
 
-def is_held_here(context: Context, task: WorknodeId) -> bool:
+def _is_held_here(context: Context, task: WorknodeId) -> bool:
     """Whether any session of this node holds *task*."""
     replica = context.node.replica
     holder = replica.store.task_state(task).holder
@@ -371,8 +373,12 @@ def lease_ms(context: Context, offline: str | None) -> int:
 
 async def _claim(
     context: Context, task_id: WorknodeId, options: ClaimOptions, stack: str | None = None
-) -> None:
-    """Claim *task_id* for the caller, or raise Conflict or Precondition, with nothing changed."""
+) -> int:
+    """
+    Claim *task_id* for the caller, and return the attempt's number.
+
+    Raises Conflict or Precondition, with nothing changed.
+    """
     await submit_claim(
         context, prepare_claim(context, task_id, options.offline, stack), branch=options.branch
     )
@@ -380,6 +386,7 @@ async def _claim(
     holder = replica.store.task_state(task_id).holder
     if holder is None or not Caller.of(context).has_made(replica, holder):
         raise already_claimed_error(context, task_id)
+    return holder.attempt
 
 
 async def submit_claim(
