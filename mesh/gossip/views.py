@@ -10,7 +10,8 @@ Up to `ALL_PAIRS_MAX` nodes, every pair is linked. In a larger mesh:
   nodes gives every node the same pairs without coordination, and replaces a gateway that fails.
 - Links above `LINKS_KEPT_MAX` are surplus too; see `surplus`.
 - A surplus link closes only if both ends can spare it, since only the peer knows whether it reaches
-  any other node. So a hub keeps the links of all workers that cannot dial each other.
+  any other node. So a hub keeps the links of all workers that cannot dial each other. A node that
+  has offered to close a link does not count on it, so crossing offers leave no node without links.
 - Unresponsive nodes are probed one at a time. Otherwise two sides of a partition that each have
   enough links would never reconnect.
 
@@ -244,19 +245,21 @@ class Views:
         }
         return [min(free, key=lambda target: rank[target.order])] if free else []
 
-    def _is_needed(self, info: LinkInfo, regions: Mapping[NodeKey, str]) -> bool:
+    def _is_needed(
+        self, info: LinkInfo, regions: Mapping[NodeKey, str], kept: Mapping[int, LinkInfo]
+    ) -> bool:
         """
         Whether a link is worth keeping in a large mesh.
 
-        A link is kept if it is within this region, if it joins a pair of gateways, or if this node
-        is a gateway to the peer's region and has no other link to that region.
+        It is if it is within this region, if it joins a pair of gateways, or if this node is a
+        gateway to the peer's region and has no other link to that region among those *kept*.
         """
         if info.region == self.region:
             return True
         ours = gateways(self.own, self.region, info.region, regions)
         if info.key in ours or self.own in gateways(info.key, info.region, self.region, regions):
             return True
-        others = (other for other in self.links.values() if other.region == info.region)
+        others = (other for other in kept.values() if other.region == info.region)
         return bool(ours) and all(other is info for other in others)
 
     # -- links ----------------------------------------------------------------------------------
@@ -278,7 +281,7 @@ class Views:
         links = self._not_offered(self._dispensable(now), now)
         if len(regions) <= ALL_PAIRS_MAX or len(links) <= LINKS_KEPT_MAX:
             return effects
-        needed = {other for other, info in links.items() if self._is_needed(info, regions)}
+        needed = {it for it, info in links.items() if self._is_needed(info, regions, self.links)}
         excess = surplus(links, needed, own_region=self.region, now_ms=now.mono_ms)
         return effects + self._offer(excess, now)
 
@@ -300,31 +303,34 @@ class Views:
             and not (is_confined and membership.is_outbound(link))
         }
 
-    def _not_offered(self, links: Mapping[int, LinkInfo], now: Now) -> dict[int, LinkInfo]:
-        """Return those of *links* that this node has not offered to close within `FULL_MS`."""
+    def _not_offered(
+        self, links: Mapping[int, LinkInfo], now: Now, within_ms: int = FULL_MS
+    ) -> dict[int, LinkInfo]:
+        """Return those of *links* that this node has not offered to close within *within_ms*."""
         return {
             link: info
             for link, info in links.items()
-            if link not in self._offered_ms or now.mono_ms >= self._offered_ms[link] + FULL_MS
+            if link not in self._offered_ms or now.mono_ms >= self._offered_ms[link] + within_ms
         }
+
+    def _kept(self, now: Now) -> dict[int, LinkInfo]:
+        """Return the links, except those whose peers may be about to accept an offer to close."""
+        return self._not_offered(self.links, now, REVIEW_MS)
 
     def _offer(self, links: Collection[int], now: Now) -> list[Effect]:
         self._offered_ms.update(dict.fromkeys(links, now.mono_ms))
         return [Send(link, self.encode(Surplus())) for link in links]
 
-    def _can_spare(self, link: int, now: Now) -> bool:
-        """Whether this node would have enough links without *link*, and dial no other instead."""
-        info = self._dispensable(now).get(link)
-        if info is None:
-            return False
-        regions = self._regions(now)
-        rest: Counter[str | None] = Counter(other.region for other in self.links.values())
-        rest[info.region] -= 1
+    def _can_spare(
+        self, info: LinkInfo, regions: Mapping[NodeKey, str], kept: Mapping[int, LinkInfo]
+    ) -> bool:
+        """Whether the other links among *kept* are enough, so that none is dialled instead."""
+        rest: Counter[str | None] = Counter(it.region for it in kept.values() if it is not info)
         if info.region == self.region:
             return self._lacking(rest, regions) <= 0
         neighbours = sum(region == self.region for region in regions.values()) - 1
         has_enough = rest.total() > 0 and rest[self.region] >= min(neighbours, VIEW_MIN)
-        return has_enough and not self._is_needed(info, regions)
+        return has_enough and not self._is_needed(info, regions, kept)
 
     def closed(self, link: int) -> None:
         self._offered_ms.pop(link, None)
@@ -336,7 +342,8 @@ class Views:
 
     def handle(self, link: int, message: Surplus, now: Now) -> list[Effect]:  # noqa: ARG002
         """Close a link that the peer can spare, if this node can spare it too."""
-        if not self._can_spare(link, now):
+        info = self._dispensable(now).get(link)
+        if info is None or not self._can_spare(info, self._regions(now), self._kept(now)):
             return []
         self.closed(link)
         return [Disconnect(link, NOT_NEEDED)]
@@ -364,11 +371,13 @@ class Views:
     def _surplus(self, regions: Mapping[NodeKey, str], now: Now) -> list[int]:
         settled_ms = now.mono_ms - CROSS_REGION_GRACE_MS
         links = self._dispensable(now)
-        to_close = [
-            link
-            for link, info in links.items()
-            if info.since_ms <= settled_ms and not self._is_needed(info, regions)
-        ]
+        kept = self._kept(now)
+        to_close = []
+        for link, info in links.items():
+            is_settled_remote = info.region != self.region and info.since_ms <= settled_ms
+            if is_settled_remote and self._can_spare(info, regions, kept):
+                to_close.append(link)
+                kept.pop(link, None)
         local = [link for link, info in links.items() if info.region == self.region]
         room = LINKS_KEPT_MAX - (len(links) - len(to_close) - len(local))
         limit = max(VIEW_MIN, min(room, VIEW_MAX if self._is_large(regions) else room))

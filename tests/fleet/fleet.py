@@ -22,8 +22,9 @@ from tests.fleet import seams
 from tests.fleet.network import HERE, PORT, REGIONS, Network, Place
 
 #: The shapes of network, and how many machines can be dialled in each. Those of `office` share
-#: one public address.
-SHAPES = {"lan": math.inf, "regions": math.inf, "hub": 1, "two_hubs": 2, "office": 1}
+#: one public address. Those of `outposts` are in regions, and only their hub listens, so no dial
+#: ever fails.
+SHAPES = {"lan": math.inf, "regions": math.inf, "hub": 1, "two_hubs": 2, "office": 1, "outposts": 1}
 #: All machines start within this time.
 _START_S = 5.0
 
@@ -71,11 +72,12 @@ class Machine:
         HERE.set(self.place)
         self._context = contextvars.copy_context()
         name = f"n{self.number}"
+        listens = self.place.is_public or self.fleet.options.shape != "outposts"
         options = {
             "home": self.fleet.folder / name,
             "name": name,
             "region": self.place.region,
-            "listen": [(self.place.ip, PORT)],
+            "listen": [(self.place.ip, PORT)] if listens else [],
             "mdns": False,
         }
         node = mesh.join(self.fleet.ticket, **options) if self.number else mesh.init(**options)
@@ -144,7 +146,7 @@ class Fleet:
         shape = self.options.shape
         ip = f"10.0.{number // 250}.{number % 250 + 1}"
         place = Place(ip, seen_as=ip, is_public=number < SHAPES[shape])
-        if shape == "regions":
+        if shape in {"regions", "outposts"}:
             place.region = REGIONS[number % len(REGIONS)]
         if not place.is_public:
             place.distance_s = self.random.uniform(0.02, 0.08)

@@ -12,6 +12,7 @@ from mesh.core.limits import ALL_PAIRS_MAX
 from mesh.core.ports import Peer
 from mesh.engine.wire import encode_message
 from mesh.gossip.limits import (
+    CROSS_REGION_GRACE_MS,
     GATEWAY_LINKS_MAX,
     GATEWAYS,
     LINKS_KEPT_MAX,
@@ -117,6 +118,48 @@ def test_node_that_cannot_dial_a_live_member_keeps_the_links_that_it_dialled() -
     membership.handle(DialFailed(("other office", 1), "no answer"), NOW)
     assert views.handle(0, Surplus(), NOW) == []
     assert views.handle(1, Surplus(), NOW) == [Disconnect(1, NOT_NEEDED)]
+
+
+LATER = Now(NOW.mono_ms + CROSS_REGION_GRACE_MS, NOW.wall_ms + CROSS_REGION_GRACE_MS)
+
+
+def views_of(own: bytes, places: dict[bytes, str], peers: list[bytes]) -> Views:
+    """Return the views of a node that hears all others, and has links to *peers*."""
+    views = lone_views()
+    views.own = own
+    views.region = places[own]
+    views.alive = lambda _: {key: places[key] for key in places if key != own}
+    for link, key in enumerate(peers):
+        views.ready(link, Peer(key, features=1, addresses=(), region=places[key]), NOW)
+    return views
+
+
+def offered_links(views: Views) -> list[int]:
+    return [it.link for it in views.tick(LATER) if it.data == encode_message(Surplus())]
+
+
+@pytest.mark.parametrize("hubs", [1, 2, 3])
+@pytest.mark.parametrize("neighbours", [0, 1, 8, 20])
+@pytest.mark.parametrize("other_regions", [0, 12])
+def test_member_never_gives_up_all_its_links_to_hubs(
+    hubs: int, neighbours: int, other_regions: int
+) -> None:
+    places = placed(us=18, eu=1 + neighbours, **{f"r{n}": 1 for n in range(other_regions)})
+    for own in (key for key in places if places[key] != "us"):
+        views = views_of(own, places, list(places)[:hubs])
+        given_up = set(offered_links(views))
+        # The hubs' offers cross the member's.
+        given_up |= {link for link in range(hubs) if views.handle(link, Surplus(), LATER)}
+        assert len(given_up) < hubs
+
+
+def test_member_with_links_in_its_region_offers_a_needless_link_to_another() -> None:
+    places = placed(us=9, eu=9)
+    ours = [key for key in places if places[key] == "eu"]
+    own = next(key for key in ours if not gateways(key, "eu", "us", places))
+    neighbours = [key for key in ours if key != own]
+    assert offered_links(views_of(own, places, [b"us 0", *neighbours[:VIEW_MIN]])) == [0]
+    assert offered_links(views_of(own, places, [b"us 0", *neighbours[: VIEW_MIN - 1]])) == []
 
 
 def test_each_of_many_regions_links_to_some_others() -> None:
