@@ -51,7 +51,7 @@ class Claimants:
             self._listed_ms = now.mono_ms
 
         def has_share(member: NodeKey) -> bool:
-            return now.wall_ms - self._claimed_ms(replica, member) < SHARE_MS
+            return now.wall_ms - self.claimed_ms(replica, member) < SHARE_MS
 
         near = []
         absent = []
@@ -71,7 +71,7 @@ class Claimants:
             return None
         return Shares(tuple(filter(has_share, near)) or (replica.author,), tuple(absent))
 
-    def _claimed_ms(self, replica: Replica, member: NodeKey) -> int:
+    def claimed_ms(self, replica: Replica, member: NodeKey) -> int:
         """Return when a member last claimed a task. Cost: O(its new entries since then)."""
         entries = replica.entry_store
         lane = entries.ledger.lane(member, LANE_DATA)

@@ -22,7 +22,6 @@ from crdt.classes import define, field
 from mesh.core.inputs import Now
 from mesh.core.limits import REDIAL_MS_MAX, REDIAL_MS_MIN
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.selection import ACTIVE_MS
 
 #: Hiccups last at most this many heartbeats in total, within any `WINDOW_BEATS`. A guess.
 WAIT_BEATS_MAX: Final = 4
@@ -38,9 +37,9 @@ class Hiccup:
     began: Now
     #: When its time allowance is used up.
     limit_ms: int
-    #: The nodes that were heard through others, and those of them that were idle or writing.
+    #: The nodes that were heard through others, and those of them that had idle agents.
     beyond: set[NodeKey]
-    active: set[NodeKey]
+    idle: set[NodeKey]
     lost_ms: int
     #: When contact was restored; None while there is no contact.
     back_ms: int | None = None
@@ -94,9 +93,9 @@ class Hiccups:
             self._current.lost_ms = now.mono_ms
             self._current.back_ms = None
         elif beyond := self.beats.heard_only_through_others(now):
-            active = {node for node in beyond if self.beats.is_active(node, ACTIVE_MS, now)}
+            idle = {node for node in beyond if (beat := self.beats.last_beat(node)) and beat.idle}
             limit_ms = now.mono_ms + self._allowance_ms(now)
-            self._current = Hiccup(now, limit_ms, beyond, active, now.mono_ms)
+            self._current = Hiccup(now, limit_ms, beyond, idle, now.mono_ms)
 
     def _allowance_ms(self, now: Now) -> int:
         since_ms = now.mono_ms - WINDOW_BEATS * self.beats.beat_ms

@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from mesh.features.tasks.claiming.hiccups import WAITS
+from mesh.swarm.selection import ACTIVE_MS
 from tests.fleet import trials
 from tests.fleet.fleet import Options, run
 
@@ -111,3 +112,43 @@ def test_a_claim_that_the_hub_never_saw_is_held_or_released(tmp_path, is_stopped
         assert fleet.tally() == {"tasks": 12, "twice": 0, "again": 0}
 
     run(SMALL, tmp_path, program)
+
+
+async def wait_of_a_keyed_task_s(fleet, swarm):
+    """Cut the first worker off, and return how long its loop leaves a new task with a key."""
+    laptop = fleet.machines[1]
+    laptop.place.side = 1
+    await trio.sleep(CLOSED_S + 1)
+    began_s = trio.current_time()
+    await laptop.m.result(await laptop.m.create("Notes", under=swarm, input=0, key="notes"))
+    return trio.current_time() - began_s
+
+
+@pytest.mark.parametrize(
+    ("colleague", "waits"),
+    [
+        ("files and comments", False),
+        ("has worked long ago, and comments", False),
+        ("has just worked", True),
+        ("holds an old claim", True),
+        ("is idle", True),
+    ],
+)
+def test_a_loop_waits_only_if_another_member_works(tmp_path, colleague, waits):
+    async def program(fleet):
+        swarm = await fleet.new_swarm(bystanders=[0] if colleague == "is idle" else [0, 2])
+        m = fleet.machines[2].m
+        chairs = await m.create("Order chairs")
+        if "worked" in colleague or "claim" in colleague:
+            await m.claim(chairs)
+        if "worked" in colleague:
+            await m.done(chairs)
+        await trio.sleep(2 if colleague == "has just worked" else ACTIVE_MS / 1000 + 2)
+        if "comments" in colleague:
+            desks = await m.create("Order desks")
+            await m.ask("comment", node=desks.id, text="Oak, please")
+            await trio.sleep(2)
+        return await wait_of_a_keyed_task_s(fleet, swarm)
+
+    waited_s = run(SMALL, tmp_path, program)
+    assert waited_s > 50 if waits else waited_s < 2

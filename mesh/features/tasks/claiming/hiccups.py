@@ -12,13 +12,15 @@ from typing import Final
 
 import trio
 
-from capability.ids import CLASS_OWN, WorknodeId
+from capability.ids import CLASS_OWN, NodeKey, WorknodeId
 from crdt.classes import define
 from crdt.hlc import milliseconds
+from mesh.engine.claimants import Claimants
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import is_ephemeral
 from mesh.swarm.hiccups import Hiccup
+from mesh.swarm.selection import ACTIVE_MS
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import Obstacle, WaitReason
 
@@ -48,9 +50,18 @@ def awaited_hiccup(node: Node) -> Hiccup | None:
     hiccup = node.hiccups.current(node.now())
     if hiccup is None:
         return None
-    if hiccup.active or any(map(node.tasks.claims.count, hiccup.beyond)):
+    if any(_was_working(node, hiccup, member) for member in hiccup.beyond):
         return hiccup
     return None
+
+
+def _was_working(node: Node, hiccup: Hiccup, member: NodeKey) -> bool:
+    """Whether *member* had an idle agent or a claim, or had just claimed. Filing is no work."""
+    if member in hiccup.idle or node.tasks.claims.count(member):
+        return True
+    # Read the log, since the backlog misses a claim that begins and ends between two updates.
+    claimed_ms = node.services.get(Claimants).claimed_ms(node.replica, member)
+    return claimed_ms > hiccup.began.wall_ms - ACTIVE_MS
 
 
 def waits(node: Node, hiccup: Hiccup, task: WorknodeId) -> bool:
