@@ -52,7 +52,8 @@ Steps:
 - `step_line` holds what earlier runs have stored, and what this run adds.
 - `step_returns` converts a result to the class in `returns=`.
 - `step_checks` decides what happens if calls could get each other's results.
-- `step_digests` tells whether two calls are for the same thing.
+- `step_digests` tells whether two calls are for the same thing, and `step_contents` does so for
+  large values.
 - `step_branches` tells whether two concurrent calls could swap places.
 - `step_coverage` decides what happens if a run with `replay=True` departs from the stored steps.
 - `step_catches` decides which errors later runs get again, and `step_errors` rebuilds those errors.

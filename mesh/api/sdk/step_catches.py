@@ -80,7 +80,8 @@ class Catches:
         self._mask = mask
         self._raised: list[_Raised] = []
         self._by_error: dict[int, _Raised] = {}
-        self._by_call: dict[tuple[Scope | None, str, Fingerprint], _Raised] = {}
+        #: The errors of calls that have not been repeated, by identity and then by contents.
+        self._by_call: dict[tuple[Scope | None, str, Fingerprint], dict[str, _Raised]] = {}
         #: The errors whose notes are still to be stored, by the scope that has caught them.
         self._pending: defaultdict[Scope | None, list[_Raised]] = defaultdict(list)
         #: The calls that have begun, by their keys.
@@ -95,7 +96,11 @@ class Catches:
         self._reached[call.key] = call
         if stored := self._followers.get(call.key):
             self._check_follower(call, stored)
-        failed = self._by_call.pop(_identity(call), None)
+        if self._raised and not call.arguments:
+            # The call may become a follower, and by then its values have been released.
+            call.fingerprint.contents.checksum()
+        similar = self._by_call.get(_identity(call))
+        failed = similar.pop(call.fingerprint.contents.checksum(), None) if similar else None
         if failed is not None and failed.tick < call.called_at.tick:
             failed.is_repeated = True
             if failed.note is not None and not failed.note["is_kept"]:
@@ -111,7 +116,7 @@ class Catches:
         # after the error of a different step.
         is_clean_up = stored["handles"] is not None
         is_same_clean_up = is_clean_up and current["handles"] in {None, stored["handles"]}
-        is_other_call = _differ(stored["digest"], current["digest"]) and not is_same_clean_up
+        is_other_call = _differ(stored, current) and not is_same_clean_up
         is_early_question = "after" in stored and stored["after"] not in self._reached
         is_other_function = stored["functions"] != current["functions"]
         if is_other_call or is_other_function or is_early_question:
@@ -145,7 +150,8 @@ class Catches:
         if call.was_replayed:
             raised.note = self._line.errors[call.key]
         else:
-            self._by_call[_identity(call)] = raised
+            similar = self._by_call.setdefault(_identity(call), {})
+            similar[call.fingerprint.contents.checksum()] = raised
             self._pending[call.parent].append(raised)
 
     def note_succeeded(self, call: Scope) -> None:
@@ -290,16 +296,22 @@ class Catches:
         if call.handled is not None:
             failed = self._by_error.get(id(call.handled))
             handles = failed.call.key if failed else ""
-        return {
+        follower: Follower = {
             "digest": call.arguments or call.fingerprint.digest,
             "functions": call.fingerprint.functions,
             "handles": handles,
         }
+        if not call.arguments and (contents := call.fingerprint.contents.checksum()):
+            follower["contents"] = contents
+        return follower
 
 
-def _differ(stored_digest: str, digest: str) -> bool:
-    may_be_of_older_worker = digest.startswith(ABRIDGED) and not stored_digest.startswith(ABRIDGED)
-    return stored_digest != digest and not may_be_of_older_worker
+def _differ(stored: Follower, current: Follower) -> bool:
+    if stored["digest"] == current["digest"]:
+        return "contents" in stored and stored["contents"] != current.get("contents")
+    is_abridged = current["digest"].startswith(ABRIDGED)
+    may_be_of_older_worker = is_abridged and not stored["digest"].startswith(ABRIDGED)
+    return not may_be_of_older_worker
 
 
 def _identity(call: Scope) -> tuple[Scope | None, str, Fingerprint]:

@@ -7,6 +7,7 @@ data beside it in a dictionary or a model still counts.
 
 A function's *surroundings* are its closure, defaults and `self`. They may hold a whole data set,
 so only a bounded part of them is read, and a large value is *abridged* to its size and a sample.
+`step_contents` tells such values apart where that matters.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ from typing import Any, Final
 
 from crdt.classes import field, frozen
 from mesh.api.sdk.documents import Worknode
+from mesh.api.sdk.step_contents import Contents
 from mesh.api.sdk.values import fields_of, usual_form
 
 #: How many members are read of an argument, and of a value in a closure or in `self`. The second
@@ -73,6 +75,7 @@ class Fingerprint:
         functions: Covers the names of the function, and of those among its arguments.
         uncompared: Identifies the parts of the arguments that are not compared between runs. It is
             valid only within one run.
+        contents: The abridged values. Calls with equal fingerprints may still differ in these.
     """
 
     digest: str = ""
@@ -80,6 +83,7 @@ class Fingerprint:
     objects: tuple[object, ...] = field(default=(), eq=False)
     functions: str = field(default="", eq=False)
     uncompared: tuple[object, ...] = field(default=(), eq=False)
+    contents: Contents = field(factory=Contents, eq=False)
 
 
 class Uncompared:
@@ -134,6 +138,7 @@ def digests_of(
         (*reader.objects, *uncompared),
         functions,
         tuple(it.identity if isinstance(it, Uncompared) else id(it) for it in uncompared),
+        Contents(reader.sampled),
     )
     return _digest([salt, *data]) if data else "", fingerprint
 
@@ -167,6 +172,8 @@ class _Reader:
         self._members_left = 0
         self._functions: list[object] = []
         self.has_abridged = False
+        #: The values of which only a sample was read.
+        self.sampled: list[object] = []
         self._is_in_surroundings = False
         self._bytes_left = _SURROUNDING_BYTES_MAX
         self._hashes: list[int] = []
@@ -265,6 +272,7 @@ class _Reader:
         if isinstance(value, str | bytes | bytearray):
             if self._may_read(len(value)):
                 return None
+            self.sampled.append(value)
             if not isinstance(value, bytearray):
                 # Python computes this only once for each object.
                 self._hashes.append(hash(value))
@@ -272,6 +280,7 @@ class _Reader:
         if _is_array(value):
             if self._may_read(value.nbytes):
                 return None
+            self.sampled.append(value)
             sample = value.flat[:: max(1, value.size // _SAMPLE_MEMBERS)]
             return f"{value.shape} {_scalar_text(sample)}"
         is_container = isinstance(value, Mapping | Sequence)

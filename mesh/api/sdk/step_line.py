@@ -23,13 +23,15 @@ class Follower(TypedDict):
     was being handled, or "" for any other exception. A question has no arguments that show which
     item it is about, so `after` has the key of the stored step before the question. `functions` is
     a digest of the function names, which distinguishes a clean-up from another call for the same
-    item.
+    item. `contents` is the checksum of the large values of which `digest` has only a sample; a
+    worker of 0.9.0 stores none.
     """
 
     digest: str
     functions: str
     handles: str | None
     after: NotRequired[str]
+    contents: NotRequired[str]
 
 
 class ErrorNote(TypedDict):
