@@ -69,11 +69,12 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
         if name == "backup_folder":
             settings.require_backup_folder(values[name])
     try:
-        settings.write(home, values)
+        settings.change(home, name, values.get(name))
     except OSError as error:
+        linked = "it is a link, so change its target by the means that manage that file"
         raise LocalError(
             f"cannot update {home / settings.FILE}: {error.strerror}",
-            hint="check that its disk has space",
+            hint=linked if settings.is_linked(home) else "check that its disk has space",
         ) from error
     profile = settings.profile_defaults(values)
     shown = _shown(name, (profile | values).get(name, settings.SETTINGS[name].default))

@@ -105,7 +105,13 @@ def options_of(app: App, *, reset: bool, record: Path | None = None, **others: A
     from cli.daemon.main import Options  # noqa: PLC0415 - as above
 
     flags = _given(**others)
-    saved = settings.without_up_options(app.home.path) if reset else settings.load(app.home.path)
+    saved = settings.after_reset(app.home.path) if reset else settings.load(app.home.path)
+    kept = [name for name in saved if settings.SETTINGS[name].is_up_option and name not in flags]
+    if reset and kept:
+        app.note(
+            f"--reset does not change the linked {settings.FILE}, which sets {', '.join(kept)}; "
+            "to remove a setting there: mesh config set NAME"
+        )
     default: dict[str, Any] = {"listen": (LISTEN.convert(LISTEN_DEFAULT, None, None),)}
     effective = default | settings.effective_settings(saved) | flags
     for problem in settings.missing_requirements(effective):

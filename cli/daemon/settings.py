@@ -4,6 +4,10 @@ A node's settings, in `config.toml`. Users edit it, and `mesh up` saves its opti
 The file contains only explicit choices. Saving them matters: a node started on loopback would
 otherwise listen on every interface after a reboot. In order of precedence: flags, the environment
 (which is not saved), the file, the profile (a named preset), and the defaults.
+
+A `config.toml` that is a link may be read-only, or shared with other homes. So only `mesh config
+set` writes through it. Other commands save their options in the home's `options.toml`, which
+overrides the linked file.
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ from mesh.core.addresses import text_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, FILES_QUOTA_MB
 from mesh.core.relays import read_relays
+from mesh.storage.home import OPTIONS_FILE
 from mesh.storage.replacing import replace_file
 
 FILE: Final = "config.toml"
@@ -44,6 +49,7 @@ LEGACY_FILE: Final = "up.json"
 _CHARACTERS_MAX: Final = 262_144
 _EMPTY_LIST: Final = "none"
 _HEADER: Final = "This node's settings. `mesh config get` lists them all."
+_OPTIONS_HEADER: Final = "Options that override the linked config.toml, until `mesh up --reset`."
 
 
 class Setting(NamedTuple):
@@ -258,33 +264,47 @@ SETTINGS: Final[Mapping[str, Setting]] = {
 
 def load(home: Path) -> dict[str, Any]:
     """
-    Return the parsed settings from `config.toml` in *home*.
+    Return the parsed settings from `config.toml` in *home*, and the options that override them.
 
     Raises:
         UsageError: A name or value is invalid; the message names it.
     """
-    path, found = _read(home)
+    return _load(_main_file(home)) | _load(home / OPTIONS_FILE)
+
+
+def _load(path: Path) -> dict[str, Any]:
+    found = _read(path)
     for problem in problems(path, found):
         raise problem
     return {name: SETTINGS[name].read(value) for name, value in found.items()}
 
 
-def _read(home: Path) -> tuple[Path, dict[str, Any]]:
-    """Return the settings file in use and its raw contents."""
-    path = home / FILE
-    legacy = home / LEGACY_FILE
+def _main_file(home: Path) -> Path:
+    is_legacy = not _exists(home / FILE) and _exists(home / LEGACY_FILE)
+    return home / (LEGACY_FILE if is_legacy else FILE)
+
+
+def _exists(path: Path) -> bool:
     try:
-        has_either = path.exists() or legacy.exists()
+        return path.exists()
     except PermissionError:
-        return path, {}  # Opening the home reports this error.
-    if not has_either:
-        return path, {}
+        return False  # Opening the home reports this error.
+
+
+def is_linked(home: Path) -> bool:
+    """Whether the home's `config.toml` is a symbolic link."""
+    return os.path.islink(home / FILE)  # noqa: PTH114 - `is_symlink` raises PermissionError
+
+
+def _read(path: Path) -> dict[str, Any]:
+    """Return the raw contents of a settings file; empty if there is none."""
+    if not _exists(path):
+        return {}
     try:
-        if path.exists():
-            return path, tomllib.loads(_text(path))
-        path = legacy
+        if path.name != LEGACY_FILE:
+            return tomllib.loads(_text(path))
         found = json.loads(_text(path))
-        return path, {name: value for name, value in found.items() if name in SETTINGS}
+        return {name: value for name, value in found.items() if name in SETTINGS}
     except (OSError, ValueError, AttributeError, UsageError) as error:
         raise _invalid(path, str(error)) from error
 
@@ -323,10 +343,9 @@ def missing_requirements(effective: Mapping[str, Any]) -> list[UsageError]:
     return [UsageError("the profile is production, but no backups are configured", hint=hint)]
 
 
-def _invalid(
-    path: Path, reason: str, hint: str = "fix it, or start over: mesh up --reset"
-) -> UsageError:
-    return UsageError(f"{path} is invalid: {reason}", hint=hint)
+def _invalid(path: Path, reason: str, hint: str = "") -> UsageError:
+    way_out = "remove the link" if path.is_symlink() else "start over: mesh up --reset"
+    return UsageError(f"{path} is invalid: {reason}", hint=hint or f"fix it, or {way_out}")
 
 
 def problems(path: Path, found: Mapping[str, Any]) -> Iterator[UsageError]:
@@ -341,13 +360,17 @@ def problems(path: Path, found: Mapping[str, Any]) -> Iterator[UsageError]:
 
 
 def check(home: Path) -> list[UsageError]:
-    """Return all errors in the node's settings, from `config.toml` and the environment."""
-    try:
-        path, values = _read(home)
-        found = list(problems(path, values))
-    except UsageError as error:
-        found = [error]
-        values = {}
+    """Return all errors in the node's settings, from its files and the environment."""
+    found: list[UsageError] = []
+    values: dict[str, Any] = {}
+    for path in (_main_file(home), home / OPTIONS_FILE):
+        try:
+            contents = _read(path)
+        except UsageError as error:
+            found.append(error)
+        else:
+            found += problems(path, contents)
+            values |= contents
     try:
         require_backup_folder(str(values.get("backup_folder", "")))
         environment()
@@ -434,40 +457,92 @@ def to_file_format(value: Any) -> Any:
     return list(pairs)
 
 
-def without_up_options(home: Path) -> dict[str, Any]:
-    """Return the saved settings other than `mesh up` options; empty if the file is unreadable."""
+def after_reset(home: Path) -> dict[str, Any]:
+    """
+    Return the settings that `mesh up --reset` leaves; none if `config.toml` is unreadable.
+
+    They are all those of a linked file, and otherwise those that are not options of `mesh up`.
+    """
+    values = _readable_settings(home)
+    if is_linked(home):
+        return values
+    return {name: value for name, value in values.items() if not SETTINGS[name].is_up_option}
+
+
+def _readable_settings(home: Path) -> dict[str, Any]:
+    """Return the settings of `config.toml` alone; empty if the file is unreadable."""
     with suppress(UsageError):
-        return {
-            name: value for name, value in load(home).items() if not SETTINGS[name].is_up_option
-        }
+        return _load(_main_file(home))
     return {}
 
 
 def is_saved(home: Path, values: Mapping[str, Any]) -> bool:
-    """Whether the node's `config.toml` already contains exactly the settings *values*."""
+    """Whether the node's files already give exactly the settings *values*."""
     with suppress(UsageError, OSError):
-        return load(home) == values and ((home / FILE).exists() or not values)
+        return load(home) == values and (_main_file(home).name == FILE or not values)
     return False
 
 
 def save(home: Path, values: Mapping[str, Any]) -> None:
-    """Write the settings *values* to `config.toml`, ignoring disk errors so the node still runs."""
+    """Keep the settings *values* for later starts, ignoring disk errors so the node still runs."""
+    # Values that reached the node as JSON contain lists instead of tuples.
+    values = {name: SETTINGS[name].read(value) for name, value in values.items()}
     with suppress(OSError):
-        write(home, values)
+        if is_linked(home):
+            linked = _readable_settings(home)
+            _write_options(
+                home, {name: it for name, it in values.items() if it != linked.get(name)}
+            )
+        else:
+            write(home, values)
+            _write_options(home, {})
+
+
+def change(home: Path, name: str, value: Any) -> None:
+    """
+    Set one setting in `config.toml`, or remove it if *value* is None. No saved option overrides it.
+
+    Raises:
+        UsageError: A file is invalid.
+        OSError: A write failed.
+    """
+    values = _load(_main_file(home))
+    options = _load(home / OPTIONS_FILE)
+    if value is None:
+        values.pop(name, None)
+    else:
+        values[name] = value
+    write(home, values)
+    options.pop(name, None)
+    _write_options(home, options)
 
 
 def write(home: Path, values: Mapping[str, Any]) -> None:
     """
-    Make `config.toml` contain exactly the settings *values*, preserving comments and order.
+    Make `config.toml`, or the file to which it links, contain exactly the settings *values*.
 
     Raises:
         OSError: The write failed; the file is unchanged.
     """
-    path = home / FILE
-    # Values that reached the node as JSON contain lists instead of tuples.
-    values = {name: SETTINGS[name].read(value) for name, value in values.items()}
-    if is_saved(home, values):
-        return
+    _write_file(home / FILE, values, _HEADER)
+    (home / LEGACY_FILE).unlink(missing_ok=True)
+
+
+def _write_options(home: Path, values: Mapping[str, Any]) -> None:
+    if values:
+        # A relay's address may contain its token.
+        _write_file(home / OPTIONS_FILE, values, _OPTIONS_HEADER, mode=0o600)
+    else:
+        (home / OPTIONS_FILE).unlink(missing_ok=True)
+
+
+def _write_file(
+    path: Path, values: Mapping[str, Any], header: str, mode: int | None = None
+) -> None:
+    """Make a file contain exactly the settings *values*, preserving comments and order."""
+    with suppress(UsageError):
+        if _load(path) == values:
+            return
     import tomlkit  # noqa: PLC0415 - writes are rare
     from tomlkit.exceptions import TOMLKitError  # noqa: PLC0415 - as above
 
@@ -475,12 +550,11 @@ def write(home: Path, values: Mapping[str, Any]) -> None:
         document = tomlkit.parse(_text(path))
     except (FileNotFoundError, UsageError, TOMLKitError):
         document = tomlkit.document()
-        document.add(tomlkit.comment(_HEADER))
+        document.add(tomlkit.comment(header))
     for name in [name for name in document if name not in values]:
         del document[name]
     for name, value in values.items():
         if document.get(name) != to_file_format(value):
             document[name] = to_file_format(value)
     # The file may be a link into the user's dotfiles.
-    replace_file(Path(os.path.realpath(path)), tomlkit.dumps(document), is_durable=True)
-    (home / LEGACY_FILE).unlink(missing_ok=True)
+    replace_file(Path(os.path.realpath(path)), tomlkit.dumps(document), mode=mode, is_durable=True)

@@ -35,6 +35,7 @@ from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
+from mesh.storage.home import OPTIONS_FILE
 from mesh.transport.routes import TCP_ONLY, Routes
 
 if TYPE_CHECKING:
@@ -291,29 +292,32 @@ async def _serving(node: Node) -> AsyncIterator[None]:
 
 class SavedSettings:
     """
-    The current settings of `config.toml` that apply to an embedded node.
+    The current settings of `config.toml`, and the saved options, that apply to an embedded node.
 
-    `cli` writes and validates them. While the file is invalid, there are none.
+    `cli` writes and validates them. While a file is invalid, it gives none.
     """
 
     def __init__(self, home: Path, warn: Callable[[str], None] = log_warning) -> None:
-        self._path = home / "config.toml"
+        self._home = home
         self._warn = warn
-        self._last_problem = ""
+        self._last_problems: dict[Path, str] = {}
 
     def __call__(self) -> dict[str, Any]:
+        return self._valid(self._home / "config.toml") | self._valid(self._home / OPTIONS_FILE)
+
+    def _valid(self, path: Path) -> dict[str, Any]:
         try:
-            return self._read()
+            return self._read(path)
         except FileNotFoundError:
             return {}
         except (OSError, ValueError) as error:
-            if str(error) != self._last_problem:
-                self._last_problem = str(error)
-                self._warn(f"{self._path} is ignored: {error}; correct it with `mesh config set`")
+            if str(error) != self._last_problems.get(path):
+                self._last_problems[path] = str(error)
+                self._warn(f"{path} is ignored: {error}; correct it with `mesh config set`")
             return {}
 
-    def _read(self) -> dict[str, Any]:
-        data = self._path.read_bytes()
+    def _read(self, path: Path) -> dict[str, Any]:
+        data = path.read_bytes()
         is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         saved = tomllib.loads(data.decode("utf-16" if is_utf16 else "utf-8-sig"))
         found = {name: value for name, value in saved.items() if name in _TYPES}

@@ -12,7 +12,7 @@ from typing import Any, Final
 from mesh.core.errors import Denied
 from mesh.storage import fscrypt
 from mesh.storage.errors import HomeInUse
-from mesh.storage.home import Home
+from mesh.storage.home import OPTIONS_FILE, Home
 
 #: The start of the note after a ticket. `mesh join` skips it in a file that captured both.
 TICKET_NOTE: Final = "valid until"
@@ -25,6 +25,7 @@ _REFUSALS: Final = frozenset({1, 2, 3, 4})
 _NODE_FILES: Final = (
     "up.json",
     "config.toml",
+    OPTIONS_FILE,
     "tokens.json",
     "node.log",
     "index.db-shm",

@@ -29,6 +29,7 @@ from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore, attempt_logs, blobs
 from mesh.storage.blobs import BlobStore
 from mesh.storage.fsync import full_fsync, sync_folder
+from mesh.storage.home import OPTIONS_FILE
 from mesh.storage.schema import storage_error
 from mesh.storage.sqlite import copy_database
 
@@ -37,7 +38,7 @@ DATABASE: Final = "mesh.db"
 KEY: Final = "identity.key"
 MANIFEST: Final = "backup.json"
 #: Other files to include if present: the node's settings and its token hashes.
-SETTINGS: Final = ("config.toml", "up.json", "tokens.json")
+SETTINGS: Final = ("config.toml", OPTIONS_FILE, "up.json", "tokens.json")
 _CHUNK_BYTES: Final = 1024 * 1024
 #: The compression level. Most data is hashes and signatures, so a higher one gains little.
 _LEVEL: Final = 1

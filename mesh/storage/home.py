@@ -24,6 +24,8 @@ from mesh.storage.errors import HomeExists, HomeInUse, HomeMissing, HomeRefused
 from mesh.storage.fsync import sync_folder
 
 NAME: Final = "worknode-mesh"
+#: The options that starts have saved while `config.toml` was a link. They override that file.
+OPTIONS_FILE: Final = "options.toml"
 #: Longest Unix socket path in bytes. The limit is 104 on macOS and 108 on Linux, including the
 #: final NUL; using the smaller puts the socket at the same place on both.
 SOCKET_PATH_BYTES_MAX: Final = 103
