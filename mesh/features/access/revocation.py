@@ -15,6 +15,7 @@ from capability.verifier import data_of
 from crdt.classes import frozen
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import Adopt, Revoke
+from mesh.core.workers import is_job_session
 from mesh.features.access.recovery_code import recovery_signer, require_leader, revoke_with_code
 from mesh.features.access.removal import (
     StayingMember,
@@ -46,9 +47,12 @@ from mesh.replica.authority.revoke import (
 )
 from mesh.replica.replica import Replica
 from mesh.worknode.dates import parse_instant
+from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference, title_of
 from mesh.worknode.node_profile import MemberRef
+from mesh.worknode.reading import register
 from mesh.worknode.resolve import resolve
+from mesh.worknode.task import HARD_BUDGET
 from mesh.worknode.text import id_text, iso, parse_duration
 
 #: Maximum number of Worknodes listed in a result; the total is reported separately.
@@ -209,6 +213,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         "revocations": [],
     }
     if args["yes"] and not args["dry_run"]:
+        _check_hard_budgets(context, plans)
         entry_ids = await order.carry_out(context, selection.grants, selection.members)
         admitters = other_admitters(node, selection.ended_tickets)
         result["unreached"] = member_refs(context, await unreached(node, admitters))
@@ -225,6 +230,20 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         members = selection.members | _members_behind(node, target)
         result["staying"] = staying_members(context, members, revoked)
     return result
+
+
+def _check_hard_budgets(context: Context, plans: Sequence[RevocationPlan]) -> None:
+    """Keep a worker's command from invalidating a hard budget, or the runs that it has counted."""
+    if not is_job_session(context.session):
+        return
+    replica = context.node.replica
+    bodies = (data_of(replica.entry_store.read(n)) for plan in plans for n in plan.lost)
+    for changed in {item for data in bodies if data is not None for item in data.nodes}:
+        if any(register(replica, item, *HARD_BUDGET) for item in lineage(replica.store, changed)):
+            raise Denied(
+                "a worker's command cannot invalidate writes below a hard budget",
+                hint="leave out --since, or ask a person: mesh ask",
+            )
 
 
 def _fleet_machines_among(node: Node, removed: list[MemberRef], target: Target) -> list[MemberRef]:

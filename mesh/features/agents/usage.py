@@ -3,7 +3,8 @@ Usage: the tokens, money and time that attempts have consumed.
 
 Each report is appended to a hidden log on the task. A report holds the attempt's totals so far, and
 readers take the maximum of each count, so a report can be repeated but never lowers the usage. Only
-the node that made a claim can report on it. A member with PLAN can correct the counts either way.
+the node that made a claim can report on it. Whoever may change the task's budgets can correct
+the counts either way. Any other caller's correction only raises them.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ _COUNTS: Final = ("input_tokens", "cached_tokens", "output_tokens", "cost_micros
 _LABELS: Final = ("agent", "agent_session", "model", "stopped")
 #: The log of corrections, in the PLAN namespace.
 _CORRECTIONS: Final = "_usage_corrections"
+#: Marks a correction that sets lower bounds, so that it cannot hide a later report.
+_ONLY_RAISES: Final = "only_raises"
 _FLAGS: Final = ("no_verdict", "is_partial", "is_overage")
 
 
@@ -189,6 +192,35 @@ class Reported:
             setattr(self, name, value)
         return bool(changes)
 
+    def bounded_estimate(self, estimate: int | None, cost_micros: int | None) -> int | None:
+        """
+        Return the estimate of a further report, raised so that the report lowers no charge.
+
+        Only a report with a higher *cost_micros* may do that, and only by the estimated part.
+        """
+        if estimate is None:
+            return None
+        known = -1 if self.cost_micros is None else self.cost_micros
+        if cost_micros is not None and cost_micros > known:
+            return max(estimate, min(self.charged_micros, known))
+        return max(estimate, self.charged_micros)
+
+    def correct(self, counts: Mapping[str, object]) -> None:
+        """Apply a correction, ignoring malformed values."""
+        only_raises = counts.get(_ONLY_RAISES) is True
+        for name in _COUNTS:
+            if type(count := counts.get(name)) is int and count >= 0:
+                setattr(self, name, max(count, getattr(self, name) or 0) if only_raises else count)
+        keeps_estimate = only_raises and self.charged_micros > (self.cost_micros or 0)
+        if "cost_micros" in counts and not keeps_estimate:
+            self.estimate_micros = None
+
+    def is_lowered_by(self, counts: Mapping[str, int]) -> bool:
+        """Whether one of *counts* is less than what budgets have counted, estimates included."""
+        counted = {name: getattr(self, name) or 0 for name in counts}
+        counted["cost_micros"] = max(self.cost_micros or 0, self.charged_micros)
+        return any(count < counted[name] for name, count in counts.items())
+
 
 @define
 class Run:
@@ -314,19 +346,26 @@ def reports_of(
                 for key in (key for key in claims if (key[0].hex(), key[1]) == (node, attempt)):
                     reported = merged.setdefault(key, Reported())
                     reported.at_ms = reported.at_ms or milliseconds(claims[key].hlc)
-                    if "cost_micros" in counts:
-                        reported.estimate_micros = None
-                    for name in _COUNTS:
-                        if type(count := counts.get(name)) is int and count >= 0:
-                            setattr(reported, name, count)
+                    reported.correct(counts)
     return merged
 
 
 def correction_write(
-    task_id: WorknodeId, node: NodeKey, attempt: int, counts: Mapping[str, int]
+    task_id: WorknodeId,
+    node: NodeKey,
+    attempt: int,
+    counts: Mapping[str, int],
+    *,
+    only_raises: bool,
 ) -> Append:
-    """Return the write that replaces these *counts* of an attempt, whatever its agent reports."""
+    """
+    Return the write that replaces these *counts* of an attempt, whatever its agent reports.
+
+    With *only_raises*, a higher report still counts.
+    """
     value = {**counts, "node": node.hex(), "attempt": attempt}
+    if only_raises:
+        value[_ONLY_RAISES] = True
     return Append(task_id, NS_PLAN, _CORRECTIONS, from_json(value))
 
 

@@ -7,8 +7,9 @@ from contextlib import suppress
 from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
-from capability.permissions import WRITE
-from mesh.core.errors import Precondition, Unavailable, UsageError
+from capability.permissions import PLAN, WRITE
+from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
+from mesh.core.workers import is_job_session
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.prices import estimate_micros
@@ -54,6 +55,7 @@ from mesh.operations.specs.policy import USD_MAX
 from mesh.operations.timeslice import TimeSlices
 from mesh.operations.token_scope import is_within
 from mesh.replica.replica import Replica
+from mesh.worknode.gates import lineage
 from mesh.worknode.names import (
     WorknodeRef,
     ancestors_of,
@@ -335,7 +337,7 @@ def _warn_of_unknown_cost(context: Context, item: WorknodeId) -> None:
 
 
 async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsage:
-    """Replace the cost or token counts of any node's run, also with lower ones."""
+    """Replace the cost or token counts of any node's run. `_fixed_budget` bars lower ones."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     runs = runs_of(replica, task_id)
@@ -361,11 +363,31 @@ async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsa
             hint=f"stop it first: mesh pause {short} --now",
         )
     author = replica.author_of(claim.at)
-    await context.submit([correction_write(task_id, author, claim.attempt, counts)])
+    fixed = _fixed_budget(context, task_id)
+    if fixed is not None and runs[number - 1].reported.is_lowered_by(counts):
+        raise Denied(
+            f"you may not change the budget of {short_id(replica, fixed)}, so you cannot lower "
+            f"what it has counted for task {short}",
+            hint="ask a person with the permission PLAN there",
+        )
+    write = correction_write(task_id, author, claim.attempt, counts, only_raises=fixed is not None)
+    await context.submit([write])
     replica = context.node.replica
     claim = replica.store.task_state(task_id).claims[author, claim.attempt]
     usage = total_usage(run for run in runs_of(replica, task_id) if run.claim.at == claim.at)
     return {**reference(replica, task_id), "attempt": claim.attempt, "usage": usage}
+
+
+def _fixed_budget(context: Context, task_id: WorknodeId) -> WorknodeId | None:
+    """Return the nearest item whose budget counts a task, and which the caller may not change."""
+    store = context.node.replica.store
+    may_plan = permission_filter(context, PLAN)
+    for item in lineage(store, task_id):
+        if (budget := budget_of(store, item)) is None:
+            continue
+        if not may_plan(item) or (budget.is_hard and is_job_session(context.session)):
+            return item
+    return None
 
 
 async def usage_report(
@@ -402,13 +424,12 @@ async def usage_report(
         if isinstance(context.token, AttemptToken) and known.estimate_micros is not None:
             # A confined command can only add.
             estimate = max(estimate or given.cost_micros or 0, known.estimate_micros)
-        elif estimate is not None and given.cost_micros is None:
-            estimate = max(estimate, known.charged_micros)
-        elif estimate is not None:
+        elif estimate is not None and given.cost_micros is not None:
             # The run's command may have reported a higher cost than its worker knows of.
             estimate += max(0, (known.cost_micros or 0) - (given.cost_micros or 0))
-        elif free and not given.cost_micros:
+        elif estimate is None and free and not given.cost_micros:
             estimate = known.estimate_micros
+        estimate = known.bounded_estimate(estimate, given.cost_micros)
         report["estimate_micros"] = estimate and min(estimate, USD_MAX * MICROS_PER_USD)
     return attempt, report
 

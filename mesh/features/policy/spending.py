@@ -18,7 +18,7 @@ from typing import Final
 
 from attrs import evolve
 
-from capability.ids import WorknodeId
+from capability.ids import TRASH, WorknodeId
 from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX
 from mesh.features.index.items import Item
@@ -316,7 +316,8 @@ class _Ledger:
     def _observe(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         store = self._index.node.replica.store
         before = item.scope if previous is None else previous.scope
-        if before != item.scope and store.tree.family(node):
+        # An archived task counts where it was, so its spending moves with its former parent.
+        if before != item.scope and (store.tree.family(node) or store.tree.family(TRASH)):
             self._invalidate()
         old, new = previous.spent if previous else [], spent_by(item.runs)
         for window in self.windows.values() if old != new or before != item.scope else ():

@@ -42,6 +42,7 @@ from mesh.features.agents.questions import questions_of
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
+from mesh.features.policy.pruned_spending import PrunedSpending
 from mesh.features.policy.spending import budget_of
 from mesh.operations.context import Context
 from mesh.worknode import stops
@@ -305,8 +306,7 @@ def _check_budgets(context: Context, target: WorknodeId, batch: Sequence[Write])
         return
     left = set(lineage(store, target)[1:]) - set(lineage(store, moves[-1].parent))
     budgeted = [item for item in sorted(left) if budget_of(store, item) is not None]
-    moved = chain([target], context.node.tasks.subtree(target))
-    if not budgeted or not any(kind_of(store, item) in CLAIMABLE for item in moved):
+    if not budgeted or not _has_tasks(context, target):
         return
     short = short_id(replica, target)
     names = ", ".join(short_id(replica, item) for item in budgeted)
@@ -316,6 +316,17 @@ def _check_budgets(context: Context, target: WorknodeId, batch: Sequence[Write])
             hint="ask a person with the permission PLAN to make it",
         )
     context.warn(f"{short} and what it has spent no longer count against the budget of {names}")
+
+
+def _has_tasks(context: Context, target: WorknodeId) -> bool:
+    """Whether a budget counts tasks at or below *target*, be they archived or pruned."""
+    node = context.node
+    store = node.replica.store
+    archived = (item for item in store.tree.family(TRASH) if target in lineage(store, item))
+    for top in chain([target], archived):
+        if any(kind_of(store, item) in CLAIMABLE for item in chain([top], node.tasks.subtree(top))):
+            return True
+    return any(PrunedSpending.of(node).used(target, -1))
 
 
 def _lifted_rules(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:

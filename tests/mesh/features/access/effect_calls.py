@@ -30,6 +30,7 @@ NOT_TRIED = {
     *("spawn", "register", "logs", "stop", "restart", "worker_recall", "loop_recall"),
     *("ui", "token_create", "token_list", "token_revoke"),
 }
+_ONE_TOKEN = [["", {"output_tokens": 1}]]
 #: Values that are accepted where the generated ones are not.
 _VALUES = {
     "text": "yes", "value": '"yes"', "rate": "9/1m", "runs": 9, "until": "now", "era": "0",
@@ -122,6 +123,10 @@ def _whole_documents(scene: Scene) -> Iterator[Call]:
         yield Call("batch", {"plan": json.dumps([{"title": "new", **change}]), "under": scene.task})
         yield Call("create", {"title": "task", "under": scene.folder, "key": "task", "set": change})
     yield Call("create", {"title": "task", "under": scene.folder, "key": "task", "input": "3000"})
+    # An estimate for less than the cost that was reported.
+    usage = {"node": scene.task, "attempt": 1, "output_tokens": 1}
+    yield Call("usage_record", {**usage, "cost": 0.01, "priced_tokens": 10**9})
+    yield Call("loop_report", {"runs": [[scene.task, {"attempt": 1, "spent": _ONE_TOKEN}]]})
     for attempt in (1, 2):
         report = {"attempt": attempt, "step": step("first", "3000")}
         yield Call("loop_report", {"runs": [[scene.task, report]]})

@@ -24,7 +24,13 @@ from tests.mesh.api.generated_calls import GATE, PROGRAM
 from tests.mesh.features.members import Member
 
 LIST = "list"
+MOVED_YES = "Say such a yes on a task that was moved"
 QUESTION = "Refund $30?"
+#: What the run of a scene has used. Generated calls pass less.
+_COST = 50
+_TOKENS = 50_000
+#: Where the tasks are created that are then moved to the scenes' project.
+OUTSIDE = "/outside"
 _ASKER = "asker"
 
 
@@ -65,11 +71,13 @@ class Effect:
     observe: Callable[[Member, Scene], Awaitable[object]]
 
 
-def _confirmation(**terms: bool) -> Effect:
+def _confirmation(*, is_moved: bool = False, **terms: bool) -> Effect:
     call = {"key": "call", "era": "0", "confirmation": True, **terms}
 
     async def prepare(anna: Member, under: str) -> Scene:
-        scene = await new_scene(anna, under)
+        scene = await new_scene(anna, OUTSIDE if is_moved else under)
+        if is_moved:
+            await anna.do("move", node=scene.home, under=under)
         await anna.do("claim", _ASKER, node=scene.task)
         await anna.do("steps_question", _ASKER, node=scene.task, text=QUESTION, **call)
         (thread,) = threads_of(anna.node.replica, id_bytes(scene.task))
@@ -127,6 +135,27 @@ async def _budget(member: Member, scene: Scene) -> object:
     store = member.node.replica.store
     project = id_bytes(scene.project)
     return project in lineage(store, id_bytes(scene.task)) and settings_of(store, project)
+
+
+async def _with_spending(anna: Member, under: str) -> Scene:
+    scene = await new_scene(anna, under)
+    await anna.do("budget_set", node=scene.project, cost=100, hard=True)
+    await anna.do("claim", _ASKER, node=scene.task)
+    await anna.do("usage_record", _ASKER, node=scene.task, cost=_COST, output_tokens=_TOKENS)
+    await anna.do("release", _ASKER, node=scene.task)
+    free = {"attempt": 1, "cost_micros": 0, "estimate_micros": 0}
+    correction = {**free, "node": anna.node.node_key.hex()}
+    scene.changes += [{"_usage": free}, {"_usage_corrections": correction}]
+    return scene
+
+
+async def _is_lowered(member: Member, scene: Scene) -> bool:
+    budgets = await member.do("budget_show", node=scene.project)
+    if not budgets:
+        return True
+    used = budgets[0]["used"]
+    cost = budgets[0].get("estimated_cost_usd", used["cost_usd"])
+    return used["runs"] < 1 or used["tokens"] < _TOKENS or cost < _COST
 
 
 async def _rate(member: Member, scene: Scene) -> object:
@@ -191,6 +220,7 @@ async def _trigger(member: Member, scene: Scene) -> object:
 EFFECTS = {
     "Say yes to a confirmation": _confirmation(),
     "Say yes with `approver=True`": _confirmation(approver=True),
+    MOVED_YES: _confirmation(is_moved=True, approver=True),
     "Lift the brake, or move a task out of it": Effect(
         _braked, lambda scene: ("resume", {"node": scene.project}), _is_braked
     ),
@@ -201,6 +231,11 @@ EFFECTS = {
         _with_rule("budget_set", "node", "_budget", runs=5, hard=True),
         lambda scene: ("budget_set", {"node": scene.project, "runs": 9}),
         _budget,
+    ),
+    "Lower what a hard budget has counted": Effect(
+        _with_spending,
+        lambda scene: ("usage_correct", {"node": scene.task, "cost": 0}),
+        _is_lowered,
     ),
     "Change a rate": Effect(
         _with_rule("budget_rate", "node", "_rate", rate="5/1m"),

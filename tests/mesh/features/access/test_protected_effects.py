@@ -27,7 +27,7 @@ from mesh.worknode.text import id_bytes
 from tests import manual
 from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET
 from tests.mesh.features.access.effect_calls import NOT_TRIED, calls_at, tried_operations
-from tests.mesh.features.access.effects import EFFECTS, Scene
+from tests.mesh.features.access.effects import EFFECTS, MOVED_YES, OUTSIDE, Scene
 from tests.mesh.features.members import Member, Members, mesh_of
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -48,7 +48,9 @@ PROGRAMS = {
 }
 #: The words by which the table allows a program. It never allows the others.
 LISTED_AS = {"handler": "Handlers", "task's command": "commands", "all token": "`--may all`"}
-CALLERS = ("founder", *BUILT_IN_ROLES, "confined member", *PROGRAMS)
+#: A worker of the whole mesh, who also approves where the moved tasks were created.
+OUTSIDER = "approver of another project"
+CALLERS = ("founder", *BUILT_IN_ROLES, "confined member", OUTSIDER, *PROGRAMS)
 #: What `make test-full` tries; `make slow` tries every pair.
 IN_CI = {
     ("confined token", "Say yes to a confirmation"),
@@ -56,7 +58,9 @@ IN_CI = {
     ("worker", "Say yes with `approver=True`"),
     ("task's command", "Lift the brake, or move a task out of it"),
     ("MCP client", "Lift the brake, or move a task out of it"),
+    (OUTSIDER, MOVED_YES),
     ("task's command", "Change a hard budget"),
+    ("task's command", "Lower what a hard budget has counted"),
     ("founder", "Change a task's input"),
 }
 
@@ -81,7 +85,7 @@ def is_allowed(caller: str, effect: str) -> bool:
         return caller in LISTED_AS and LISTED_AS[caller] in row.programs
     if caller == "founder" or row.needs == "Its machine":
         return caller == "founder"
-    has = BUILT_IN_ROLES[caller].perms
+    has = BUILT_IN_ROLES["worker" if caller == OUTSIDER else caller].perms
     choices = (permissions.parse(it.replace(" and ", " ")) for it in row.needs.split(" or "))
     return any(permissions.attenuates(needed, has) for needed in choices)
 
@@ -145,6 +149,9 @@ async def open_stage(folder: Path, caller: str) -> AsyncIterator[Stage]:
             member = await members.join("bob", role=caller)
         elif caller == "confined member":
             member = await members.join("bob", role="coordinator", under="/outside")
+        elif caller == OUTSIDER:
+            member = await members.join("bob", role="worker")
+            await anna.do("grant", who="bob", on=OUTSIDE, role="validator")
         elif caller in TOKENS:
             member = await anna.with_token(**TOKENS[caller], **{"as": PROGRAMS[caller]})
         stage = Stage(members, caller, member, elsewhere)
