@@ -99,12 +99,21 @@ def _queries_since_0_6(ids):
         for name in ("credited", "pydantic_ai killed", "langchain asking"):
             yield "history", {"node": ids[name]}
             yield "why", {"node": ids[name]}
+    if "sleeping" in ids:
+        yield from _queries_since_0_9(ids)
 
 
 def _queries_since_0_7(ids):
     yield "questions", {}
     yield "show", {"node": ids["Squares"]}
     for name in ("interrupted", "awaiting", "confirmed", "declined", "halfway"):
+        yield "history", {"node": ids[name]}
+        yield "why", {"node": ids[name]}
+
+
+def _queries_since_0_9(ids):
+    yield "show", {"node": ids["Cubes"]}
+    for name in ("sleeping", "listening", "behind", "authorized", "half paid", "graph killed"):
         yield "history", {"node": ids[name]}
         yield "why", {"node": ids[name]}
 

@@ -28,7 +28,7 @@ from pathlib import Path
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
-from tests.released import refund_agent, release, replaying_agents
+from tests.released import refund_agent, release, replaying_agents, waiting_agents
 from tests.released.home import HERE, IMPORTED, archived_file
 from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
@@ -304,6 +304,10 @@ with mesh.connect(home="/srv/sample/home", session="labeller") as session:
 """
 REPLAYING_AGENTS = """
 from tests.released.replaying_agents import leave_unfinished
+leave_unfinished("/srv/sample/home")
+"""
+WAITING_AGENTS = """
+from tests.released.waiting_agents import leave_unfinished
 leave_unfinished("/srv/sample/home")
 """
 #: A limit per task, a rate that is used up, and an override.
@@ -698,6 +702,14 @@ def _leave_replaying_agents(laptop, ids):
     _require_stages(laptop, ids, **dict.fromkeys(asking, "needs_answer"))
 
 
+def _leave_waiting_agents(laptop, ids):
+    run_python("-c", WAITING_AGENTS)
+    titles = (*waiting_agents.SWARMS, *waiting_agents.STAGES)
+    ids |= {task["title"]: task["id"] for task in laptop.ok("list") if task["title"] in titles}
+    wait_until(lambda: laptop.ok("show", ids["graph killed"])["stage"] != "running")
+    _require_stages(laptop, ids, **waiting_agents.STAGES)
+
+
 def _race_on_stops(laptop, ids):
     """Leave a pause that a resume had not seen, and a machine that is revoked with its ticket."""
     _create(laptop, ids, "metered", "contested")
@@ -834,6 +846,7 @@ def _write_home():
         _serve_values(laptop, ids)
         _leave_steps(laptop, ids)
         _leave_replaying_agents(laptop, ids)
+        _leave_waiting_agents(laptop, ids)
         _run_script(laptop, LIMITS, ids)
         _race_on_stops(laptop, ids)
         _change_the_check(laptop, ids)

@@ -7,6 +7,7 @@ to a step's name or arguments here would change what the tests resume.
 
 import os
 import threading
+from functools import partial
 from types import SimpleNamespace
 
 import mesh
@@ -91,11 +92,12 @@ def leave_unfinished(home):
             m.create(f"{package} asking", under=desk, input=PLAN)
             m.serve(framework_agent(package, print), under=desk, until_empty=True, replay=True)
             m.create(f"{package} killed", under=desk, input=PLAN)
-            _serve_until_the_second_tool(m, package, desk)
+            serve_until_the_second_tool(m, partial(framework_agent, package), desk)
         os._exit(0)
 
 
-def _serve_until_the_second_tool(m, package, swarm):
+def serve_until_the_second_tool(m, make_handler, swarm):
+    """Return once the handler hangs there. *make_handler* gets the function for its effects."""
     has_arrived = threading.Event()
 
     def hang(effect):
@@ -104,5 +106,5 @@ def _serve_until_the_second_tool(m, package, swarm):
             threading.Event().wait()
 
     options = {"under": swarm, "replay": True}
-    threading.Thread(target=m.serve, args=[framework_agent(package, hang)], kwargs=options).start()
+    threading.Thread(target=m.serve, args=[make_handler(hang)], kwargs=options).start()
     assert has_arrived.wait(120)

@@ -23,9 +23,17 @@ from tests.released.home import HERE
 from tests.released.queries import read_home, read_lifecycles, read_task_file
 from tests.released.recorded import comparable_status, recorded, relocated, without_prose
 from tests.released.refund_agent import TITLES, refund_agent
-from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7, SINCE_0_8
+from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7, SINCE_0_8, SINCE_0_9
 from tests.released.replaying_agents import credit_agent, framework_agent
 from tests.released.sample import stop_clock, unpack
+from tests.released.waiting_agents import (
+    CUBES,
+    SLEEP_DAYS,
+    graph_agent,
+    parcel_agent,
+    payout_agent,
+    reminder_agent,
+)
 
 pytestmark = pytest.mark.full
 
@@ -288,3 +296,76 @@ def test_a_frameworks_agents_resume_without_paying_again(m, facts, model, packag
     # The killed agent lacks its second tool and two requests, and the other one its last request.
     assert sorted(effects) == ["look up 18", "refund 17", "refund 17"]
     assert model.paid == 3
+
+
+@pytest.mark.parametrize("release", SINCE_0_9)
+@pytest.mark.parametrize(("offset_h", "is_due"), [(-1, False), (0, True)])
+def test_a_sleep_ends_at_its_stored_time(tmp_path, monkeypatch, facts, offset_h, is_due):
+    ids, effects = facts["ids"], []
+    stop_clock(monkeypatch, {"now_ms": facts["now_ms"] + (SLEEP_DAYS * 24 + offset_h) * 3_600_000})
+    with mesh.init(home=tmp_path / "home", listen=(), mdns=False) as m:
+        assert m.show(ids["sleeping"]).stage == ("ready" if is_due else "waiting")
+        if is_due:
+            assert answer_until_done(m, reminder_agent(effects), ids["Reminders"]) == []
+            shown = m.show(ids["sleeping"])
+            assert (shown.stage, shown["flags"], effects) == ("done", [], ["reminder"])
+
+
+@pytest.mark.parametrize("release", SINCE_0_9)
+def test_each_message_is_taken_once_and_in_its_order(m, facts):
+    ids, effects = facts["ids"], []
+    for title in ("listening", "behind"):
+        assert not m.send(ids[title], {"at": "depot"}, key="first scan")
+        m.send(ids[title], {"at": "door"})
+        m.send(ids[title], "delivered")
+    assert answer_until_done(m, parcel_agent(effects), ids["Parcels"]) == []
+    assert m.result(ids["listening"]) == ["depot", "door"]
+    assert m.result(ids["behind"]) == ["depot", "van", "door"]
+    assert sorted(effects) == ["behind: door", "behind: van", "listening: door"]
+    assert m.show(ids["listening"])["flags"] == m.show(ids["behind"])["flags"] == []
+    assert "unread_message" in json.dumps(m.show(ids["overtaken"])["flags"])
+
+
+@pytest.mark.parametrize("release", SINCE_0_9)
+def test_an_approvers_yes_still_counts(m, facts):
+    ids, effects = facts["ids"], []
+    assert answer_until_done(m, payout_agent(effects), ids["Payouts"]) == ["Pay invoice B?"] * 2
+    assert sorted(effects) == ["authorized: A", "authorized: B", "half paid: B"]
+    for title in ("authorized", "half paid"):
+        shown = m.show(ids[title])
+        assert (shown.stage, shown["flags"]) == ("done", [])
+
+
+@pytest.mark.parametrize("release", SINCE_0_9)
+def test_a_batch_by_input_finds_its_tasks_in_another_order(m, facts):
+    swarm, computed = facts["ids"]["Cubes"], []
+
+    def cube(task):
+        computed.append(task.input)
+        return task.input**3
+
+    m.serve(cube, under=swarm, until_empty=True)
+    assert sorted(computed) == [2, 3]
+    inputs = sorted(CUBES, reverse=True)
+    outcomes = m.map(inputs, under=swarm, key="cubes", by_input=True, timeout=60)
+    assert sorted(it.result for it in outcomes) == [8, 8, 27]
+    assert len(m.list(under=swarm)) == len(CUBES)
+    with pytest.raises(mesh.Conflict):
+        list(m.map(CUBES, under=swarm, key="cubes"))
+
+
+@pytest.mark.parametrize("release", SINCE_0_9)
+def test_a_graph_resumes_on_its_thread_without_paying_again(m, facts, model):  # noqa: F811
+    pytest.importorskip("langgraph", reason="`make test-full` installs the frameworks")
+    ids, effects = facts["ids"], []
+    asked = answer_until_done(m, graph_agent(effects.append), ids["Graphs"])
+    assert asked == ['Call refund with {"order": 17, "amount": 30}?'] * 2
+    for title in ("graph asking", "graph killed"):
+        [clerks_answer] = tool_results(m.result(ids[title]))
+        # The release has run the first tool, and this version the last one.
+        first_thread, *later_threads = tool_results(clerks_answer)
+        assert later_threads == [first_thread] * 2
+        assert m.show(ids[title])["flags"] == []
+    assert sorted(effects) == ["look up 18", "refund 17", "refund 17"]
+    # Each agent lacks its last request, and the killed sub-agent also the one for the refund.
+    assert model.paid == 5
