@@ -342,13 +342,12 @@ class _Listener(BaseCallbackHandler):
         self, *_: Any, metadata: dict[str, Any] | None = None, **__: Any
     ) -> None:
         metadata = metadata or {}
-        node = metadata.get("langgraph_node", "")
         namespace = metadata.get("langgraph_checkpoint_ns")
         events = _EVENTS.get()
         if events is None:
-            if (".before_" in node or ".after_" in node) and _is_in_task_without_durable():
+            if (caller := _calling_middleware(metadata)) and _is_in_task_without_durable():
                 warn_once(
-                    f"{node} calls a model outside the steps of MeshMiddleware, so that call is "
+                    f"{caller} calls a model outside the steps of MeshMiddleware, so that call is "
                     f"not counted, and each resumed run repeats it; {_USE_DURABLE}"
                 )
         elif events.tool and namespace not in {None, events.namespace}:
@@ -381,6 +380,15 @@ class _Listener(BaseCallbackHandler):
     def on_tool_error(self, error: BaseException, **_: Any) -> None:
         if (events := _EVENTS.get()) is not None:
             events.error = error_for_handler(error)
+
+
+def _calling_middleware(metadata: dict[str, Any]) -> str | None:
+    """Name the middleware that makes a request with this *metadata*, if any is known to."""
+    node: str = metadata.get("langgraph_node", "")
+    if ".before_" in node or ".after_" in node:
+        return node
+    # A deep agent's summarizer has no node of its own.
+    return "a summarizer" if metadata.get("lc_source") == "summarization" else None
 
 
 def _is_in_task_without_durable() -> bool:

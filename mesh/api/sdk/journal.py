@@ -53,6 +53,10 @@ class Journal:
         return self._run.scope
 
     @property
+    def task_id(self) -> str:
+        return self._task.id
+
+    @property
     def can_block(self) -> bool:
         return not is_in_sessions_thread(self._task)
 

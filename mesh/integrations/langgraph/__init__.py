@@ -29,11 +29,12 @@ require_version("langgraph")
 # ruff: noqa: E402 - an old framework may lack these names
 from langchain_core.runnables import Runnable, RunnableConfig
 from langgraph.pregel import Pregel
+from langgraph.store.memory import InMemoryStore
 
 from mesh.api.sdk.current import current_task
 from mesh.api.sdk.errors import Fail
 from mesh.core.errors import UsageError
-from mesh.integrations.agent_run import has_task, provider_of
+from mesh.integrations.agent_run import has_task, provider_of, warn_once
 from mesh.integrations.langgraph.interrupts import ignoring_invalid_answer
 from mesh.integrations.langgraph.nodes import callers_namespace, current_node
 from mesh.integrations.langgraph.run import NO_BREAKPOINTS, Call, GraphRun, Runs, require_thread
@@ -49,7 +50,7 @@ def durable(graph: Any, *, provider: str | None = None) -> DurableGraph:
         agent = durable(create_agent("openai:gpt-4o", tools=[refund]))
 
     *provider*, such as `"groq"`, names the host whose prices apply, as in `task.spend`. Outside a
-    task, the graph runs as it would without this.
+    task, the graph runs as it would without this. A store that lives only in memory gets a warning.
 
     Raises:
         UsageError: The graph is not compiled, or has a checkpointer or a breakpoint.
@@ -68,6 +69,12 @@ def durable(graph: Any, *, provider: str | None = None) -> DurableGraph:
     for it in (graph, *(subgraph for _, subgraph in graph.get_subgraphs(recurse=True))):
         if getattr(it, "interrupt_before_nodes", ()) or getattr(it, "interrupt_after_nodes", ()):
             raise UsageError(f"graph {it.get_name()!r} has a breakpoint", hint=NO_BREAKPOINTS)
+        if isinstance(getattr(it, "store", None), InMemoryStore):
+            warn_once(
+                f"graph {it.get_name()!r} has an InMemoryStore, so a run that resumes in another "
+                "process lacks what its finished nodes have put there; keep that data in the "
+                "graph's state, or use a store in a database that all workers reach"
+            )
     return DurableGraph(graph, provider_of(provider) or "")
 
 

@@ -36,12 +36,14 @@ class Graph:
     What the nodes of one run of a graph share.
 
     Attributes:
+        is_from_0_9: Release 0.9.0 has begun the run.
         namespaces: The namespaces of the subgraphs whose checkpoints are stored.
         parts: The parts whose writes have not been stored, by the ids of their graph tasks.
     """
 
     scope: Scope
     account: Account
+    is_from_0_9: bool = False
     namespaces: set[str] = field(factory=set)
     parts: dict[str, Scope] = field(factory=dict)
 
@@ -74,16 +76,34 @@ class Nodes:
         self.graphs: dict[str, Graph] = {}
         self._by_namespace: dict[str, Node] = {}
         self._by_chain: dict[UUID, Node] = {}
+        #: The node around each chain or tool that is running inside one.
+        self._by_inner_chain: dict[UUID | None, Node] = {}
 
     def __call__(self) -> Scope | None:
         node = self.current()
         return None if node is None else node.scope
 
+    def around_caller(self) -> Node | None:
+        """
+        Return the node that the calling code is in.
+
+        A chain that is called with `metadata` of its own, as by a summarizer, loses its node's
+        namespace. That chain is known by its id instead, which its callbacks pass on.
+        """
+        node = self._by_namespace.get(callers_namespace() or "")
+        return node or self._by_inner_chain.get(_callers_chain())
+
     def current(self) -> Node | None:
-        """Return the node that the calling code is in."""
-        return self._by_namespace.get(callers_namespace() or "")
+        """Return the node to which the steps of the calling code belong."""
+        node = self.around_caller()
+        # 0.9.0 has stored the steps of a chain that had lost the namespace outside the node.
+        if node and node.graph.is_from_0_9 and node.namespace != callers_namespace():
+            return None
+        return node
 
     def begin(self, chain: UUID, name: str | None, metadata: Mapping[str, Any]) -> Work | None:
+        if (around := self.around_caller()) is not None:
+            self._by_inner_chain[chain] = around
         namespace = metadata.get(_NAMESPACE, "")
         outer = self.current()
         graph = outer.graph if outer else self.graphs.get(metadata.get(GRAPH_KEY, ""))
@@ -122,6 +142,7 @@ class Nodes:
         return Work(self.journal, partial(self._finish, node, outcome))
 
     def _forget(self, chain: UUID) -> Node | None:
+        self._by_inner_chain.pop(chain, None)
         if (node := self._by_chain.pop(chain, None)) is not None:
             self._by_namespace.pop(node.namespace, None)
         return node
@@ -155,6 +176,13 @@ def callers_namespace() -> str | None:
     return namespace
 
 
+def _callers_chain() -> UUID | None:
+    """Return the id of the innermost chain or tool that the calling code is in."""
+    config = var_child_runnable_config.get() or {}
+    chain: UUID | None = getattr(config.get("callbacks"), "parent_run_id", None)
+    return chain
+
+
 def _callers_nodes() -> Nodes | None:
     handling = HANDLING.get()
     found = None if handling is None else Journal(handling.task).scope.find_part
@@ -168,11 +196,16 @@ def current_node() -> Node | None:
 
 
 class _NodeListener(Listener):
-    ignore_llm = ignore_chat_model = ignore_agent = ignore_retriever = True
+    ignore_llm = ignore_chat_model = ignore_retriever = True
 
     @property
     def ignore_chain(self) -> bool:
         return _callers_nodes() is None
+
+    @property
+    def ignore_agent(self) -> bool:
+        """LangChain also asks this before the callbacks of a tool."""
+        return self.ignore_chain
 
     def _start(self, *_: Any, run_id: UUID, **details: Any) -> Work | None:
         if (nodes := _callers_nodes()) is None:
@@ -190,10 +223,14 @@ class _NodeListener(Listener):
     on_chain_start: Any = callback(_start)
     on_chain_end: Any = callback(_end)
     on_chain_error: Any = callback(_error)
+    on_tool_start: Any = callback(_start)
+    on_tool_end: Any = callback(_end)
+    on_tool_error: Any = callback(_error)
 
 
 def _callers_account() -> Account | None:
-    node = current_node()
+    nodes = _callers_nodes()
+    node = None if nodes is None else nodes.around_caller()
     return None if node is None else node.graph.account
 
 

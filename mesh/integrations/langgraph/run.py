@@ -17,8 +17,9 @@ from __future__ import annotations
 import copy
 import json
 import threading
+import uuid
 from collections.abc import Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 
 from langchain_core.messages import BaseMessage
@@ -47,6 +48,8 @@ _EDGE_PREFIX: Final = "branch:to:"
 _SENDS: Final = "__pregel_tasks"
 #: The start of the JSON that a `thread` step stores. That step links a run to the previous one.
 _LINK_START: Final = '{"graph": '
+#: A run's first record has this number, unless 0.9.0 has stored that record. 0.9.0 ignores it.
+_FORMAT: Final = 2
 
 
 class Call(NamedTuple):
@@ -130,13 +133,7 @@ class GraphRun:
             f"graph {graph.get_name()}", _without_ids(call.input), Uncompared(call.context)
         )
         self._nodes = Graph(self.scope, Account(self.journal, provider))
-        self._thread_id = self.scope.key if call.thread_id is None else str(call.thread_id)
-        config = call.config
-        self.config: RunnableConfig = {
-            **config,
-            "configurable": {**(config.get("configurable") or {}), "thread_id": self._thread_id},
-            "metadata": {**(config.get("metadata") or {}), GRAPH_KEY: self.scope.key},
-        }
+        self._call = call
         self.checkpoints = Checkpoints()
         self._earlier_checkpoints = 0
         self.has_begun = False
@@ -146,11 +143,34 @@ class GraphRun:
         self._refusal: Exception | None = None
         self._interviews: dict[str, Interview] = {}
 
+    @cached_property
+    def _thread_id(self) -> str:
+        """The id that the graph's nodes see. Available once the step has begun."""
+        if self._call.thread_id is not None:
+            return str(self._call.thread_id)
+        key = self.scope.key
+        # 0.9.0 used the step's key. Such a run keeps that id, since its nodes may have used it.
+        if self._nodes.is_from_0_9:
+            return key
+        # Stores and servers keep data under this id, so no run of another task may have it.
+        return str(uuid.uuid5(uuid.NAMESPACE_OID, f"{self.journal.task_id} {key}"))
+
+    @cached_property
+    def config(self) -> RunnableConfig:
+        """What LangGraph is given with the input. Available once the step has begun."""
+        config = self._call.config
+        return {
+            **config,
+            "configurable": {**(config.get("configurable") or {}), "thread_id": self._thread_id},
+            "metadata": {**(config.get("metadata") or {}), GRAPH_KEY: self.scope.key},
+        }
+
     # -- beginning and ending -------------------------------------------------------------------
 
     async def begin(self) -> None:
         """Load what earlier runs have stored. `end` must follow, even after an error."""
         self._is_stored = await self.journal.begin(self.scope)
+        self._nodes.is_from_0_9 = self._is_from_0_9()
         await self._continue_thread()
         self._earlier_checkpoints = len(self.checkpoints.ids(ROOT))
         self._records = self._load(self.scope.key)
@@ -164,6 +184,11 @@ class GraphRun:
         self._runs.graphs[self.scope.key] = self._nodes
         if self.has_begun:
             self.input = None
+
+    def _is_from_0_9(self) -> bool:
+        first = self.journal.results.get(_record_key(self.scope.key, 0))
+        with reading():
+            return first is not None and "format" not in json.loads(first)
 
     async def _continue_thread(self) -> None:
         runs = self._runs
@@ -278,6 +303,8 @@ class GraphRun:
         if self._refusal is not None:
             raise self._refusal
         value = self.checkpoints.record_of(change)
+        if self._records == 0:
+            value["format"] = _FORMAT
         kind = "writes" if change.task_id else "checkpoint"
         name = part.name if part else self.scope.inner_name(kind)
         key = _record_key(self.scope.key, self._records)

@@ -10,12 +10,16 @@ class Notes(TypedDict, total=False):
     notes: Annotated[list, operator.add]
 
 
-def plain_agent(*tools, name="support", **options):
-    from langchain.agents import create_agent
+def chat_model():
     from langchain.chat_models import init_chat_model
 
-    model = init_chat_model(GPT, use_responses_api=False, stream_usage=True)
-    return create_agent(model, tools, name=name, **options)
+    return init_chat_model(GPT, use_responses_api=False, stream_usage=True)
+
+
+def plain_agent(*tools, name="support", **options):
+    from langchain.agents import create_agent
+
+    return create_agent(chat_model(), tools, name=name, **options)
 
 
 def durable(graph, **options):
@@ -44,6 +48,10 @@ def fan(*nodes):
     for number, node in enumerate(nodes, start=1):
         graph.add_node(f"node {number}", node).add_edge(START, f"node {number}")
     return graph.compile()
+
+
+def noting_thread(_, runtime):
+    return {"notes": [runtime.execution_info.thread_id]}
 
 
 def handler_of(graph, entry, given, read=lambda state: state["notes"], config=None):

@@ -179,6 +179,21 @@ def test_a_summary_outside_the_steps_gets_a_warning(desk):
     assert "SummarizationMiddleware.before_model calls a model outside" in desk.warnings()[0]
 
 
+def test_a_summary_around_the_steps_gets_a_warning(desk):
+    from langchain.agents.middleware import wrap_model_call
+
+    # As the summarizer of a deep agent does, which comes before all other middleware.
+    @wrap_model_call
+    def summarizing(request, handler):
+        request.model.invoke(plan(), {"metadata": {"lc_source": "summarization"}})
+        return handler(request)
+
+    warn_once.cache_clear()
+    desk.run(handler_of(LangChain(before=[summarizing]), "run_sync", plan()))
+    [warning] = desk.warnings()
+    assert "a summarizer calls a model outside" in warning
+
+
 def delegating_to_a_plain_agent(desk):
     inner = plain_agent(*desk.sync_tools(), name="clerk")
 

@@ -19,6 +19,7 @@ from tests.mesh.integrations.graphs import (
     agent,
     asking,
     chain,
+    chat_model,
     durable,
     fan,
     handler_of,
@@ -28,6 +29,7 @@ from tests.mesh.integrations.graphs import (
 from tests.mesh.integrations.model import REFUND, call, plan
 from tests.mesh.integrations.refunds import REFUNDED, assert_one_refund, refund_of
 from tests.released.mixed import mixed_mesh
+from tests.released.release import SINCE_0_8
 
 pytestmark = pytest.mark.full
 
@@ -155,6 +157,28 @@ def test_a_nodes_step_before_its_interrupt_is_made_once(desk, entry):
     answers = {"Which seat?": "12A", '{"which": "meal"}': '{"meal": "fish"}'}
     result = desk.finish(handler_of(durable(chain(node)), entry, {}), says=answers.get)
     assert (result, ledger) == (["12A", {"meal": "fish"}], ["reserved"])
+
+
+@entries
+@pytest.mark.parametrize("caller", ["function", "subgraph", "durable subgraph"])
+def test_a_chain_with_metadata_of_its_own_keeps_its_steps_in_its_node(desk, entry, caller):
+    from langchain_core.runnables import RunnableLambda
+
+    payments = []
+
+    def pay(_):
+        task = mesh.current_task()
+        task.step("pay", lambda: payments.append(30))
+        return {"notes": [task.confirm("Mail the receipt?")]}
+
+    subgraph = durable(chain(pay)) if caller == "durable subgraph" else chain(pay)
+    inner = RunnableLambda(pay if caller == "function" else lambda _: subgraph.invoke({}))
+
+    def node(_):
+        return inner.invoke({}, {"metadata": {"team": "a"}})
+
+    assert desk.finish(handler_of(durable(chain(node, node)), entry, {})) == [True, True]
+    assert (len(payments), len(desk.questions)) == (2, 2)
 
 
 @entries
@@ -588,6 +612,57 @@ def test_a_blocking_request_in_an_async_node_is_counted(desk):
     assert desk.model.paid == 1
 
 
+@entries
+def test_a_summarizers_request_is_counted(desk, entry):
+    from langchain.agents.middleware import SummarizationMiddleware
+
+    summary = SummarizationMiddleware(chat_model(), trigger=("messages", 3), keep=("messages", 1))
+    history = [("user", "Hello"), ("ai", "Hello"), ("user", plan())]
+    desk.finish(asking(agent(middleware=[summary]), entry, history))
+    assert desk.model.paid == 2
+
+
+@entries
+@pytest.mark.parametrize("caller", ["retry", "function", "tool"])
+def test_a_request_with_a_config_of_its_own_is_counted(desk, entry, caller):
+    from langchain_core.runnables import RunnableLambda
+    from langchain_core.tools import StructuredTool
+
+    config = {"metadata": {"team": "a"}, "configurable": {"session": "1"}, "callbacks": []}
+    model = chat_model()
+
+    def request(prompt: str):
+        """Ask the model."""
+        model.invoke(prompt)
+
+    inner = {
+        "retry": model.with_retry(),
+        "function": RunnableLambda(request) | RunnableLambda(lambda _: None),
+        "tool": StructuredTool.from_function(request),
+    }[caller]
+
+    def node(_):
+        inner.invoke(plan(), config)
+
+    async def async_node(_):
+        await inner.ainvoke(plan(), config)
+
+    graph = durable(chain(async_node if entry == "ainvoke" else node))
+    desk.finish(handler_of(graph, entry, {"notes": []}))
+    assert desk.model.paid == 1
+
+
+def test_a_request_between_the_chunks_of_a_stream_is_left_to_the_handler(desk):
+    graph, model = durable(chain(noting([], "a"))), chat_model().with_retry()
+
+    def handler(task):
+        for _ in graph.stream({}):
+            task.spend(model.invoke(plan()))
+
+    desk.finish(handler)
+    assert desk.model.paid == 1
+
+
 def test_a_swallowed_stop_is_not_stored_as_a_nodes_outcome(desk):
     def node(state):
         try:
@@ -690,9 +765,10 @@ def test_no_rehearsal_repeats_a_request_or_a_tool(desk, entry):
     assert count > 20
 
 
-def test_a_graph_resumes_on_a_node_of_the_last_release(model, caplog, tmp_path):
+@pytest.mark.parametrize("release", SINCE_0_8)
+def test_a_graph_resumes_on_a_released_node(model, caplog, tmp_path, release):
     pytest.importorskip("langgraph")
-    with mixed_mesh(tmp_path) as (_, old), mesh.connect(home=old.home) as m:
+    with mixed_mesh(tmp_path, release) as (_, old), mesh.connect(home=old.home) as m:
         desk = Desk(m, model, caplog, replay=True)
         desk.run(asking(agent(*desk.sync_tools()), "invoke", REFUND))
         assert results(m.result(desk.task)) == REFUNDED
