@@ -205,7 +205,7 @@ class Reported:
             return max(estimate, min(self.charged_micros, known))
         return max(estimate, self.charged_micros)
 
-    def correct(self, counts: Mapping[str, object]) -> None:
+    def correct(self, counts: Mapping[object, object]) -> None:
         """Apply a correction, ignoring malformed values."""
         only_raises = counts.get(_ONLY_RAISES) is True
         for name in _COUNTS:
