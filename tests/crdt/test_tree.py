@@ -198,7 +198,9 @@ def test_of_two_moves_that_would_close_a_cycle_the_later_is_skipped() -> None:
     assert tree.apply([Move((2,), b"b", b"a", b"")]) == (b"b",)
     assert tree.apply([Move((1,), b"a", b"b", b"")]) == (b"a", b"b")
     assert (tree.parent(b"a"), tree.parent(b"b")) == (b"b", ROOT)
+    assert [tree.took_effect((key,)) for key in (1, 2, 9)] == [True, False, False]
     assert tree.retract([(1,), (9,)]) == (b"a", b"b")
+    assert [tree.took_effect((key,)) for key in (1, 2)] == [False, True]
     assert (tree.parent(b"a"), tree.parent(b"b")) == (ROOT, b"a")
 
 

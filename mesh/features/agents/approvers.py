@@ -37,8 +37,8 @@ class Approvers(NamedTuple):
     differ_by_place: bool
 
 
-def may_approve(context: Context, task: WorknodeId) -> bool:
-    """Whether the caller may sign an approval, which depends on where *task* was created."""
+def may_sign_approval(context: Context, task: WorknodeId) -> bool:
+    """Whether replicas accept the caller's approval, which depends on where *task* was created."""
     return permission_filter(context, _NEEDED)(task)
 
 
@@ -47,7 +47,7 @@ def is_approver(context: Context, task: WorknodeId) -> bool:
     node = context.node
     grants = node.replica.writer.session_grants.candidates(session_id(context.session), node.now())
     place = Place.of(node.replica, task)
-    return may_approve(context, task) and (not place.is_moved or place.is_reached_by(grants))
+    return may_sign_approval(context, task) and (not place.is_moved or place.is_reached_by(grants))
 
 
 def approvers_of(context: Context, task: WorknodeId) -> Approvers:

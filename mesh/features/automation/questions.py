@@ -21,7 +21,7 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
-from mesh.features.agents.approvers import may_approve
+from mesh.features.agents.approvers import may_sign_approval
 from mesh.features.agents.authority import is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
 from mesh.features.agents.questions import (
@@ -354,7 +354,7 @@ async def _answer_confirmation(
             f"{text!r:.60} does not answer a confirmation",
             hint="answer yes or no; to say more, use `mesh comment`",
         )
-    if not may_approve(context, task_id) or is_restricted_to_fields(context):
+    if not may_sign_approval(context, task_id) or is_restricted_to_fields(context):
         await record_answer(context, task_id, word, only=thread)
         return
     approval = [approval_write(task_id, thread)] if word == YES else []
@@ -398,6 +398,8 @@ def _open_question(task: WorknodeRef, question: Question) -> OpenQuestion:
     if "approver" in question:
         found["approver"] = question["approver"]
         found["approvers"] = question["approvers"]
+    if "moved" in question:
+        found["moved"] = question["moved"]
     if "deadline" in question:
         found["deadline"] = question["deadline"]
     return found

@@ -379,7 +379,7 @@ QUESTIONS: Final = Family(
             effect="read",
             help="List the questions that wait for an answer.",
             answer="a list of `id, task, text, by, at`, with any `confirmation`, `approver`, "
-            "`approvers` or `deadline`",
+            "`approvers`, `moved` or `deadline`",
             errors=(MISSING,),
             may="read",
             subtree=("under",),

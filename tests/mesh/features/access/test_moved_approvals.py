@@ -110,7 +110,7 @@ async def test_an_approver_of_both_places_is_named_and_counts(tmp_path):
         await firm.grant("fred", "Marketing")
         questions = await firm.anna.do("questions")
         assert first_words(questions[0]["approvers"]) == ["anna", "fred"]
-        assert "may say yes: anna (" in automation.questions(questions)
+        assert "where it is now may say yes: anna (" in automation.questions(questions)
         await firm.say_yes("fred")
         assert await firm.would_pay()
 
