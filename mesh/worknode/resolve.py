@@ -19,6 +19,7 @@ from mesh.core.errors import UsageError
 from mesh.worknode.compose import shared_key
 from mesh.worknode.fuzzy_match import composed, searchable
 from mesh.worknode.names import (
+    ancestors_of,
     index_of,
     name_of,
     path_of,
@@ -84,6 +85,16 @@ def resolve_run(replica: Readable, text: str) -> WorknodeId:
     """Resolve the task of a run. It may have been pruned since the run lost its claim."""
     whole_id = id_bytes(text) if replica.store.manifest else None
     return whole_id or resolve(replica, text)
+
+
+def differs_in_case(replica: Readable, text: str, item: WorknodeId) -> bool:
+    """Whether the path *text*, which names *item*, has one of the names in another letter case."""
+    parts = [part for part in text.strip().split("/") if part]
+    lineage = (item, *ancestors_of(replica.store, item))
+    return any(
+        _has_name(replica, node, part, searchable) and not _has_name(replica, node, part, composed)
+        for part, node in zip(reversed(parts), lineage, strict=False)
+    )
 
 
 def by_prefix(store: Store, text: str) -> list[WorknodeId]:
@@ -185,6 +196,7 @@ __all__ = [
     "CANDIDATES_MAX",
     "PREFIX_CHARACTERS_MIN",
     "by_prefix",
+    "differs_in_case",
     "index_of",
     "resolve",
     "resolve_run",

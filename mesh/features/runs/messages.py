@@ -18,9 +18,9 @@ from mesh.features.agents.authority import permission_filter
 from mesh.operations.args import SendArgs
 from mesh.operations.context import Context
 from mesh.worknode.mailbox import Message, message_id, message_write, messages_of
-from mesh.worknode.names import short_id
+from mesh.worknode.names import path_of, short_id
 from mesh.worknode.pruned import require_unpruned
-from mesh.worknode.resolve import resolve
+from mesh.worknode.resolve import differs_in_case, resolve
 from mesh.worknode.stage import END_STAGES
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
@@ -107,6 +107,12 @@ def _recipient(context: Context, name: str) -> WorknodeId:
         raise Denied(
             f"you may not send messages to task {short}",
             hint="ask an administrator of the mesh for the permission WRITE there",
+        )
+    # Providers' ids can differ in case alone, so the message may be meant for another task.
+    if differs_in_case(replica, name, task):
+        context.warn(
+            f"no task has the path {name!r:.200}, so the message is for {path_of(replica, task)}, "
+            "which differs in letter case; to rule that out, send to the task's id"
         )
     return task
 

@@ -85,6 +85,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Choice
+from mesh.worknode import stops
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.pruned import require_unpruned
@@ -348,7 +349,19 @@ async def claim(context: Context, args: ClaimArgs) -> WorkView:
     if error := await provisional.exactly(context, lambda: _limit_error(context, task_id)):
         raise error
     await _claim(context, task_id, ClaimOptions(offline=args["offline"], branch=args["branch"]))
+    _warn_if_braked(context, task_id)
     return work_view(context, task_id)
+
+
+def _warn_if_braked(context: Context, task_id: WorknodeId) -> None:
+    if brake := context.node.tasks.barrier(task_id, stops.RUN, stops.Braked):
+        replica = context.node.replica
+        short = short_id(replica, task_id)
+        place = short_id(replica, brake.item) if context.can_see(brake.item) else "an item above it"
+        context.warn(
+            f"the brake is on for task {short}: a person has stopped {place} with `mesh pause "
+            f"--now`; to leave the task alone: mesh release {short}"
+        )
 
 
 def _holds(context: Context, name: str) -> bool:
