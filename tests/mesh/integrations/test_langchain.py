@@ -184,12 +184,12 @@ def test_a_summary_around_the_steps_gets_a_warning(desk):
 
     # As the summarizer of a deep agent does, which comes before all other middleware.
     @wrap_model_call
-    def summarizing(request, handler):
-        request.model.invoke(plan(), {"metadata": {"lc_source": "summarization"}})
-        return handler(request)
+    async def summarizing(request, handler):
+        await request.model.ainvoke(plan(), {"metadata": {"lc_source": "summarization"}})
+        return await handler(request)
 
     warn_once.cache_clear()
-    desk.run(handler_of(LangChain(before=[summarizing]), "run_sync", plan()))
+    desk.run(handler_of(LangChain(before=[summarizing]), "run", plan()))
     [warning] = desk.warnings()
     assert "a summarizer calls a model outside" in warning
 
