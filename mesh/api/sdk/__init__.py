@@ -11,6 +11,7 @@ Sessions:
 - `connection` has `connect`, and reconnects while a node restarts.
 - `session` acts as one agent, and `state` is what a session keeps in memory.
 - `verbs` has the operations as methods, and `documents` has the objects that they return.
+  `question_type` declares a listed question for type checkers.
 - `errors` has the SDK's exceptions, and converts a node's errors.
 - `events` is a resumable event stream.
 - `blocking` and the generated `blocking_verbs` offer a session without `await`, on an event loop

@@ -62,7 +62,8 @@ class Outcome:
     index: int
     input: Any
     id: str
-    stage: Literal["done", "failed", "cancelled"]
+    #: `Any` lets a program also treat a list of stages as a `list[str]`.
+    stage: Literal["done", "failed", "cancelled"] | Any
     _end: Mapping[str, Any] = field(repr=False)
 
     @property

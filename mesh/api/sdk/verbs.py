@@ -23,13 +23,14 @@ from mesh.api.sdk.documents import (
 )
 from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import masked
+from mesh.api.sdk.question_type import Questions
 from mesh.api.sdk.values import Duration, json_text, task_fields
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 
 # Inside `Verbs`, the method `list` hides the built-in type, so annotations use these aliases.
 Worknodes: TypeAlias = list[Worknode]
 Documents: TypeAlias = list[dict[str, Any]]
-Questions: TypeAlias = list[Question]
+_Received: TypeAlias = list[Question]
 Fields: TypeAlias = Mapping[str, Any]
 
 
@@ -233,7 +234,7 @@ class Verbs:
 
     async def questions(self, *, under: Named | None = None) -> Questions:
         """List the open questions, each with its `id`, `task` and `text`."""
-        result: Questions = await self.ask("questions", under=name_of(under))
+        result: _Received = await self.ask("questions", under=name_of(under))
         for question in result:
             if question.get("confirmation"):
                 question["task"] = ConfirmingTask(question["task"], question["id"])

@@ -11,6 +11,7 @@ from mesh.features.automation.questions import OpenQuestion
 from tests.cli.machine import ROOT
 
 PROGRAM = """
+from typing import Any, Literal, TypedDict, assert_never
 import mesh
 
 def takes_async_task(task: mesh.Task) -> None: ...
@@ -31,11 +32,42 @@ async def main() -> None:
         await m.serve(takes_async_task)  # wrong
         async for done in m.map(["a"]):
             print(done.stage == "done")
-            print(done.stage == "completed")  # wrong
+            print(done.stage.uper())  # wrong
         for question in await m.questions():
             await m.answer(question, question["text"])
-            question["txet"]  # wrong
+            question["text"] + 1  # wrong
         await m.create("x", retires=3)  # wrong
+
+# Programs that have passed with the declared types of 0.8.0.
+def post(question: dict[str, Any]) -> None: ...
+def announce(m: mesh.Blocking, key: str) -> list[dict[str, Any]]:
+    questions = m.questions()
+    for question in questions:
+        post(question)
+        question["seen"] = question[key] | {"by": question.get("by")}
+    questions.append({"text": "Anything else?"})
+    questions = [dict(it) for it in questions]
+    return questions
+def first(m: mesh.Blocking) -> dict[str, Any]:
+    return m.questions()[0]
+def stages(m: mesh.Blocking) -> list[str]:
+    found = [done.stage for done in m.map(["a"])]
+    found.append("skipped")
+    return found
+
+# Programs that have passed with those of 0.9.0.
+class Asked(TypedDict):
+    text: str
+def first_asked(m: mesh.Blocking) -> Asked:
+    return m.questions()[0]
+def first_text(m: mesh.Blocking) -> str:
+    return m.questions()[0]["text"]
+def ending(done: mesh.Outcome) -> Literal["done", "failed", "cancelled"]:
+    match done.stage:
+        case "done" | "failed" | "cancelled":
+            return done.stage
+        case _:
+            assert_never(done.stage)
 """
 
 
