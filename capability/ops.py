@@ -39,6 +39,7 @@ __all__ = [
     "OP_RELEASE",
     "OP_REMOVE",
     "OP_RESULT",
+    "REMOVING",
     "STRICT",
     "TASK_OPS",
     "Append",
@@ -52,6 +53,7 @@ __all__ = [
     "Payload",
     "Register",
     "Release",
+    "Removal",
     "Reserved",
     "Result",
     "SetAdd",
@@ -79,6 +81,9 @@ STRICT: Final = frozenset({OP_CREATE, OP_MOVE, OP_CLAIM, OP_RELEASE, OP_RESULT, 
 
 #: Ops that change a task's state.
 TASK_OPS: Final = frozenset({OP_CLAIM, OP_RELEASE, OP_RESULT})
+
+#: Ops whose last field, `kills`, lists the dots that they remove. Their payload is a `Removal`.
+REMOVING: Final = frozenset({OP_MULTI_VALUE, OP_ADD, OP_REMOVE, OP_RELEASE})
 
 #: Namespaces; each requires its own permission.
 NS_PLAIN: Final = 0
@@ -234,6 +239,8 @@ Payload: TypeAlias = (
     | Result
     | Reserved
 )
+#: The payloads that hold dots. Whoever moves an entry in a log must translate those dots.
+Removal: TypeAlias = MultiValue | SetAdd | SetRemove | Release
 
 
 @frozen

@@ -31,7 +31,7 @@ from capability.errors import CapabilityError, FormError
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES, Signer
 from capability.lane import Placement
-from capability.ops import OP_ADD, OP_MULTI_VALUE, OP_REMOVE, STRICT, Create, Op
+from capability.ops import REMOVING, STRICT, Create, Op
 from crdt.classes import define, field
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
@@ -65,8 +65,6 @@ META_RESTORED: Final = "restored"
 #: its oldest keys.
 FORMER_KEYS_MAX: Final = 64
 SET_ASIDE_BYTES_MAX: Final = 64 * 1024 * 1024
-#: Operations whose last field lists the dots that they remove.
-_REMOVING_OPS: Final = frozenset({OP_MULTI_VALUE, OP_ADD, OP_REMOVE})
 #: Metadata that is deleted when recovery ends.
 _RECOVERY_META_KEYS: Final = (META_RECOVER, META_SET_ASIDE, META_BLOCKED, META_RESTORED)
 #: Members named in a message.
@@ -334,7 +332,7 @@ class _Resigner:
             if isinstance(older, int) and code not in STRICT:
                 # Loose operations keep their original time.
                 older += age
-            killed = rest[-1] if code in _REMOVING_OPS and rest else None
+            killed = rest[-1] if code in REMOVING and rest else None
             if isinstance(killed, tuple):
                 rest[-1] = tuple(map(shift_dot, killed))
             return (

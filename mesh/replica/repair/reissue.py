@@ -27,7 +27,7 @@ from capability.bodies import SESSION
 from capability.data_body import Data, build_data, encode_data
 from capability.entry import LANE_DATA, Entry
 from capability.ids import NodeKey, session_id
-from capability.ops import STRICT, Create, MultiValue, Op, Payload, SetAdd, SetRemove, WireDot
+from capability.ops import STRICT, Create, Op, Payload, Removal, WireDot
 from crdt.cells import Dot, dot
 from crdt.classes import define, field
 from crdt.codec import decode, encode
@@ -330,13 +330,12 @@ class _Rewriter:
     def _payload(
         self, op: Op, entry: Entry, data: Data, cite: Callable[[Sequence[Dot]], tuple[WireDot, ...]]
     ) -> Payload:
-        match op.payload:
-            case MultiValue() | SetAdd() | SetRemove():
-                return evolve(op.payload, kills=self._dots(op.payload.kills, entry, data, cite))
-            case Create(kind=kind) if self.may_repeat and kind in CLAIMABLE:
-                return evolve(op.payload, kind=STUB)
-            case _:
-                return op.payload
+        payload = op.payload
+        if isinstance(payload, Removal):
+            return evolve(payload, kills=self._dots(payload.kills, entry, data, cite))
+        if isinstance(payload, Create) and self.may_repeat and payload.kind in CLAIMABLE:
+            return evolve(payload, kind=STUB)
+        return payload
 
     def _dots(
         self,
@@ -417,11 +416,7 @@ def _fingerprint(data: Data, operations: Sequence[Op]) -> bytes:
 
 
 def _payload_without_dots(op: Op) -> Payload:
-    match op.payload:
-        case MultiValue() | SetAdd() | SetRemove():
-            return evolve(op.payload, kills=())
-        case _:
-            return op.payload
+    return evolve(op.payload, kills=()) if isinstance(op.payload, Removal) else op.payload
 
 
 def _stamps(entry: Entry, operations: Sequence[Op]) -> list[int]:
