@@ -316,6 +316,12 @@ class Node:
         """Return how far the peers' clocks are ahead of this node's; None if none is connected."""
         return peer_skew_ms(self._parts.driver.engine.links.values(), self.now())
 
+    def skews_ms(self) -> dict[NodeKey, int]:
+        """Return how far each connected peer's clock is ahead of this node's."""
+        now = self.now()
+        links = self._parts.driver.engine.links.values()
+        return {state.peer: state.skew_ms(now) for state in links if state.hello is not None}
+
     def distances(self) -> dict[str, float]:
         """Return the lowest round-trip time in ms to a connected peer, per region."""
         rtt_by_region: dict[str, float] = {}

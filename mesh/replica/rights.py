@@ -2,22 +2,57 @@
 
 from __future__ import annotations
 
-from capability.ids import NodeKey
-from capability.ops import Op
+from collections.abc import Sequence
+
+from capability.authority import Authority
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import OP_CLAIM, Claim, Op
+from capability.verdict import Verdict
 from mesh.replica.replica import Replica
 from mesh.replica.state.authorize import VALID, authorize_op
 
 
 def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:
     """Whether *op* would be valid if the default session of *author* wrote it."""
+    grants = replica.entry_store.ledger.grants_to(author)
+    return _is_covered(replica, author, op, [granted for _, granted in grants])
+
+
+def _is_covered(replica: Replica, author: NodeKey, op: Op, grants: Sequence[Authority]) -> bool:
     origins = replica.store.authorization_origins()
     ledger = replica.entry_store.ledger
     # The founder has no grant.
     root = ledger.authority(b"", author) if ledger.is_current_root(author) else None
-    authorities = [root, *(granted for _, granted in ledger.grants_to(author))]
     return any(
         authorize_op(op, authority=authority, author=author, session=b"", seq=1, origins=origins)
         == VALID
-        for authority in authorities
+        for authority in (root, *grants)
         if authority is not None
     )
+
+
+def _claim(task: WorknodeId) -> Op:
+    return Op(OP_CLAIM, 0, task, (), Claim(1, 0))
+
+
+def may_claim(replica: Replica, author: NodeKey, task: WorknodeId) -> bool:
+    return would_be_valid(replica, author, _claim(task))
+
+
+def is_revoked_from(replica: Replica, author: NodeKey, task: WorknodeId) -> bool:
+    """Whether *author* is or was a member, and has no unrevoked grant to claim *task*."""
+    ledger = replica.entry_store.ledger
+    # A member whose grant has not arrived yet has lost nothing.
+    if not (ledger.grants_held(author) or ledger.is_retired_root(author)):
+        return False
+    unrevoked = [granted for leaf, granted in ledger.grants_to(author) if not ledger.cuts_of(leaf)]
+    return not _is_covered(replica, author, _claim(task), unrevoked)
+
+
+def parked_claimant(replica: Replica, task: WorknodeId, wall_ms: int) -> NodeKey | None:
+    """Return a node that may claim *task*, and whose claim or result is parked and due soon."""
+    table = replica.table
+    for n in replica.entry_store.parked_runs.of(task, wall_ms):
+        if table.verdicts[n] == Verdict.COUNTS and may_claim(replica, table.authors[n], task):
+            return table.authors[n]
+    return None

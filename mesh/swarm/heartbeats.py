@@ -322,6 +322,9 @@ class Beats:
         ahead_ms = message.wall_ms - now.wall_ms
         # A timestamp far in the future would make its author's later heartbeats look stale.
         if author == self.signer.public or ahead_ms > SKEW_MS_MAX:
+            # It still shows that a linked author is alive, whose claims must not be taken over.
+            if self.links.get(link) == author:
+                self._mark_alive(author, now)
             return []
         if not self.is_member(author, now):
             if len(self._unplaced) < PEERS_MAX:

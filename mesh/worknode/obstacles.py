@@ -76,6 +76,8 @@ class WaitReason(Enum):
     CONFLICTING_EDITS = auto()
     #: Under `when_apart=share`, it is left to a member that is out of reach.
     APART = auto()
+    #: Another node's claim or result is parked here, since that node's clock is ahead of this one.
+    CLOCK = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.

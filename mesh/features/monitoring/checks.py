@@ -19,6 +19,7 @@ from mesh.features.policy.spending import all_spending
 from mesh.features.processes.service import supervisor_of
 from mesh.features.pruning import status as pruning
 from mesh.features.reporting.causes import SEPARATE, causes, headline
+from mesh.features.reporting.clocks import wrong_clocks
 from mesh.features.reporting.revoked_members import STILL_MEMBER, still_members
 from mesh.features.reporting.setup_needed import SERVICE_FAILING, WARNINGS, setup_needed
 from mesh.features.reporting.waits import Found, Waits
@@ -178,6 +179,10 @@ async def _members(node: Node, _: str) -> list[Problem]:
     return [*map(_problem, still_members(Context(node, is_running=True)))]
 
 
+async def _clocks(node: Node, _: str) -> list[Problem]:
+    return [*map(_problem, wrong_clocks(Context(node, is_running=True)))]
+
+
 def _problem(found: Found) -> Problem:
     return Problem(found.subject, found.wait["message"], found.wait["hint"])
 
@@ -224,6 +229,7 @@ CHECKS: Final = (
     Check("services", _services, 30, 5, False, "high", after_s=30, is_shared=True, is_warning=True),
     Check("members", _members, 10, 5, False, "high", is_shared=True, is_warning=True),
     Check("pruning", _pruning, 10, 5, False, "high", is_warning=True),
+    Check("clocks", _clocks, 10, 1, False, "high", after_s=30, is_warning=True),
     Check("network", _network, 5, 1, False, "high", after_s=30, cool_down_s=600),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
 )

@@ -36,6 +36,7 @@ Problems of machines and of the mesh:
 
 - `warnings` collects what `mesh health`, `mesh doctor` and `mesh setup` warn of.
 - `setup_needed` publishes and lists what is amiss in each machine's set-up.
+- `clocks` names the machines whose clocks differ by over a minute.
 - `slowed_workers` lists the Python workers that a rate limit has slowed.
 - `suspended_triggers` says why a trigger has stopped firing.
 - `reused_tickets` finds the ordinary tickets with which two machines have joined.

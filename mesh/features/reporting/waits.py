@@ -39,6 +39,7 @@ from mesh.features.tasks.batches.mapped_tasks import open_children_note
 from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.claiming.hard_budgets import whole_limits
+from mesh.features.tasks.claiming.parked_claims import CLOCK_HINT, parked_obstacle
 from mesh.features.tasks.claiming.precedence import work_ahead
 from mesh.features.tasks.claiming.rates import ReachedRates
 from mesh.features.tasks.finishing.review import subject_of
@@ -63,6 +64,7 @@ STALLED_MS: Final = 3 * 3_600_000
 _RESUMING_MS: Final = 3_600_000
 HELD: Final = "held"
 APART: Final = "apart"
+CLOCK: Final = "clock"
 _BEFORE_A_RUN: Final = frozenset({Stage.WAITING, Stage.READY, Stage.RUNNING, Stage.REVIEW})
 #: For the waits that each task has of its own: the heading of their list, and the next step.
 KINDS: Final = {
@@ -187,6 +189,8 @@ class Waits:
             return self._delivered(task, stage)
         if stage in {Stage.READY, Stage.RUNNING} and (apart := self.apart(task)):
             return apart
+        if stage is Stage.READY and (parked := parked_obstacle(self._context, task)):
+            return Found(new_wait(CLOCK, f"it {parked.why}", CLOCK_HINT, needs_person=False))
         if stage is Stage.READY:
             over = over_budget(self._context, task)
             spent = self._over_budget(task, over.on[0]) if over else None

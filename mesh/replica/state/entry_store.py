@@ -41,6 +41,7 @@ from mesh.replica.state.event_drafts import correction
 from mesh.replica.state.fold import Fold, entry_info, touched_by
 from mesh.replica.state.open_claims import OwnClaims
 from mesh.replica.state.paged_index import PagedLane
+from mesh.replica.state.parked_runs import ParkedRuns
 from mesh.replica.state.required import origins_in
 from mesh.replica.state.witnesses import Witnesses
 from mesh.worknode.statehash import StateHash
@@ -101,6 +102,7 @@ class EntryStore:
     expected: dict[bytes, None] = field(factory=dict)
     #: (timestamp, number) of the parked entries. A heap, because peers can park any number.
     _parked_heap: list[tuple[int, int]] = field(factory=list, repr=False)
+    parked_runs: ParkedRuns = field(init=False)
     hash: StateHash = field(factory=StateHash)
     #: The stored value of `META_PARKED`; 0 if nothing is parked.
     parked_from: int = 0
@@ -120,6 +122,7 @@ class EntryStore:
 
     def __attrs_post_init__(self) -> None:
         self.fold = Fold(self.store, self.table, self.ledger, self.data_at, self.touching)
+        self.parked_runs = ParkedRuns(self.data_at)
         self.claims = OwnClaims(self.store, self.author)
         self.store.pages.read = self.table.past.read = self.reader.table_page
 
@@ -271,6 +274,7 @@ class EntryStore:
             return True
         self.table.parked.add(n)
         heappush(self._parked_heap, (header.hlc, n))
+        self.parked_runs.park(n, header.hlc)
         return False
 
     # -- parking --------------------------------------------------------------------------------
@@ -280,8 +284,10 @@ class EntryStore:
         table = self.table
         due = []
         while self._parked_heap and milliseconds(self._parked_heap[0][0]) <= wall_ms + SKEW_MS_MAX:
-            due.append(heappop(self._parked_heap)[1])
-            table.parked.remove(due[-1])
+            hlc, n = heappop(self._parked_heap)
+            due.append(n)
+            table.parked.remove(n)
+            self.parked_runs.wake(n, hlc)
         due.sort()
         for n in due:
             self.clock.observe(table.hlcs[n])

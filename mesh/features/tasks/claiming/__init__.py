@@ -22,6 +22,7 @@ Particular rules:
   its conversation.
 - `rates` decides whether a rate has room, and how much of that room one node may take at once.
 - `hiccups` decides which tasks a loop leaves alone while its node's hub is away.
+- `parked_claims` holds back a task whose claim is parked, because two clocks differ.
 - `stacking` decides whether a task may start on prerequisites that have not landed.
 - `delegation` lets idle nodes of other regions help a swarm that has opted in, and `regions` counts
   each region's nodes, agents and tasks.

@@ -30,6 +30,7 @@ from mesh.features.query.listing import filter_of
 from mesh.features.tasks.claiming.delegation import grant_lasts
 from mesh.features.tasks.claiming.hard_budgets import hard_obstacle, is_free
 from mesh.features.tasks.claiming.hiccups import WAITS, awaited_hiccup, holds_back
+from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates, unwritten_claims
 from mesh.features.tasks.claiming.refusals import RefusalIndex, Refusals
 from mesh.features.tasks.goals.breakdown import goal_obstacle
@@ -70,8 +71,8 @@ class TaskFilter:
         accept: A further condition on the task's id.
         is_loop: Whether the caller is a worker or a Python loop, and so waits during a hiccup.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
-        includes_later: Whether to include the tasks that wait for nothing but a rate, or for a
-            member that is out of reach.
+        includes_later: Whether to include the tasks that wait for nothing but a rate, a parked
+            entry, or a member that is out of reach.
     """
 
     under: str | None = None
@@ -284,6 +285,7 @@ class Eligibility:
             or over_budget(self.context, task_id)
             or (self._trust.obstacle(task_id) if self._trust else None)
             or self._apart(task_id)
+            or (None if self.task_filter.includes_later else parked_obstacle(self.context, task_id))
             or (self._rates.obstacle(task_id) if self._rates else None)
             or (WAITS if holds_back(node, self._hiccup, task_id) else None)
         )

@@ -26,6 +26,7 @@ from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.claiming import hiccups
 from mesh.features.tasks.claiming.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
 from mesh.features.tasks.claiming.outside_project import warn_of_outsiders
+from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates
 from mesh.features.tasks.goals.breakdown import is_settling
 from mesh.node.first_sync import missing_entries, why_claims_wait
@@ -95,7 +96,7 @@ async def list_ready(
 
 def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
     """
-    Warn if a budget or an absent member holds back the next ready task.
+    Warn if a clock, a budget or an absent member holds back the next ready task.
 
     Reports count such a task as ready, so an empty list needs an explanation.
     """
@@ -105,7 +106,7 @@ def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
     task = next(filter(eligibility.selects, ready), None)
     if task is None:
         return
-    obstacle = over_budget(context, task)
+    obstacle = parked_obstacle(context, task) or over_budget(context, task)
     if obstacle is None and (reserved := absences(node).reserved(node.tasks, task)):
         obstacle = apart_obstacle(context, reserved)
     if obstacle is not None:
@@ -175,7 +176,7 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     Count the unfinished tasks by state: ready, claimed, later (deferred), waiting or stuck.
 
     With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
-    waits only for a rate or for an absent member is counted as `later`.
+    waits only for a rate, a parked entry or an absent member is counted as `later`.
     """
     backlog = context.node.tasks
     now_ms = context.node.now().wall_ms
@@ -192,7 +193,11 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
             column = "claimed"
         elif task_id in free or (is_held and is_lease_expired(context, task_id)):
             if task_filter is None or eligibility.accepts(task_id):
-                is_later = rates.obstacle(task_id) or away.reserved(backlog, task_id)
+                is_later = (
+                    rates.obstacle(task_id)
+                    or parked_obstacle(context, task_id)
+                    or away.reserved(backlog, task_id)
+                )
                 column = "later" if is_later else "ready"
             else:
                 column = "waiting"

@@ -26,7 +26,13 @@ REREAD_MAX: Final = 16
 _UNUSED_MS: Final = 60_000
 #: The reasons that are never remembered, since they end with time or when other tasks change.
 _PASSING: Final = frozenset(
-    {WaitReason.TURN, WaitReason.SUBTASKS, WaitReason.OWN_DELIVERY, WaitReason.RATE}
+    {
+        WaitReason.TURN,
+        WaitReason.SUBTASKS,
+        WaitReason.OWN_DELIVERY,
+        WaitReason.RATE,
+        WaitReason.CLOCK,
+    }
 )
 
 
