@@ -14,7 +14,7 @@ group's Raft log, which is separate from the mesh's log.
 `state` combines the holders and the fields into that state machine. `effects` has Raft's own
 messages and effects, and `validation` rejects malformed messages and proposals. `messages` has what
 voters and requesters send each other, `persistence` what a voter stores, and `codec` the encoding
-of both. `errors` has the error of a voter that is not the leader.
+of both. `errors` has a voter's refusals.
 """
 
 from mesh.consensus.effects import (

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from typing import Final
 
-from capability.ids import NodeKey
+from capability.ids import NodeKey, WorknodeId
 from capability.keys import Signer, verify
 from crdt.classes import define, field, frozen
 from mesh.consensus import (
@@ -49,6 +49,7 @@ from mesh.consensus.registers import command_of as command_of_change
 from mesh.consensus.state import Certifiable, State, requester_of
 from mesh.core.effects import Effect, Persist
 from mesh.core.errors import BackPressure
+from mesh.core.inputs import Now
 
 #: Requests per group that wait for a majority. Further ones are told to retry.
 PENDING_MAX: Final = 256
@@ -74,6 +75,8 @@ class MeshLog:
         may_change: Whether the node may write the field, and its writes go through this group.
         decided: The index of the field's last decision; a maximal value if its writes now go
             through another group.
+        is_closed: Whether nobody may start the task at this wall time, as when it has ended.
+        is_held_elsewhere: Whether the log shows a claim of another node that has not ended.
     """
 
     is_over: Callable[[ExclusiveClaim], bool]
@@ -81,6 +84,8 @@ class MeshLog:
     may_hand_over: Callable[[HandoverRequest], bool]
     may_change: Callable[[NodeKey, ChangeRequest], bool]
     decided: Callable[[ChangeRequest], int]
+    is_closed: Callable[[WorknodeId, int], bool]
+    is_held_elsewhere: Callable[[WorknodeId], bool]
 
 
 @frozen
@@ -152,27 +157,29 @@ class Group:
 
     # -- requests -------------------------------------------------------------------------------
 
-    def on_request(
-        self, requester: NodeKey, query: Request, now_ms: int
-    ) -> list[Effect | Outgoing]:
+    def on_request(self, requester: NodeKey, query: Request, now: Now) -> list[Effect | Outgoing]:
         """Handle a node's request for a decision."""
         match query:
             case ClaimRequest():
-                return self._request_claim(requester, query, now_ms)
+                return self._request_claim(requester, query, now)
             case ChangeRequest():
-                return self._request_change(requester, query, now_ms)
+                return self._request_change(requester, query, now.mono_ms)
             case HandoverRequest():
-                return self._request_handover(requester, query, now_ms)
+                return self._request_handover(requester, query, now.mono_ms)
 
     def _request_claim(
-        self, requester: NodeKey, query: ClaimRequest, now_ms: int
+        self, requester: NodeKey, query: ClaimRequest, now: Now
     ) -> list[Effect | Outgoing]:
         """Propose a claim on a task, or its withdrawal."""
         if query.wants and not self.log.may_claim(requester, query):
             # The claim would be invalid, and must not block others.
             return []
-        if (response := self._early_response(requester, query, now_ms)) is not None:
+        if (response := self._early_response(requester, query, now.mono_ms)) is not None:
             return response
+        if query.wants and self.log.is_closed(query.node, now.wall_ms):
+            # Either the requester lacks the task's end, or this node lacks a reopening. The
+            # requester asks again until one of them has caught up, or the request times out.
+            return [Outgoing(requester, Response(query.number))]
         claim = Claim(
             lot=query.lot,
             node=query.node,
@@ -184,7 +191,7 @@ class Group:
             wants=query.wants,
             ended=tuple(self._ended()),
         )
-        return self._propose(command_of(claim), _Request(requester, query.number), now_ms)
+        return self._propose(command_of(claim), _Request(requester, query.number), now.mono_ms)
 
     def _request_handover(
         self, requester: NodeKey, query: HandoverRequest, now_ms: int

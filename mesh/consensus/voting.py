@@ -24,6 +24,7 @@ from crdt.errors import CodecError
 from mesh.consensus.codec import read_tagged, write_tagged
 from mesh.consensus.effects import Append
 from mesh.consensus.election import ELECTION_MS_MAX
+from mesh.consensus.errors import HeldByAnother
 from mesh.consensus.group import Group, MeshLog, Outgoing
 from mesh.consensus.log import NO_KEY
 from mesh.consensus.messages import (
@@ -281,7 +282,7 @@ class Voting:
         if group is None:
             return []
         if isinstance(message, Request):
-            return group.on_request(sender, message, now.mono_ms)
+            return group.on_request(sender, message, now)
         if sender not in voters:
             return []
         if isinstance(message, OutcomeSignature):
@@ -357,19 +358,37 @@ class Voting:
             if not response.permit:
                 del self.requests[response.number]
             return []
+        number = request.item.request
+        if isinstance(request.item, Decide) and response.permit and self._is_stale(request, now):
+            if request.item.is_alone:
+                self._withdraw(request, now)
+            else:
+                # Another request of this node may be using the same permit.
+                del self.requests[response.number]
+            return [Reply(number, error=_stale_error())]
         del self.requests[response.number]
         if isinstance(request.item, DecideValue):
-            return [Reply(request.item.request, Stands(response.permit, response.holder))]
+            return [Reply(number, Stands(response.permit, response.holder))]
         if response.permit:
-            return [Reply(request.item.request, response.permit)]
-        error = Conflict(
-            "another agent has claimed the task",
-            hint=(
-                "take another task (mesh ready); if that agent's node is permanently gone: mesh "
-                "voters recover TASK"
-            ),
-        )
-        return [Reply(request.item.request, error=error)]
+            return [Reply(number, response.permit)]
+        return [Reply(number, error=HeldByAnother(response.holder))]
+
+    def _is_stale(self, request: _Request, now: Now) -> bool:
+        """
+        Whether this node must not use the permit that it was granted.
+
+        The voters grant a task once its last claim has ended. If this node still sees that claim,
+        it lacks the claim's steps and end. If it sees the task closed, the voters lack that.
+        """
+        task = request.message.node
+        return self.log.is_held_elsewhere(task) or self.log.is_closed(task, now.wall_ms)
+
+    def _withdraw(self, request: _Request, now: Now) -> None:
+        """Turn a request for a claim into its withdrawal, so that the voters free the task."""
+        assert isinstance(request.message, ClaimRequest), "only claims are withdrawn"
+        request.item = None
+        request.message = evolve(request.message, wants=False)
+        request.due_ms = now.mono_ms + WITHDRAWAL_TIMEOUT_MS
 
     def _leader(self, voters: tuple[NodeKey, ...]) -> NodeKey:
         """Return the Raft leader of the group *voters*, as far as this node knows."""
@@ -462,8 +481,7 @@ class Voting:
             del self.requests[number]
             return [] if item is None else [Reply(item.request, error=_timeout_error(request))]
         # It may still be decided. Withdraw it, so that nobody waits for an agent that has moved on.
-        request.item, request.message = None, evolve(request.message, wants=False)
-        request.due_ms = now.mono_ms + WITHDRAWAL_TIMEOUT_MS
+        self._withdraw(request, now)
         return [Reply(item.request, error=_timeout_error(request))]
 
     def _suspend(self, voters: tuple[NodeKey, ...], group: Group) -> list[Effect]:
@@ -473,6 +491,13 @@ class Voting:
         del self.groups[voters]
         others = [key for key in voters if key != self.signer.public]
         return [effect for key in others for effect in self._send(key, voters, Suspend())]
+
+
+def _stale_error() -> Conflict:
+    return Conflict(
+        "this node has yet to learn how another agent's claim on the task has ended",
+        hint="try again in a moment; if this lasts, check the clocks: mesh doctor",
+    )
 
 
 def _timeout_error(request: _Request) -> MeshError:
@@ -487,6 +512,7 @@ def _timeout_error(request: _Request) -> MeshError:
     return Unavailable(
         "no majority of the voters responded within a second",
         hint=(
-            "`mesh voters list` shows which are reachable; operations that need no vote still work"
+            "`mesh voters list` shows which are reachable; they also grant no task that they know "
+            "to have ended; operations that need no vote still work"
         ),
     )

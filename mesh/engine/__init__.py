@@ -10,5 +10,6 @@ It reads no clock and opens no socket, so the real driver and the simulator run 
   addresses of members.
 - Working apart: `claimants` finds the machines that share the backlog. `absences` decides which
   tasks a node leaves to unreachable members under `when_apart=share`.
+- `vote_lookups` tells voters and claimants what the replica knows of a task or field.
 - `status` reports what the node has measured, including whether a peer is in sync.
 """

@@ -9,16 +9,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from capability.errors import FormError
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import OP_CLAIM, OP_REGISTER, Claim, Op, Register
-from capability.succession import read_voters
 from crdt.classes import field, frozen
-from crdt.codec import INT_MAX
-from mesh.consensus.group import MeshLog
-from mesh.consensus.holdings import ExclusiveClaim
-from mesh.consensus.messages import ChangeRequest, ClaimRequest, HandoverRequest
-from mesh.consensus.registers import check_change
 from mesh.consensus.voting import Voting
 from mesh.core.effects import Effect
 from mesh.core.inputs import (
@@ -39,6 +31,7 @@ from mesh.core.inputs import (
 from mesh.core.ports import LinkMachine, LogReader, Peer
 from mesh.engine.hello import EngineConfig, is_member
 from mesh.engine.peer_exchange import PeerExchange
+from mesh.engine.vote_lookups import mesh_log
 from mesh.engine.wire import encode_message
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Hello
@@ -49,7 +42,6 @@ from mesh.replica.bootstrap.sender import BootstrapSender
 from mesh.replica.inquiry import Inquiries
 from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
-from mesh.replica.rights import would_be_valid
 from mesh.swarm.arbiters import Arbiters
 from mesh.swarm.askers import KnownAskers
 from mesh.swarm.confirmations import Confirmations
@@ -59,8 +51,6 @@ from mesh.swarm.meters import Meters
 from mesh.swarm.permits import Permits
 from mesh.swarm.progress import Progress
 from mesh.transfer.machine import FileTransfer
-from mesh.worknode.levels import latest_index, level_of
-from mesh.worknode.voters import nearest_voters
 
 _ForArbiters = SeekWork | Consult | Withdraw
 _ForVoters = Leave | Decide | DecideValue | PassOn
@@ -118,13 +108,7 @@ class Machines:
         backfill = Backfill.load(replica, reader, encode_message, pin)
         voting = Voting(
             signer=replica.signer,
-            log=MeshLog(
-                partial(_is_over, replica),
-                partial(_may_claim, replica),
-                partial(_may_hand_over, replica),
-                partial(_may_change, replica),
-                partial(_decided, replica),
-            ),
+            log=mesh_log(replica),
             meta=reader.meta,
             encode=encode_message,
             random=membership.random,
@@ -228,72 +212,3 @@ def _views(beats: Beats, membership: Membership) -> Views:
 def _claimed_attempt(replica: Replica, task: WorknodeId) -> int:
     store = replica.store
     return store.task_state(task).highest_attempt if store.exists(task) else 0
-
-
-def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
-    """Whether the replica shows that a task's claim has ended: released, finished or taken over."""
-    store = replica.store
-    # Only `pruned_keys` shows that a task was pruned. A missing record proves nothing, since the
-    # task may not have arrived yet.
-    if holding.node in store.pruned_keys:
-        return True
-    record = store.worknodes.get(holding.node)
-    state = store.task_state(holding.node)
-    # Attempt numbers continue from those that earlier voters granted.
-    bases = [] if record is None else [s.base for s in record.seats if s.lot == holding.lot]
-    claim = state.claims.get((holding.holder, bases[0] + holding.index)) if bases else None
-    if claim is None or claim is state.holder:
-        return False
-    # A claim on an ended task may follow a reopening that has not arrived here yet.
-    return not (state.is_ended and claim.at in state.late)
-
-
-def _may_claim(replica: Replica, author: NodeKey, request: ClaimRequest) -> bool:
-    """Whether *author* may claim the task, and the request names its current or past voters."""
-    claim = Op(OP_CLAIM, 0, request.node, (), Claim(1, 0))
-    return _lot_matches(replica, request) and would_be_valid(replica, author, claim)
-
-
-def _lot_matches(replica: Replica, request: ClaimRequest | HandoverRequest) -> bool:
-    record = replica.store.worknodes.get(request.node)
-    return record is not None and any(seat.lot == request.lot for seat in record.seats)
-
-
-def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
-    """Whether a handover is from the task's current or past voters to the configured ones."""
-    try:
-        read_voters(request.keys)
-    except FormError:
-        # After a handover to a malformed list of voters, no claim of the task could ever be
-        # decided.
-        return False
-    return (
-        _lot_matches(replica, request)
-        and nearest_voters(replica.store, request.node)[1] == request.keys
-    )
-
-
-def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bool:
-    """Whether the voters that the request names decide the field, and *author* may write it."""
-    try:
-        check_change(request)
-    except FormError:
-        return False
-    name = request.name.decode()
-    level = level_of(replica.store, request.node, name)
-    voters = None if level is None else level.voters
-    if voters is None or voters.lot != request.lot:
-        return False
-    return would_be_valid(
-        replica, author, Op(OP_REGISTER, 0, request.node, (), Register(request.ns, name, None))
-    )
-
-
-def _decided(replica: Replica, request: ChangeRequest) -> int:
-    """Return the index of the field's last decision, or `INT_MAX` if other voters now decide."""
-    store = replica.store
-    name = request.name.decode()
-    level = level_of(store, request.node, name)
-    if level is None or level.voters is None or level.voters.lot != request.lot:
-        return INT_MAX
-    return latest_index(store, request.node, level, request.ns, name)

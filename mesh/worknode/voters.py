@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_CONFIG
+from capability.ops import NS_CONFIG, NS_PLAIN
 from capability.values import TAG_LIST, Value
 from crdt.cells import REGISTER, CellKey, RegisterCell
 from mesh.worknode.store import Store
@@ -13,6 +13,14 @@ from mesh.worknode.store import Store
 #: The register of a swarm or the root that lists them.
 FIELD: Final = "voters"
 _CELL: Final[CellKey] = (NS_CONFIG, FIELD, REGISTER)
+#: The register that names the node whose claim on an exclusive task a revocation has voided. It is
+#: written together with a question to a person, and cleared by the next claim.
+VOID_HOLDER: Final = "_void_holder"
+
+
+def void_holder(store: Store, task: WorknodeId) -> Value:
+    cell = store.cell(task, (NS_PLAIN, VOID_HOLDER, REGISTER))
+    return cell.value if isinstance(cell, RegisterCell) else None
 
 
 def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:

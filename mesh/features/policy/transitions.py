@@ -58,6 +58,7 @@ from mesh.worknode.task_state import COMPLETED, ENDED, FREE
 from mesh.worknode.text import Json, from_json, to_json
 from mesh.worknode.unfinished import unfinished_below
 from mesh.worknode.view import kind_of
+from mesh.worknode.voters import void_holder
 
 #: The register that records who removed an open task from the scope of a gate or plan.
 EXEMPTED: Final = "exempted"
@@ -270,7 +271,8 @@ def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) 
     replica = context.node.replica
     record = replica.store.worknodes[task_id]
     state = replica.store.task_state(task_id)
-    if not record.is_exclusive or not state.claims or is_person(context, surely=True):
+    has_run = state.claims or void_holder(replica.store, task_id) is not None
+    if not record.is_exclusive or not has_run or is_person(context, surely=True):
         return
     is_freed = any(
         isinstance(write, SetRegister)

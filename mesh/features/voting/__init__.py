@@ -9,4 +9,5 @@ its creator so.
 
 The cost is availability: without a majority nothing is decided. `stuck` finds the affected tasks,
 `handover` moves tasks to new voters, and `recovery` handles voters that are permanently gone.
+`void_claims` asks a person about a task whose holder a revocation has erased.
 """

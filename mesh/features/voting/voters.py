@@ -20,6 +20,7 @@ from mesh.features.agents.principals import nodes_of
 from mesh.features.memory.index import ENDED_MAX, memory_index
 from mesh.features.voting.handover import hand_over, publish
 from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reachable, stuck_tasks
+from mesh.features.voting.void_claims import clearing_writes
 from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -376,6 +377,7 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     claims = context.node.replica.store.task_state(claim.node).claims
     over = claims[held].at if held is not None and held in claims else None
     return [
+        *clearing_writes(context, claim.node),
         AddToSet(claim.node, NS_WORK, PERMITS[1], certificate),
         # An unresponsive holder may still be working, so the lease never expires.
         ClaimTask(claim.node, 0, over=over, attempt=seat.base + Permit.decode(certificate).index),

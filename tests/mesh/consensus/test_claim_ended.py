@@ -10,7 +10,7 @@ from capability.keys import SeedSigner
 from capability.ops import MODE_CONSENSUS, NS_SELF, NS_WORK, OP_CLAIM, Claim, Op
 from capability.permit import Permit, Voters, statement
 from mesh.consensus.holdings import ExclusiveClaim
-from mesh.engine import machines
+from mesh.engine import vote_lookups
 from mesh.worknode.record import PERMITS, VOTERS
 from tests.mesh.replica.raw_writer import add, create, put, raw_writer
 from tests.mesh.replica.scenario import Scenario
@@ -42,9 +42,9 @@ def test_claimant_of_a_seemingly_finished_task_may_have_seen_it_reopened(
     replica = stage.node.replica
     held = ExclusiveClaim(LOT, task, 1, bob.author, b"", 1)
     assert replica.store.task_state(task).claims and replica.store.task_state(task).holder is None
-    assert not machines._is_over(replica, held)
+    assert not vote_lookups._is_over(replica, held)
     # This write arrives last, whether or not Bob had seen it.
     free = put(task, "status", "pending", ns=NS_WORK)
     stage.node.receive([carl.data(free, hlc=stamp + opened)])
     assert (replica.store.task_state(task).holder is None) == is_over
-    assert machines._is_over(replica, held) == is_over
+    assert vote_lookups._is_over(replica, held) == is_over

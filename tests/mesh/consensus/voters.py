@@ -60,7 +60,13 @@ class Cluster:
         """Create a node from its stored state."""
         signer = SeedSigner(bytes([number + 1]) * 32)
         log = MeshLog(
-            lambda _: False, lambda *_: True, lambda _: True, lambda *_: True, lambda _: 0
+            is_over=lambda _: False,
+            may_claim=lambda *_: True,
+            may_hand_over=lambda _: True,
+            may_change=lambda *_: True,
+            decided=lambda _: 0,
+            is_closed=lambda *_: False,
+            is_held_elsewhere=lambda _: False,
         )
         encode: Any = lambda ballot: ballot  # noqa: E731
         reach = partial(self.dial, number)

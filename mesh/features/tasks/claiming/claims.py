@@ -20,6 +20,7 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM
 from crdt.classes import frozen
+from mesh.consensus.errors import HeldByAnother
 from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
 from mesh.core.inputs import Confirm, SeekWork
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
@@ -55,6 +56,7 @@ from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_
 from mesh.features.tasks.claiming.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.claiming.hard_budgets import is_costly
 from mesh.features.tasks.claiming.hiccups import awaited_hiccup, holds_back
+from mesh.features.tasks.claiming.parked_claims import CLOCK_HINT, parked_obstacle
 from mesh.features.tasks.claiming.precedence import awaits_its_machine, work_ahead
 from mesh.features.tasks.claiming.rates import ReachedRates, paced
 from mesh.features.tasks.claiming.ready import (
@@ -65,6 +67,7 @@ from mesh.features.tasks.claiming.ready import (
     warn_if_unable_to_validate,
 )
 from mesh.features.tasks.claiming.stacking import may_stack, stackable
+from mesh.features.voting.void_claims import ask_if_void
 from mesh.features.voting.voters import claim_writes, voter_names
 from mesh.node.first_sync import (
     CatchingUp,
@@ -417,7 +420,11 @@ async def submit_claim(
         # Once a certificate is granted, write the claim even if the caller hangs up. An unused
         # certificate would block the task, while a visible claim can be released.
         with trio.CancelScope(shield=voter_names(context, claim.node) is not None):
-            writes = await claim_writes(context, claim)
+            try:
+                writes = await claim_writes(context, claim)
+            except HeldByAnother as refusal:
+                await ask_if_void(context, claim.node, refusal.holder)
+                raise
             await submit_as_agent(context, claim.node, [*writes, *more], branch=branch)
     finally:
         taking.remove(claim.node)
@@ -443,6 +450,8 @@ def prepare_claim(
         return ClaimTask(task_id, lease)
     if holder is not None and not is_lease_expired(context, task_id):
         raise already_claimed_error(context, task_id, suggest_force=context.is_person)
+    if parked := parked_obstacle(context, task_id):
+        raise Conflict(f"{short_id(replica, task_id)} {parked.why}", hint=CLOCK_HINT)
     obstacle = backlog.obstacle(task_id, context.node.now().wall_ms)
     # A takeover ignores dependencies, since the work has begun. A delivery still prevents it.
     if (
