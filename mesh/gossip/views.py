@@ -326,11 +326,12 @@ class Views:
     ) -> bool:
         """Whether the other links among *kept* are enough, so that none is dialled instead."""
         rest: Counter[str | None] = Counter(it.region for it in kept.values() if it is not info)
+        lacks_none = self._lacking(rest, regions) <= 0
         if info.region == self.region:
-            return self._lacking(rest, regions) <= 0
+            return lacks_none
         neighbours = sum(region == self.region for region in regions.values()) - 1
-        has_enough = rest.total() > 0 and rest[self.region] >= min(neighbours, VIEW_MIN)
-        return has_enough and not self._is_needed(info, regions, kept)
+        is_well_linked = rest.total() > 0 and rest[self.region] >= min(neighbours, VIEW_MIN)
+        return (lacks_none or is_well_linked) and not self._is_needed(info, regions, kept)
 
     def closed(self, link: int) -> None:
         self._offered_ms.pop(link, None)

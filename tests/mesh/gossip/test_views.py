@@ -13,6 +13,7 @@ from mesh.core.ports import Peer
 from mesh.engine.wire import encode_message
 from mesh.gossip.limits import (
     CROSS_REGION_GRACE_MS,
+    DENSE_MIN,
     GATEWAY_LINKS_MAX,
     GATEWAYS,
     LINKS_KEPT_MAX,
@@ -160,6 +161,14 @@ def test_member_with_links_in_its_region_offers_a_needless_link_to_another() -> 
     neighbours = [key for key in ours if key != own]
     assert offered_links(views_of(own, places, [b"us 0", *neighbours[:VIEW_MIN]])) == [0]
     assert offered_links(views_of(own, places, [b"us 0", *neighbours[: VIEW_MIN - 1]])) == []
+
+
+def test_member_without_links_in_its_small_region_offers_those_that_it_would_not_replace() -> None:
+    places = placed(us=20, eu=9)
+    own = next(
+        key for key in places if places[key] == "eu" and not gateways(key, "eu", "us", places)
+    )
+    assert len(offered_links(views_of(own, places, list(places)[:20]))) == 20 - DENSE_MIN
 
 
 def test_each_of_many_regions_links_to_some_others() -> None:
