@@ -9,3 +9,5 @@ from typing import Final
 
 DISTRIBUTION: Final = "worknode-mesh"
 VERSION: Final = "0.10.0"
+#: How a node names its software to its peers.
+SOFTWARE: Final = f"{DISTRIBUTION}/{VERSION}"

@@ -15,6 +15,7 @@ from capability.ids import NodeKey
 from crdt.classes import frozen, statically_frozen
 from crdt.codec import Value
 from mesh.core.inputs import Address
+from mesh.core.version import DISTRIBUTION
 
 #: Key of the hello's extension pair that holds the node's name.
 EXT_NAME: Final = 1
@@ -80,9 +81,19 @@ class Hello:
     def can_prune(self) -> bool:
         return (EXT_PRUNES, True) in self.ext
 
+    @property
+    def version(self) -> str | None:
+        """The sender's version. Up to 0.9.0, a machine that is still joining names none."""
+        return None if self.software == DISTRIBUTION else self.software.rpartition("/")[2]
+
     def is_older_than(self, major: int, minor: int) -> bool:
-        """Whether the sender's software is of an earlier version, or of an unknown one."""
-        numbers = self.software.rpartition("/")[2].split(".")[:2]
+        """
+        Whether the sender's software is of an earlier version, or of an unreadable one.
+
+        A joining machine that names no version is taken for the latest release that named none.
+        """
+        version = "0.9.0" if self.version is None else self.version
+        numbers = version.split(".")[:2]
         return tuple(int(it) if it.isdecimal() else 0 for it in numbers) < (major, minor)
 
     @property

@@ -35,6 +35,7 @@ from mesh.core.inputs import Address
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.records import PutMeta, PutPruning, Record
 from mesh.core.status_texts import DOWNLOAD_ENDED
+from mesh.core.version import SOFTWARE
 from mesh.engine import hello as hellos
 from mesh.engine.hello import EngineConfig, Refused, RemotePeer
 from mesh.engine.wire import decode_message, encode_message
@@ -291,7 +292,7 @@ async def _negotiate(
     """
     name = (store.meta(META_NAME) or b"").decode(errors="ignore")
     # Advertise no addresses, because this node is not listening yet.
-    config = EngineConfig(name)
+    config = EngineConfig(name, software=SOFTWARE)
     own = hellos.build_hello(
         replica, store, caller=connection.caller, config=config, now=system_now()
     )

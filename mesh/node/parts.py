@@ -24,7 +24,7 @@ from mesh.core.effects import Log
 from mesh.core.errors import Precondition
 from mesh.core.inputs import Address, Now
 from mesh.core.limits import BEAT_MS
-from mesh.core.version import DISTRIBUTION, VERSION
+from mesh.core.version import SOFTWARE
 from mesh.engine.engine import Engine, EngineConfig
 from mesh.engine.wire import is_broadcast
 from mesh.node.bootstrap_verify import load_bootstrapped, verify_bootstrap
@@ -250,7 +250,7 @@ async def _config(store: SqliteStore, bound: Sequence[Address], options: Options
         name=options.name or (store.meta(META_NAME) or b"").decode(errors="ignore"),
         region=options.region,
         listen=_advertised(bound, own, options.advertise),
-        software=f"{DISTRIBUTION}/{VERSION}",
+        software=SOFTWARE,
         beat_ms=options.beat_ms,
     )
 

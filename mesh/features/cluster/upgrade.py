@@ -80,7 +80,7 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
             {
                 "node_id": key.hex(),
                 "name": replica.label(key) or (hello.name if hello else ""),
-                "version": hello.software.rpartition("/")[2] if hello else None,
+                "version": hello.version if hello else None,
                 "problems": incompatibilities(hello) if hello else refused.get(key.hex(), []),
                 "limits": limits(hello) if hello else [],
             }
