@@ -12,6 +12,9 @@ commit that also records the progress.
 
 Items keep their ids, which name the old key. Creating one with another author's key requires WRITE
 on its parent.
+
+A result counts only with a claim by the same key. If the old key's claim was replicated and still
+holds the task, the new key repeats that claim before it writes the result.
 """
 
 from __future__ import annotations
@@ -26,9 +29,20 @@ from attrs import evolve
 from capability.bodies import SESSION
 from capability.data_body import Data, build_data, encode_data
 from capability.entry import LANE_DATA, Entry
-from capability.ids import NodeKey, session_id
-from capability.ops import STRICT, Create, Op, Payload, Removal, WireDot
-from crdt.cells import Dot, dot
+from capability.ids import NodeKey, WorknodeId, session_id
+from capability.ops import (
+    OP_CLAIM,
+    OP_RESULT,
+    STRICT,
+    Claim,
+    Create,
+    Op,
+    Payload,
+    Removal,
+    Result,
+    WireDot,
+)
+from crdt.cells import Dot, dot, dot_entry
 from crdt.classes import define, field
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
@@ -282,7 +296,9 @@ class _Rewriter:
         remaining = self.row_filter.remaining(entry, data)
         if not remaining:
             return 0, []
-        effects = self._open([op for _, op in remaining], data, len(entry.body), now)
+        draft = [op for _, op in remaining]
+        effects = self._repeat_claims(draft, entry, data, now)
+        effects += self._open(draft, data, len(entry.body), now)
         group = self.writer.group
         assert group is not None
         for index, op in remaining:
@@ -298,6 +314,33 @@ class _Rewriter:
                 ),
             )
         return group.facts.seq, effects + self.writer.seal()
+
+    def _repeat_claims(
+        self, draft: Sequence[Op], entry: Entry, data: Data, now: Now
+    ) -> list[Effect]:
+        """Write an entry with the claims that the successful results in *draft* need, if any."""
+        claims = [
+            Op(OP_CLAIM, 0, op.node, (), Claim(op.payload.attempt, lease_ms=0))
+            for op in draft
+            if isinstance(op.payload, Result)
+            and op.payload.ok
+            and self._is_held_by(entry.header.author, op.node, op.payload.attempt)
+        ]
+        if not claims:
+            return []
+        effects = self._open(claims, data, len(entry.body), now)
+        group = self.writer.group
+        assert group is not None
+        for claim in claims:
+            self.writer.put(group, claim)
+        return effects + self.writer.seal()
+
+    def _is_held_by(self, author: NodeKey, task: WorknodeId, attempt: int) -> bool:
+        store = self.entry_store.store
+        holder = store.task_state(task).holder
+        if holder is None or holder.attempt != attempt:
+            return False
+        return store.order(dot_entry(holder.at))[0] == author
 
     def _open(self, draft: Sequence[Op], data: Data, size: int, now: Now) -> list[Effect]:
         """
@@ -399,9 +442,10 @@ def already_reissued(
             continue
         at, stamps = queue[0]
         # A future timestamp was replaced by the time of the reissue, like any new write, so such an
-        # entry only matches as part of a run.
         expected_stamps = [min(stamp, entry.header.hlc) for stamp in stamps]
-        is_in_run = expected_stamps == stamps or not matches or matches[-1][1] == seq - 1
+        # entry only matches as part of a run. A repeated claim may precede a result.
+        gap_max = 2 if any(op.code == OP_RESULT for op in ops) else 1
+        is_in_run = expected_stamps == stamps or not matches or seq - matches[-1][1] <= gap_max
         if is_in_run and _stamps(entry, ops) == expected_stamps:
             matches.append((at, seq))
             queue.popleft()

@@ -12,11 +12,13 @@ from capability import ops
 from capability.data_body import decode_data
 from capability.entry import Entry
 from capability.ops import Op, Payload, WireDot
+from mesh.core.writes import SetRegister
 from mesh.replica.repair.reissue import already_reissued
 from mesh.replica.repair.rekeyed_rows import SealedRowFilter
+from mesh.worknode.duplicates import duplication
 from tests.mesh.replica.raw_writer import add, create, put
+from tests.mesh.replica.repair.recovering import RecoveringHome
 from tests.mesh.replica.repair.rekeyed import RekeyedNode, operations_of
-from tests.mesh.replica.repair.test_recovery import RecoveringHome
 
 Dots = tuple[WireDot, ...]
 
@@ -97,3 +99,37 @@ def test_a_recovery_appends_it_and_its_dots_follow(code: int) -> None:
     home.harness.node.receive([other.data(put(task, "g", at)) for at in range(2)])
     _, (appended,), _ = home.finish(set_aside)
     assert only_operation(appended) == operation(code, task, top, ((-3, 0),))
+
+
+def stranded_after_a_claim(rekeyed: RekeyedNode) -> tuple[Entry, Entry]:
+    """Replicate a claim of the old key. Return a later write, and a future-dated result."""
+    claim = operation(ops.OP_CLAIM, rekeyed.task, b"", ())
+    rekeyed.harness.node.receive([rekeyed.old.data(claim)])
+    future = (rekeyed.harness.node.now.wall_ms + 9_999_999) << 16
+    result = operation(ops.OP_RESULT, rekeyed.task, b"", ())
+    before = rekeyed.old.data(put(rekeyed.task, "g", 1))
+    return before, rekeyed.old.data(result, put(rekeyed.task, "f", 1), hlc=future)
+
+
+def test_a_stranded_result_counts_although_its_claim_stays_with_the_old_key() -> None:
+    rekeyed = RekeyedNode()
+    before, result = stranded_after_a_claim(rekeyed)
+    first, *_, last = rekeyed.reissued(before, result)
+    store = rekeyed.replica.store
+    state = store.task_state(rekeyed.task)
+    assert (state.status, state.holder) == ("completed", None)
+    assert state.result is not None and state.result.value == (True, 7)
+    assert duplication(store.worknodes[rekeyed.task], state) is None
+    row_filter = SealedRowFilter(rekeyed.replica.entry_store)
+    found = already_reissued(row_filter, rekeyed.replica.author, [before, result])
+    assert found == [(0, first.header.seq), (1, last.header.seq)]
+
+
+@pytest.mark.parametrize("statuses", [["cancelled"], ["cancelled", "pending"]])
+def test_such_a_result_undoes_no_cancellation_or_reopening(statuses: list[str]) -> None:
+    rekeyed = RekeyedNode()
+    _, result = stranded_after_a_claim(rekeyed)
+    for status in statuses:
+        rekeyed.harness.node.write(SetRegister(rekeyed.task, ops.NS_WORK, "status", status))
+    rekeyed.reissued(result)
+    assert rekeyed.replica.store.task_state(rekeyed.task).status == statuses[-1]

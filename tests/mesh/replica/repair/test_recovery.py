@@ -5,21 +5,19 @@ from __future__ import annotations
 import pytest
 
 from capability import ops, permissions
-from capability.data_body import decode_data, parse_op
+from capability.data_body import decode_data
 from capability.entry import (
     KIND_DATA,
     KIND_ENCRYPTED,
     KIND_GRANT,
     LANE_AUTHORITY,
     LANE_DATA,
-    Entry,
     verify_entry,
 )
 from capability.errors import CapabilityError
 from capability.ops import Op
 from crdt.codec import encode
 from crdt.errors import CodecError
-from mesh.core.effects import Log, Persist
 from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutMeta, PutPeer
 from mesh.replica.repair.recovery import (
@@ -29,7 +27,6 @@ from mesh.replica.repair.recovery import (
     META_RECOVER,
     META_RESTORED,
     META_SET_ASIDE,
-    WAIT_FOR_ALL,
     WAIT_FOR_ONE,
     Recovery,
     add_former_key,
@@ -39,9 +36,7 @@ from mesh.replica.repair.recovery import (
     read_set_aside,
 )
 from mesh.storage.memory import MemoryStore
-from tests.mesh.replica.member import MemberHarness
 from tests.mesh.replica.raw_writer import (
-    RawWriter,
     add,
     create,
     inc,
@@ -51,38 +46,7 @@ from tests.mesh.replica.raw_writer import (
     raw_writer,
     rem,
 )
-
-
-def body(entry: Entry) -> bytes:
-    return entry.body
-
-
-class RecoveringHome:
-    """Bob's recovering home; `own_writer` signs the entries that Bob wrote after its last one."""
-
-    def __init__(self, mode: bytes = WAIT_FOR_ALL, set_aside: tuple[Entry, ...] = ()) -> None:
-        self.harness = MemberHarness()
-        self.held = self.harness.node.replica.entry_store
-        self.author = self.harness.bob.author
-        self.recovery = Recovery(self.held, self.author, mode, set_aside)
-        self.own = self.harness.node.log()[-1]
-        self.own_writer = RawWriter(
-            self.harness.bob.signer, self.harness.mesh, self.harness.bob.leaf
-        )
-        self.own_writer.tips[LANE_DATA] = (self.own.header.seq, self.own.id, self.own.header.hlc)
-
-    def finish(self, *set_aside: Entry) -> tuple[Persist, list[Entry], dict[str, object]]:
-        self.recovery.set_aside = set_aside
-        effects, fresh = self.recovery.finish(self.harness.bob.signer, self.harness.mesh.id, body)
-        persist, log = effects
-        assert isinstance(persist, Persist) and isinstance(log, Log)
-        assert (log.level, log.event) == ("info", "node.recovered")
-        return persist, fresh, dict(log.fields)
-
-    def ops(self, entry: Entry) -> list[Op | None]:
-        data = decode_data(entry.body)
-        return [parse_op(data, index) for index in range(len(data.ops))]
-
+from tests.mesh.replica.repair.recovering import RecoveringHome, body
 
 # Which peers it waits for.
 
