@@ -1240,6 +1240,7 @@ class ScheduleArgs(TypedDict):
     under: str | None
     input: str | None
     timezone: str | None
+    no_overlap: bool
 
 
 class SearchArgs(TypedDict):
@@ -1405,6 +1406,7 @@ TriggerAddArgs = TypedDict(
         "when": str | None,
         "create": str | None,
         "set": tuple[tuple[str, Any], ...],
+        "no_overlap": bool,
         "notify": tuple[str, ...],
         "text": str | None,
         "escalate": bool,

@@ -58,6 +58,8 @@ PERSON: Final = "@"
 PROJECTS: Final = "_projects"
 #: An action of its own, so that an older node creates nothing rather than a task without its input.
 CREATE_WITH_INPUT: Final = "create_with_input"
+#: Likewise, so that an older node creates nothing rather than a task beside an open one.
+CREATE_WITHOUT_OVERLAP: Final = "create_without_overlap"
 _TITLE_CHARACTERS: Final = 120
 _GENERATION: Final = "_generation"
 
@@ -115,8 +117,21 @@ def creates_tasks(trigger: Trigger) -> bool:
     return spec is not None and _kind_of(spec) in CLAIMABLE
 
 
+def forbids_overlap(trigger: Trigger) -> bool:
+    """Whether a trigger creates no task while one of its earlier tasks is open."""
+    return bool(trigger.action.get(CREATE_WITHOUT_OVERLAP))
+
+
+def task_id_of(trigger: Trigger, cause: Cause) -> WorknodeId:
+    """Return the id of the item that a firing's `create` action makes."""
+    return worknode_id(trigger.place, CLASS_SHARED, key_of(trigger, cause, "create"))
+
+
 def _creation_spec(trigger: Trigger) -> dict[str, Json] | None:
-    spec = trigger.action.get(CREATE_WITH_INPUT) or trigger.action.get("create")
+    action = trigger.action
+    spec = (
+        action.get(CREATE_WITHOUT_OVERLAP) or action.get(CREATE_WITH_INPUT) or action.get("create")
+    )
     return spec if isinstance(spec, dict) else None
 
 

@@ -27,6 +27,9 @@ KIND: Final = "trigger"
 PROGRAM: Final = "program"
 #: The owner's copy of `SETTINGS`, in the same namespace.
 APPROVED: Final = "_approved"
+#: The wall-clock time of a change whose timestamp was in the future, as after a clock's error. It
+#: is in the namespace of `APPROVED` if the trigger has that.
+CHANGED_AT: Final = "_changed_ms"
 #: The trigger types: a schedule, a condition that becomes true, a due date, or inactivity.
 TYPES: Final = ("cron", "event", "deadline", "idle")
 #: The registers that define a trigger, with their namespaces. A change to one restarts it: earlier
@@ -50,6 +53,7 @@ class Trigger:
         condition: Selects the items that it watches; empty selects all.
         span_s: How long a condition must be true, how long before a date, or how long idle.
         since_ms: When its settings last changed. Earlier events are ignored.
+        changed_ms: The wall-clock time of that change, if *since_ms* was far ahead of it.
         action: What to do, as `mesh.triggers.effects` reads it.
         owner: The node that created it; None if it was created with an idempotency key.
         program: The command and time limit of the program that it starts; usually empty.
@@ -68,6 +72,12 @@ class Trigger:
     owner: NodeKey | None = None
     program: Mapping[str, Json] = field(factory=dict)
     is_paused: bool = False
+    changed_ms: int | None = None
+
+    @property
+    def start_ms(self) -> int:
+        """The wall-clock time after which a schedule fires."""
+        return self.since_ms if self.changed_ms is None else min(self.since_ms, self.changed_ms)
 
 
 def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
@@ -88,6 +98,7 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     span = values["span"]
     program = to_json(values[PROGRAM])
     stamps = [reader.stamp(ns, name) for ns, name in _defining_fields(replica, node)]
+    stamp = max(creation[1].hlc, *stamps)
     return Trigger(
         node=node,
         place=origin.parent,
@@ -97,12 +108,21 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
         condition=text["condition"],
         span_s=span if type(span) is int else 0,
         zone=text["zone"] or "UTC",
-        since_ms=milliseconds(max(creation[1].hlc, *stamps)),
+        since_ms=milliseconds(stamp),
         action=action if isinstance(action, dict) else {},
         owner=NodeKey(origin.key[:32]) if origin.key_class == CLASS_OWN else None,
         program=program if isinstance(program, dict) else {},
         is_paused=is_paused,
+        changed_ms=_changed_ms(replica, node, stamp),
     )
+
+
+def _changed_ms(replica: Readable, node: WorknodeId, stamp: int) -> int | None:
+    """Return the wall-clock time that was recorded with the change that has this timestamp."""
+    reader = read_fields(replica, node)
+    ns = NS_PLAIN if _approved(replica, node) is None else NS_SELF
+    value = reader.register(ns, CHANGED_AT)
+    return value if type(value) is int and reader.stamp(ns, CHANGED_AT) >= stamp else None
 
 
 def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:

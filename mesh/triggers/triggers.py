@@ -21,12 +21,13 @@ from mesh.core.inputs import Now
 from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
 from mesh.triggers.conditions import ConditionEvaluator, is_open, is_open_task
 from mesh.triggers.control import Action, View, describe_error, stagger_ms
-from mesh.triggers.cron import missed_firings, next_firing
-from mesh.triggers.effects import Cause, effects, generation_of, is_created_by, key_of
+from mesh.triggers.cron import next_firing
+from mesh.triggers.due import delays_next_task, due_causes, lacking_effects
+from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.names import ancestors_of, is_archived
-from mesh.worknode.pruned import is_stub, was_created
+from mesh.worknode.pruned import is_stub
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
@@ -72,6 +73,8 @@ class Triggers:
     _last_activity_ms: dict[WorknodeId, int] = field(factory=dict)
     #: The times of each trigger's latest rate-limited firings.
     _fired: dict[WorknodeId, deque[int]] = field(factory=dict)
+    #: Open tasks that delay the next task of a trigger without overlaps, and that trigger's item.
+    _awaited: dict[WorknodeId, Item] = field(factory=dict)
     _last_step_ms: int = 0
     _resumed_ms: int = 0
     _evaluator: ConditionEvaluator = field(init=False, repr=False)
@@ -116,6 +119,8 @@ class Triggers:
         is_watched = any(trigger.type != "cron" for trigger in self.known.values())
         for _ in range(min(len(self._changed), 10 * EVALUATIONS_MAX)):
             node = self._changed.pop()
+            if node in self._awaited and not delays_next_task(self.store, node):
+                self._agenda.put(self._awaited.pop(node), wall_ms)
             if kind_of(self.store, node) != KIND:
                 if is_watched:
                     self._candidates.add(node)
@@ -206,11 +211,11 @@ class Triggers:
         """Yield a firing's outstanding actions if it is this node's turn; otherwise reschedule."""
         view = self._evaluator.view
         wall_ms = self._evaluator.wall_ms
-        missing = [
-            effect
-            for effect in effects(view.replica, trigger, cause)
-            if not was_created(self.store, effect.node)
-        ]
+        missing, open_task = lacking_effects(view.replica, trigger, cause)
+        if open_task is not None:
+            self._awaited[open_task] = item
+            # A task is also archived with an ancestor, which does not change the task itself.
+            self._agenda.put(item, wall_ms + RETRY_MS)
         if not missing:
             return
         generation = 0 if cause.about is None else generation_of(view.replica, cause.about)
@@ -244,8 +249,7 @@ class Triggers:
         upcoming = next_firing(trigger.schedule, trigger.zone, wall_ms)
         if upcoming is not None:
             self._agenda.put(item, upcoming.at_ms)
-        for firing in missed_firings(trigger.schedule, trigger.zone, trigger.since_ms, wall_ms):
-            yield Cause(firing.name, firing.at_ms)
+        yield from due_causes(trigger, wall_ms)
 
     def _idle_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """

@@ -297,15 +297,19 @@ class Verbs:
         under: Named | None = None,
         input: Any = None,  # noqa: A002 - as `task.input`
         timezone: str | None = None,
+        overlap: bool = True,
     ) -> Worknode:
         """
         Create the task *title* at the times of the expression *cron*, once among all machines.
 
         This returns the trigger. A later call with the same *under* and *key* replaces it.
-        *timezone*, such as `"Europe/Berlin"`, is by default that of the node.
+        *timezone*, such as `"Europe/Berlin"`, is by default that of the node. With *overlap* false,
+        no task is created while an earlier task of this schedule is open.
         """
         given = masked({"input": None if input is None else json_text(input, "the input")})
         arguments = {"cron": cron, "title": title, "key": key, "timezone": timezone, **given}
+        if not overlap:
+            arguments["no_overlap"] = True
         return Worknode(await self.ask("schedule", under=name_of(under), **arguments))
 
     async def agents(self) -> Documents:

@@ -14,14 +14,17 @@ from typing import Final
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF
 from capability.values import Value
+from crdt.hlc import milliseconds
 from mesh.core.errors import Denied
+from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.writes import Create, Move, SetRegister, Write
-from mesh.features.reporting.suspended_triggers import TOKEN_EXPIRY, has_lost_grant
+from mesh.features.policy.trigger_suspension import TOKEN_EXPIRY, has_lost_grant
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.tokens import Token
 from mesh.triggers.trigger import (
     APPROVED,
+    CHANGED_AT,
     KIND,
     PROGRAM,
     SETTINGS,
@@ -42,8 +45,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """
     Reject *writes* that change a trigger that the caller may not change.
 
-    Return additional writes that record the API token used for a permitted change, and the owner's
-    approval if the trigger starts a program.
+    Return additional writes that record the API token used for a permitted change, the owner's
+    approval if the trigger starts a program, and the time if the timestamp will not tell it.
     """
     store = context.node.replica.store
     token = context.token
@@ -68,11 +71,16 @@ def _check_change(
     token = context.token
     _reject_scoped_token(token)
     before = settings_of(replica, trigger_id)
+    approval = None
     if before[PROGRAM] is not None or changed.get(PROGRAM) is not None:
         _require_owner(context, read_trigger(replica, trigger_id, is_any=True))
         after = {**before, **changed}
         approval = None if after[PROGRAM] is None else approval_of(after)
         yield SetRegister(trigger_id, NS_SELF, APPROVED, approval)
+    now_ms = context.node.now().wall_ms
+    # Timestamps never go back, so they stay in the future after a clock has been corrected.
+    if milliseconds(replica.entry_store.clock.last) > now_ms + SKEW_MS_MAX:
+        yield SetRegister(trigger_id, NS_PLAIN if approval is None else NS_SELF, CHANGED_AT, now_ms)
     if token is not None and not token.is_browser:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, token.digest[:_TAG_CHARACTERS])
         yield SetRegister(trigger_id, NS_PLAIN, TOKEN_EXPIRY, token.expires_ms)

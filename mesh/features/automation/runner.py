@@ -12,9 +12,9 @@ from mesh.core.errors import MeshError
 from mesh.core.writes import Create, Write
 from mesh.features.monitoring.monitor import notify_people
 from mesh.features.policy.quotas import check_quota
+from mesh.features.policy.trigger_suspension import why_suspended
 from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import ProcessSpec, State
-from mesh.features.reporting.suspended_triggers import why_suspended
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context

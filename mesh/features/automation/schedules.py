@@ -6,7 +6,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.core.errors import MeshError, Precondition, UsageError
+from mesh.core.errors import MeshError, UsageError
 from mesh.core.json_values import checked_input
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.automation.runner import check_quotas
@@ -15,26 +15,27 @@ from mesh.features.automation.triggers import (
     all_triggers,
     check_cron,
     require_room,
+    require_version,
     trigger_view,
+    without_overlap,
 )
+from mesh.features.policy.trigger_suspension import why_suspended
 from mesh.features.query.listing import parse_context
-from mesh.features.reporting.suspended_triggers import why_suspended
 from mesh.features.voting.keyed_tasks import warn_of_trigger
 from mesh.operations.args import ScheduleArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
-from mesh.triggers.cron import missed_firings
-from mesh.triggers.effects import CREATE_WITH_INPUT, Cause, effects
+from mesh.triggers.due import due_causes, lacking_effects
+from mesh.triggers.effects import CREATE_WITH_INPUT
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.compose import create_writes, shared_key
 from mesh.worknode.names import is_archived
-from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import register
 from mesh.worknode.text import Json
 
 #: The input is stored in one field, with the rest of the action.
 INPUT_CHARACTERS_MAX: Final = 10_000
-_FIRST_VERSION: Final = (0, 7)
+_INPUT_VERSION: Final = (0, 7)
 
 
 async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
@@ -52,7 +53,7 @@ async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
             "type": "cron",
             "schedule": args["cron"],
             "zone": zone,
-            "action": _action(context, args["title"], args["input"]),
+            "action": _action(context, args),
         },
         key=shared_key(f"schedule:{args['key']}"),
     )
@@ -92,11 +93,11 @@ async def _fire_missed(context: Context, trigger: Trigger) -> None:
     node = context.node
     now_ms = context.node.now().wall_ms
     try:
-        for firing in missed_firings(trigger.schedule, trigger.zone, trigger.since_ms, now_ms):
-            for effect in list(effects(node.replica, trigger, Cause(firing.name, firing.at_ms))):
-                if not was_created(node.replica.store, effect.node):
-                    check_quotas(node, effect.writes)
-                    await node.submit(effect.writes)
+        for cause in due_causes(trigger, now_ms):
+            lacking, _ = lacking_effects(node.replica, trigger, cause)
+            for effect in lacking:
+                check_quotas(node, effect.writes)
+                await node.submit(effect.writes)
     except MeshError as error:
         # A schedule that cannot fire must still be replaceable.
         context.warn(f"the replaced schedule could not make up for its last time: {error.message}")
@@ -106,19 +107,22 @@ def _as_of_now(write: SetRegister) -> Write:
     return SetRegister(write.node, write.ns, write.name, write.value)
 
 
-def _action(context: Context, title: str, text: str | None) -> dict[str, Json]:
-    if text is None:
-        return {"create": {"title": title, "fields": {}}}
+def _action(context: Context, args: ScheduleArgs) -> dict[str, Json]:
+    if args["input"] is None:
+        name = "create"
+        task: dict[str, Json] = {"title": args["title"], "fields": {}}
+    else:
+        name = CREATE_WITH_INPUT
+        task = {"title": args["title"], "input": _checked_input(context, args["input"])}
+    return without_overlap(context, task) if args["no_overlap"] else {name: task}
+
+
+def _checked_input(context: Context, text: str) -> str:
     if len(text := checked_input(text)) > INPUT_CHARACTERS_MAX:
         raise UsageError(
             f"the input has {len(text):,} characters, and that of a schedule may have "
             f"{INPUT_CHARACTERS_MAX:,}",
             hint="pass where the data is, and let the handler read it",
         )
-    hellos = context.node.hellos().values()
-    if older := [hello.name for hello in hellos if hello.is_older_than(*_FIRST_VERSION)]:
-        raise Precondition(
-            f"a schedule with an input needs version 0.7.0, which {', '.join(sorted(older))} lacks",
-            hint="upgrade that machine, or leave the input out",
-        )
-    return {CREATE_WITH_INPUT: {"title": title, "input": text}}
+    require_version(context, _INPUT_VERSION, "a schedule with an input", "leave the input out")
+    return text

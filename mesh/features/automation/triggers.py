@@ -17,9 +17,9 @@ from mesh.core.writes import AddToSet, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.automation.presets import expand_template, in_current_wording
 from mesh.features.memory.messages import address_of
+from mesh.features.policy.trigger_suspension import why_suspended
 from mesh.features.processes.supervisor import ProcessSupervisor
 from mesh.features.query.listing import parse_context
-from mesh.features.reporting.suspended_triggers import why_suspended
 from mesh.features.tree.handlers import archive
 from mesh.features.voting.keyed_tasks import warn_of_trigger
 from mesh.operations.args import (
@@ -34,7 +34,14 @@ from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
 from mesh.triggers.conditions import with_failures
 from mesh.triggers.cron import check_schedule, next_firing, step_warning, zone_of
-from mesh.triggers.effects import ASSIGNEES, PROJECTS, Cause, effects, projects_of
+from mesh.triggers.effects import (
+    ASSIGNEES,
+    CREATE_WITHOUT_OVERLAP,
+    PROJECTS,
+    Cause,
+    effects,
+    projects_of,
+)
 from mesh.triggers.escalations import path_of
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.triggers.triggers import TRIGGERS_MAX
@@ -49,6 +56,7 @@ from mesh.worknode.view import Views, kind_of, walk
 
 #: Maximum number of upcoming firings or matching Worknodes that `trigger test` lists.
 SHOWN_MAX: Final = 5
+_NO_OVERLAP_VERSION: Final = (0, 10)
 _PERCENT: Final = re.compile(r"\d{1,4}%")
 #: Derived fields that trigger conditions can use besides a Worknode's own.
 _DERIVED: Final = frozenset({"failures"})
@@ -231,8 +239,14 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
 async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     """Build the stored form of what a trigger does: create a task, notify or escalate."""
     action: dict[str, Json] = {}
+    if args["no_overlap"] and (args["type"] != "cron" or not args["create"]):
+        raise UsageError(
+            "--no-overlap applies only to a cron trigger that creates a task",
+            hint="for example: mesh trigger add cron @daily --create Report --no-overlap",
+        )
     if args["create"]:
-        action["create"] = {"title": args["create"], "fields": dict(args["set"])}
+        task = {"title": args["create"], "fields": dict(args["set"])}
+        action |= without_overlap(context, task) if args["no_overlap"] else {"create": task}
     elif args["set"]:
         raise UsageError(
             "--set applies only to the task that a trigger creates", hint="add --create TITLE"
@@ -250,6 +264,23 @@ async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
             "the trigger needs an action", hint="add --create TITLE, or --notify WHOM --text TEXT"
         )
     return action
+
+
+def without_overlap(context: Context, task: Json) -> dict[str, Json]:
+    """Build the action that creates *task* only while the trigger has no open task."""
+    require_version(context, _NO_OVERLAP_VERSION, "a schedule without overlaps", "allow overlaps")
+    return {CREATE_WITHOUT_OVERLAP: task}
+
+
+def require_version(context: Context, version: tuple[int, int], what: str, remedy: str) -> None:
+    """Raise Precondition if a connected member is older than *version*, which *what* needs."""
+    hellos = context.node.hellos().values()
+    if older := sorted(hello.name for hello in hellos if hello.is_older_than(*version)):
+        major, minor = version
+        raise Precondition(
+            f"{what} needs version {major}.{minor}.0, which {', '.join(older)} lacks",
+            hint=f"upgrade that machine, or {remedy}",
+        )
 
 
 def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:

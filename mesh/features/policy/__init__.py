@@ -38,4 +38,5 @@ Other limits:
 - `rates` sets and shows rates, and `starts` counts the runs against them.
 - `quotas` limits the number and the depth of a swarm's tasks.
 - `when_apart` keeps the notes on absent members that `when_apart=share` needs.
+- `trigger_suspension` says why a trigger has stopped firing by itself.
 """

@@ -27,6 +27,13 @@ _TEXT: Final = Argument(
 )
 _RESULT: Final = "the task with `questions`, a list of `text, by, at, attempt, answer`"
 
+_NO_OVERLAP: Final = Argument(
+    "no_overlap",
+    "flag",
+    default=False,
+    help="Create no task while an earlier task of this cron trigger is open.",
+)
+
 _ADD: Final = Operation(
     "trigger_add",
     "mesh.features.automation.triggers:add",
@@ -60,6 +67,7 @@ _ADD: Final = Operation(
             value="F=V",
             help="Set a field of the task that the trigger creates. Repeatable.",
         ),
+        _NO_OVERLAP,
         Argument(
             "notify",
             "texts",
@@ -143,7 +151,12 @@ _ADD: Final = Operation(
     "trigger add cron '0 9 * * 1-5' --create 'Review the code'`.",
     answer=f"{_SHOWN}, and `existed` for an identical trigger; a list for a template",
     needs="CREATE",
-    errors=(MISSING, DENIED, (7, "there are too many triggers")),
+    errors=(
+        MISSING,
+        DENIED,
+        (5, "a member is too old for `--no-overlap`"),
+        (7, "there are too many triggers"),
+    ),
 )
 
 
@@ -157,6 +170,7 @@ _SCHEDULE: Final = Operation(
         Argument("under", help="The parent of the trigger and its tasks."),
         Argument("input", bytes_max=4 * 1024 * 1024, help="The input of its tasks, as JSON."),
         Argument("timezone", bytes_max=64, help="The time zone. Default: the node's."),
+        _NO_OVERLAP,
     ),
     effect="write",
     is_command=False,
@@ -166,7 +180,7 @@ _SCHEDULE: Final = Operation(
     errors=(
         MISSING,
         DENIED,
-        (5, "a member is too old for an input"),
+        (5, "a member is too old for an input, or for `no_overlap`"),
         (7, "there are too many triggers"),
     ),
 )

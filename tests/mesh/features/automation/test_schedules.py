@@ -2,39 +2,14 @@
 
 from __future__ import annotations
 
-import time
-from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
-
 import pytest
 
-from mesh.features.automation.runner import Runner
-from mesh.triggers import triggers
 from mesh.triggers.cron import step_warning
-from tests.mesh.features.automation.running import DAY_S, HOUR_S, run_until_idle
+from tests.mesh.features.automation.running import DAY_S, HOUR_S
+from tests.mesh.features.automation.scheduled import clock, digest, inputs
 from tests.mesh.features.members import mesh_of
 
-
-@pytest.fixture
-def clock(monkeypatch):
-    """A wall clock that runs `ahead_s` seconds ahead, also for the timestamps of writes."""
-    clock = SimpleNamespace(ahead_s=0, time_ns=lambda: time.time_ns() + 10**9 * clock.ahead_s)
-    monkeypatch.setattr("mesh.node.clock.time", clock)
-    monkeypatch.setattr(triggers, "SETTLE_MS", 0)
-    return clock
-
-
-def digest(**more):
-    """Return the arguments of a daily schedule whose first time is in three hours."""
-    at = datetime.now(UTC) + timedelta(hours=3)
-    cron = f"{at.minute} {at.hour} * * *"
-    return {"cron": cron, "title": "Digest", "key": "digest", "timezone": "UTC", **more}
-
-
-async def inputs(member):
-    await run_until_idle(Runner(member.node))
-    tasks = await member.do("list", kind="task")
-    return [await member.do("values_input", node=task["id"]) for task in tasks]
+__all__ = ["clock"]
 
 
 @pytest.mark.parametrize("is_paused", [False, True])

@@ -1,0 +1,67 @@
+"""Why a trigger has stopped firing by itself."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import TRASH
+from capability.ops import NS_PLAIN
+from capability.permissions import CREATE, WRITE
+from crdt.hlc import milliseconds
+from mesh.core.limits import SKEW_MS_MAX
+from mesh.features.access.rights import has_lost_permission
+from mesh.node.node import Node
+from mesh.triggers.trigger import Trigger, defining_entries
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.reading import Readable, read_fields
+from mesh.worknode.text import iso
+
+#: When the token expires with which a trigger was last changed.
+TOKEN_EXPIRY: Final = "_token_expires_ms"  # noqa: S105 - a field name
+
+
+def why_suspended(node: Node, trigger: Trigger) -> str | None:
+    """Explain why a trigger is suspended until resumed; None if it may fire."""
+    replica = node.replica
+    expires_ms = read_fields(replica, trigger.node).register(NS_PLAIN, TOKEN_EXPIRY)
+    is_mine = bool(trigger.program) and trigger.owner == node.node_key
+    # Every member can write the token's expiry, so a spawn trigger ends only by being paused.
+    if not trigger.program and type(expires_ms) is int and expires_ms <= node.now().wall_ms:
+        cause = "the token that set it has expired"
+    elif has_lost_grant(node, trigger):
+        cause = "the grant of the member that set it has ended"
+    elif is_mine and any(
+        replica.table.authors[entry] != node.node_key
+        for entry in defining_entries(replica, trigger.node)
+    ):
+        cause = "another member has changed it"
+    elif is_mine and _was_archived(replica, trigger):
+        cause = "it has been archived since it was set"
+    elif trigger.type == "cron" and trigger.start_ms > node.now().wall_ms + SKEW_MS_MAX:
+        cause = f"it was set at {iso(trigger.start_ms)}, which is in this clock's future"
+    else:
+        return None
+    return f"suspended: {cause}; to take it over: mesh trigger resume"
+
+
+def has_lost_grant(node: Node, trigger: Trigger) -> bool:
+    entry = defining_entries(node.replica, trigger.node)[-1]
+    at_ms = node.now().wall_ms
+    return has_lost_permission(node.replica, entry, trigger.place, CREATE | WRITE, at_ms=at_ms)
+
+
+def _was_archived(replica: Readable, trigger: Trigger) -> bool:
+    """
+    Whether a trigger or an ancestor was archived since the trigger was last changed.
+
+    It must not start running again merely because it is restored from the archive.
+    """
+    store = replica.store
+    lineage = {trigger.node, trigger.place, *ancestors_of(store, trigger.node)}
+    records = (store.worknodes.get(worknode_id) for worknode_id in lineage)
+    return any(
+        move.parent == TRASH and milliseconds(move.key[0]) >= trigger.since_ms
+        for record in records
+        if record is not None
+        for move in record.moves.values()
+    )
