@@ -50,6 +50,7 @@ async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
             hint="use an export in JSON lines or a JSON array, such as .beads/issues.jsonl",
         )
     plan = await _plan(context, under, issues, skipped, BEADS)
+    warn_of_import(context, under)
     await _apply(context, plan, len(issues))
     if not data.strip():
         plan.report.warnings.append(Remark(1, "the file is empty"))
@@ -64,6 +65,7 @@ async def import_items(context: Context, args: ImportItemsArgs) -> ImportResult:
     issues = await trio.to_thread.run_sync(unpack, data)
     issues = await _match(context, issues, worknode_id(under, CLASS_SHARED, source.key))
     plan = await _plan(context, under, issues, [], source)
+    warn_of_import(context, under)
     if args["dry_run"]:
         for _ in plan.preview():
             await trio.lowlevel.checkpoint()
@@ -165,7 +167,6 @@ async def _plan(
 async def _apply(context: Context, plan: ImportPlan, issues: int) -> None:
     writes = 0
     replica = context.node.replica
-    warn_of_import(context, plan.under)
     for batch in plan.steps():
         if batch:
             await _submit(context, plan, batch)
