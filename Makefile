@@ -21,7 +21,7 @@ install = { ! $(BIN)/python -m pip config list | grep -q '\.index-url' && \
   $(PIP) install --no-compile $(PINNED) --editable '$(1)'
 
 .DEFAULT_GOAL := help
-.PHONY: help setup pins generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools newest-python newest-packages slow fuzz breaks seeds coverage mutants bench docs clean distclean
+.PHONY: help setup pins generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools newest-python newest-packages slow fuzz breaks seeds soak coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
@@ -38,6 +38,7 @@ help:
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
 	@echo "make coverage  measure coverage; make mutants: run mutation testing"
 	@echo "make seeds   search for faults on new seeds (MINUTES=$(MINUTES)), then simulate (MOST=runs)"
+	@echo "make soak    run a service under random faults, as root (SEED=$(SEED), DURATION=$(DURATION) seconds)"
 	@echo "make bench   run the benchmarks, including comparisons with pycrdt and loro"
 	@echo "make docs    build the documentation into reports/docs"
 	@echo "make clean   remove caches and builds; make distclean: the environment, too"
@@ -236,6 +237,13 @@ seeds: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools
 	MESH_SIM_SEED=$${MESH_SIM_SEED:-$(NEW_SEED)} $(PYTEST) $(LONG) -m 'search or hypothesis' \
 	  --hypothesis-profile=search --minutes=$(MINUTES)
 	$(BIN)/python -m simulations.tally $(if $(MOST),--most $(MOST))
+
+SEED     ?= 1
+DURATION ?= 600
+
+# `python -m tests.soak --help` lists what SOAK_OPTIONS may have.
+soak: $(READY)
+	$(BIN)/python -m tests.soak --seed $(SEED) --duration $(DURATION) $(SOAK_OPTIONS)
 
 # The libraries for comparison are installed only here, since development does not need them.
 bench: $(READY)

@@ -97,12 +97,12 @@ class Lan:
     folder: Path
     network: str = NETWORK
     hosts: list[Host] = field(factory=list)
-    _switch: str = f"wm{os.getpid()}sw"
+    switch: str = f"wm{os.getpid()}sw"
 
     def build(self, names: Sequence[str]) -> list[Host]:
-        run("ip", "netns", "add", self._switch)
-        run("ip", "-n", self._switch, "link", "add", "br0", "type", "bridge")
-        run("ip", "-n", self._switch, "link", "set", "br0", "up")
+        run("ip", "netns", "add", self.switch)
+        run("ip", "-n", self.switch, "link", "add", "br0", "type", "bridge")
+        run("ip", "-n", self.switch, "link", "set", "br0", "up")
         return [self.add(name) for name in names]
 
     def add(self, name: str) -> Host:
@@ -120,17 +120,17 @@ class Lan:
         port = f"p{name}"
         run(
             *("ip", "link", "add", INTERFACE, "netns", namespace, "type", "veth"),
-            *("peer", "name", port, "netns", self._switch),
+            *("peer", "name", port, "netns", self.switch),
         )
         inside = f"link set lo up\naddr add {address}/24 dev {INTERFACE}\nlink set {INTERFACE} up\n"
         run("ip", "-n", namespace, "-batch", "-", text=inside)
-        run("ip", "-n", self._switch, "link", "set", port, "master", "br0", "up")
+        run("ip", "-n", self.switch, "link", "set", port, "master", "br0", "up")
         return self.hosts[-1]
 
     def clean(self) -> None:
         for host in self.hosts:
             host.kill()
-        for namespace in (*(host.namespace for host in self.hosts), self._switch):
+        for namespace in (*(host.namespace for host in self.hosts), self.switch):
             # The namespace is ours, so any process left in it is too.
             for number in _try("ip", "netns", "pids", namespace).stdout.split():
                 with suppress(ProcessLookupError):
@@ -141,7 +141,7 @@ class Lan:
     def _wait_until_gone(self) -> None:
         listed: set[str] = set()
         deadline_s = time.monotonic() + 5.0
-        ours = {self._switch, *(host.namespace for host in self.hosts)}
+        ours = {self.switch, *(host.namespace for host in self.hosts)}
         while time.monotonic() < deadline_s:
             listed = {
                 line.split()[0]

@@ -2,6 +2,7 @@
 A slow cable: two TUN devices, between which each packet waits in a queue.
 
 Usage: python wire.py SECONDS DEVICE DEVICE. It prints a line once both devices exist.
+Devices whose names start with `tap` carry Ethernet frames, so they can be ports of a bridge.
 """
 
 import fcntl
@@ -13,12 +14,13 @@ import time
 from collections import deque
 from contextlib import suppress
 
-TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
+TUNSETIFF, IFF_TUN, IFF_TAP, IFF_NO_PI = 0x400454CA, 0x0001, 0x0002, 0x1000
 
 
 def open_device(name):
     descriptor = os.open("/dev/net/tun", os.O_RDWR)
-    fcntl.ioctl(descriptor, TUNSETIFF, struct.pack("16sH", name.encode(), IFF_TUN | IFF_NO_PI))
+    kind = IFF_TAP if name.startswith("tap") else IFF_TUN
+    fcntl.ioctl(descriptor, TUNSETIFF, struct.pack("16sH", name.encode(), kind | IFF_NO_PI))
     return descriptor
 
 

@@ -1,0 +1,68 @@
+"""The command line of the soak."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import click
+
+from tests.acceptance.machine import REPOSITORY
+from tests.acceptance.netns import skip_reason
+from tests.soak.faults import DECK
+from tests.soak.history import History
+from tests.soak.lab import OWN_NAMESPACES
+from tests.soak.ledger import read_ledger
+from tests.soak.report import print_report
+from tests.soak.run import Plan, soak
+
+
+@click.command(context_settings={"show_default": True})
+@click.option("--seed", default=1, help="Fixes what users and faults draw, but not the timing.")
+@click.option("--duration", "duration_s", default=600.0, help="Seconds of load and faults.")
+@click.option(
+    "--fault",
+    "faults",
+    type=click.Choice(sorted(set(DECK))),
+    multiple=True,
+    help="Draw only this fault; may be repeated.",
+)
+@click.option("--lanes", type=click.IntRange(1), default=2, help="How many faults may overlap.")
+@click.option("--gap", "gap_s", default=22.0, help="Mean seconds between the faults of a lane.")
+@click.option("--pace", "actions_per_s", default=1.0, help="The users' actions per second.")
+@click.option("--guests/--no-guests", "has_guests", default=True, help="Let members come and go.")
+@click.option("--out", type=Path, help="A new folder for the ledger; by default in reports/soak.")
+@click.option(
+    "--check",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Run nothing, and judge the ledger in this folder again.",
+)
+@click.option("--inside", is_flag=True, hidden=True)
+def main(
+    *, out: Path | None, check: Path | None, inside: bool, faults: Any, **options: Any
+) -> None:
+    """Run a service under random faults. Exit with 1 on a violation, and 2 if the run broke off."""
+    if check:
+        sys.exit(print_report(History(read_ledger(check))))
+    if not inside:
+        if reason := skip_reason():
+            raise click.UsageError(reason)
+        command = (*OWN_NAMESPACES, sys.executable, "-m", "tests.soak", "--inside", *sys.argv[1:])
+        os.execvp(command[0], command)
+    plan = Plan(faults=faults or DECK, **options)
+    name = f"{plan.seed}-{time.strftime('%Y%m%d-%H%M%S')}"
+    out = (out or REPOSITORY / "reports/soak" / name).resolve()
+    if out.exists():
+        raise click.UsageError(f"{out} exists; give --out a new folder")
+    out.mkdir(parents=True)
+    print(f"The ledger and the logs are in {out}", flush=True)
+    asyncio.run(soak(plan, out))
+    sys.exit(print_report(History(read_ledger(out))))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,62 @@
+"""The sentences of the manual that allow what a checker would otherwise call a violation."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+GUARANTEES = "concepts/guarantees.md"
+
+
+class Allowance(Enum):
+    """A page below `docs/`, and its words. A test fails if the page no longer has them."""
+
+    APART = (
+        GUARANTEES,
+        (
+            "That happens if two machines cannot reach each other, or if a lease expires while "
+            "the holder is still working."
+        ),
+    )
+    LATE_CLAIM = (
+        GUARANTEES,
+        (
+            "Two machines that claim a task at the same moment can also both start it, if one "
+            "claim arrives late."
+        ),
+    )
+    HOLDER_GONE = (GUARANTEES, "If the holder of a task disappears, the mesh offers the task again")
+    FAR_CLOCK = (GUARANTEES, "The machine that is behind then repeats ordinary tasks.")
+    UNSEEN_STEP = (
+        GUARANTEES,
+        (
+            "The step that was under way at a death runs again, and so may one that the other "
+            "side of a partition has not seen."
+        ),
+    )
+    OTHER_STEPS = (
+        GUARANTEES,
+        "The next run uses the steps of one machine, and ignores the other's.",
+    )
+    ONE_DISK = (GUARANTEES, "Until a peer has received the write, it exists on only one disk.")
+    ABANDONED_THREAD = ("reference/python/failures.md", "Is stopped; a thread is not waited for")
+    WORKERS_CLOCK = ("reference/python/waiting.md", "The clock of the worker's node decides")
+    HARD_BUDGET = (
+        "reference/tasks/budgets.md",
+        (
+            "budget is exceeded by at most what each running job spends in one request or two "
+            "heartbeats"
+        ),
+    )
+    RATE_APART = ("reference/tasks/budgets.md", "The rate on each side.")
+    REVOKED = (GUARANTEES, "A revocation takes effect on each node when it arrives there.")
+    HOME_RESTORED = (
+        "reference/operations/troubleshooting.md",
+        (
+            "A node stops writing (`home.restored`, `blocked` in the status, exit code 5) when a "
+            "peer has entries from its key that it does not know."
+        ),
+    )
+
+    def __init__(self, page: str, words: str) -> None:
+        self.page = page
+        self.words = words

@@ -1,0 +1,291 @@
+"""Each checker fails on a small ledger with the fault that it looks for, and passes a sound one."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from tests.acceptance.machine import REPOSITORY
+from tests.soak.allowances import Allowance
+from tests.soak.checkers import CHECKERS
+from tests.soak.history import History
+from tests.soak.ledger import FILE_NAME, Ledger, read_ledger
+from tests.soak.report import print_report
+
+
+def line(t, event, **facts):
+    return {"t": t, "event": event, **facts}
+
+
+def run(key, host, start, end, *, kind="plain", outcome="done", task="id", **facts):
+    stamp = {"key": key, "host": host, "life": f"{host}.1", "run": f"{host}.1/{key}/{start}"}
+    return [
+        line(start, "start", type=kind, task=task, **stamp),
+        line(end, "end", outcome=outcome, digest="right", message="", **stamp, **facts),
+    ]
+
+
+def step(key, host, t, name):
+    stamp = {"key": key, "host": host, "run": f"{host}.1/{t}", "step": name}
+    return [line(t, "effect", **stamp), line(t + 1, "stored", **stamp)]
+
+
+def fault(kind, start, end, hosts=(), pairs=(), **facts):
+    return [
+        line(start, "fault", id=(kind, start), kind=kind, hosts=hosts, pairs=pairs, **facts),
+        line(end, "healed", id=(kind, start)),
+    ]
+
+
+def created(key, stage, t=100):
+    return [
+        line(t, "ack", what="task", key=key, host="h2"),
+        line(900, "final", key=key, stage=stage),
+    ]
+
+
+def card(name, comments, *, is_on_board=True):
+    shown = {"is_on_board": is_on_board, "labels": [], "file": [], "comments": comments}
+    return [
+        line(100, "ack", what="comments", card=name, value="hello", host="h2"),
+        line(900, "card", card=name, **shown),
+    ]
+
+
+def calls(*times):
+    return [line(t, "spent", host="h1", run="h1.1/1") for t in times]
+
+
+def rated(*times):
+    return [event for t in times for event in run(f"rated{t}", "h1", t, t + 0.1, kind="rated")]
+
+
+def samples(life, files):
+    return [
+        line(100 + number, "sample", life=life, mib=90, threads=9, files=count, load=1)
+        for number, count in enumerate(files)
+    ]
+
+
+def death(words, *, was_ordered=False):
+    facts = {"code": 1, "was_ordered": was_ordered, "last_words": words}
+    return [line(100, "died", host="h3", life="h3.1", **facts)]
+
+
+def alert(t, state, peer="h3"):
+    said = {"check": "peers", "state": state, "found": f"the member {peer} is away"}
+    return [line(t, "alert", host="h1", alert=said)]
+
+
+def health(t, *problems, event="health"):
+    return [line(t, event, host="h1", life="h1.1", problems=problems)]
+
+
+def error(method, kind, message):
+    return [line(100, "error", host="h1", method=method, subject="a1", error=kind, message=message)]
+
+
+def tick(minute):
+    return time.strftime("tick %H:%M", time.localtime(minute * 60))
+
+
+#: Every checker has something to read here. The times from 100 to 500 are left to the cases.
+SOUND = [
+    line(0, "begin"),
+    line(0, "ready", life="h1.1"),
+    line(0, "limit", usd=0.02),
+    line(0, "schedule", wall=30),
+    *created("order", "done", t=1),
+    *run("order", "h1", 2, 4, outcome="Halted"),
+    *step("order", "h1", 2, "before"),
+    line(4, "sleeps", key="order", seconds=10),
+    *run("order", "h2", 14, 20, got=["m1", "m0", "m2"]),
+    *step("order", "h2", 14, "after"),
+    line(16, "answers", text="Pay order?", word="yes"),
+    *step("order", "h2", 17, "Pay order?"),
+    line(21, "result", key="order", digest="right"),
+    *run("deploy", "h1", 5, 6, kind="exclusive", outcome="CancelledError"),
+    line(7, "by_hand", action="answer", key="deploy"),
+    *run("deploy", "h2", 8, 9, kind="exclusive"),
+    *calls(10, 11),
+    *rated(30, 31, 32, 40),
+    *run(tick(1), "h1", 30, 31, kind="cron"),
+    *card("card0", ["hello"]),
+    *samples("h1.1", [30, 30, 30, 30, 200, 40, 40, 40]),
+    *death("", was_ordered=True),
+    *error("result", "NotFound", "no item a1"),
+    *health(50),
+    *fault("kill", 600, 750, ["h3"]),
+    *alert(660, "raised"),
+    *health(700, ("peers", "h3 is away")),
+    *alert(760, "over"),
+    line(890, "settled", hashes=["a", "a"], awaited=[], seconds=5),
+    *health(900, event="final_health"),
+    line(900, "finished"),
+]
+REPEAT = run("x", "h1", 100, 110) + run("x", "h2", 130, 140)
+OVERLAP = run("x", "h1", 100, 110) + run("x", "h2", 105, 115)
+STEP_TWICE = step("x", "h1", 100, "pay") + step("x", "h2", 130, "pay")
+EARLY_WAKING = [line(100, "sleeps", key="x", seconds=30), *step("x", "h1", 110, "after")]
+SPLIT = fault("split", 95, 135, pairs=[("h1", "h2")])
+
+#: For each checker, the additions to the sound ledger that it must call violations.
+VIOLATIONS = {
+    "convergence": {
+        "two states": [line(891, "settled", hashes=["a", "b"], awaited=[])],
+        "no state": [line(891, "settled", hashes=[None, None], awaited=[])],
+    },
+    "durable_tasks": {
+        "gone": created("x", "NotFound"),
+        "gone long before a restore": created("x", "NotFound") + fault("restore", 110, 120, ["h2"]),
+        "done without a run": created("x", "done"),
+    },
+    "results": {"of no run": [line(100, "result", key="order", digest="wrong")]},
+    "durable_edits": {
+        "lost": card("card1", []),
+        "doubled": card("card1", ["hello", "hello"]) + fault("restore", 101, 120, ["h2"]),
+        "out of the tree": card("card1", ["hello"], is_on_board=False),
+    },
+    "liveness": {
+        "stuck": [line(891, "stuck", key="x", stage="ready", why="no worker")],
+        "failed": [line(891, "failed", key="x", failure="lost")],
+        "awaited": [line(891, "settled", hashes=["a"], awaited=["x"])],
+        "hung": [line(100, "hung", life="h1.1")],
+    },
+    "second_starts": {
+        "repeat": REPEAT,
+        "overlap": OVERLAP,
+        "split of others": REPEAT + fault("split", 95, 135, pairs=[("h1", "h3")]),
+        "long after a split": run("x", "h1", 100, 110) + run("x", "h2", 300, 310) + SPLIT,
+        "clock": REPEAT + fault("clock", 95, 135, ["h2"], offset_s=-150),
+        "SIGTERM": REPEAT + fault("terminate", 109, 135, ["h1"]),
+        "latency": OVERLAP + fault("latency", 95, 135, ["h1"]),
+    },
+    "exclusive_tasks": {
+        "two holders": [
+            *run("x", "h1", 100, 110, kind="exclusive"),
+            *run("x", "h2", 105, 115, kind="exclusive"),
+            *SPLIT,
+        ],
+        "no person": [
+            *run("x", "h1", 100, 110, kind="exclusive", outcome="CancelledError"),
+            *run("x", "h2", 130, 140, kind="exclusive"),
+        ],
+    },
+    "steps": {
+        "twice": STEP_TWICE,
+        "SIGTERM": STEP_TWICE + fault("terminate", 102, 135, ["h1"]),
+    },
+    "sleeps": {"early": EARLY_WAKING},
+    "messages": {"twice": run("x", "h1", 100, 110, got=["m0", "m0", "m1"])},
+    "confirmations": {
+        "no": [line(99, "answers", text="Pay x?", word="no"), *step("x", "h1", 100, "Pay x?")],
+        "late": [*step("x", "h1", 100, "Pay x?"), line(105, "answers", text="Pay x?", word="yes")],
+    },
+    "budget": {"beyond two heartbeats": calls(42)},
+    "rate": {"one too many": rated(100, 101, 102, 103)},
+    "schedule": {
+        "twice": run(tick(1), "h2", 25, 26, kind="cron", outcome="Stopped", task="another"),
+        "missed": [line(120, "schedule", wall=150)],
+    },
+    "deaths": {"full disk": death("the disk is full") + fault("disk", 95, 135, ["h3"])},
+    "errors": {
+        "unexpected": error("create", "Unexpected", "KeyError"),
+        "another task's": error("result", "NotFound", "no item b2"),
+        "in a handler": run("x", "h1", 100, 110, outcome="Unavailable"),
+        "in a log": [line(900, "internal_error", log="node", error="api.failed", count=1)],
+    },
+    "resources": {"leak": samples("h2.1", [30, 30, 30, 30, 91, 91, 91, 91])},
+    "final_health": {
+        "problem": health(901, ("disk", "full"), event="final_health"),
+        "alert": [line(901, "open_alert", title="disk")],
+    },
+    "peer_alerts": {
+        "false": alert(200, "raised") + alert(210, "over"),
+        "frozen": fault("freeze", 150, 199, ["h1"]) + alert(200, "raised") + alert(210, "over"),
+        "never over": fault("kill", 150, 210, ["h4"]) + alert(200, "raised", "h4"),
+    },
+    "peer_health": {"false": health(200, ("peers", "h3 is away")), "silent": health(710)},
+}
+
+#: For each sentence of the manual, an addition that only this sentence allows.
+ALLOWED = {
+    Allowance.APART: REPEAT + SPLIT,
+    Allowance.LATE_CLAIM: [*OVERLAP, line(104, "stall", host="h1", seconds=3)],
+    Allowance.HOLDER_GONE: REPEAT + fault("kill", 110, 135, ["h1"]),
+    Allowance.FAR_CLOCK: REPEAT + fault("clock", 95, 135, ["h2"], offset_s=-3600),
+    Allowance.UNSEEN_STEP: STEP_TWICE + SPLIT,
+    Allowance.OTHER_STEPS: STEP_TWICE + step("x", "h2", 400, "pay") + SPLIT,
+    Allowance.ONE_DISK: created("x", "NotFound") + fault("restore", 101, 120, ["h2"]),
+    Allowance.ABANDONED_THREAD: [
+        *run("x", "h1", 100, 110, kind="threaded"),
+        *run("x", "h2", 109, 115, kind="threaded"),
+        *fault("terminate", 103, 135, ["h1"]),
+    ],
+    Allowance.WORKERS_CLOCK: EARLY_WAKING + fault("clock", 95, 135, ["h1"], offset_s=40),
+    Allowance.HARD_BUDGET: calls(41),
+    Allowance.RATE_APART: rated(100, 101, 102) + run("x", "h2", 103, 104, kind="rated") + SPLIT,
+    Allowance.REVOKED: death("a member has revoked read and write access"),
+    Allowance.HOME_RESTORED: death("the home is older than what its peers hold"),
+}
+
+
+def history_with(lines):
+    return History(sorted([*SOUND, *lines], key=lambda line: line["t"]))
+
+
+def findings(history):
+    return [(name, finding) for name, check in CHECKERS.items() for finding in check(history)]
+
+
+def test_a_sound_ledger_has_no_findings():
+    assert findings(history_with([line(60, "schedule", wall=90)])) == []
+
+
+def test_every_checker_has_a_ledger_that_it_fails():
+    assert VIOLATIONS.keys() == CHECKERS.keys()
+
+
+@pytest.mark.parametrize(
+    ("checker", "case"), [(name, case) for name, cases in VIOLATIONS.items() for case in cases]
+)
+def test_a_violation_fails_its_checker_and_no_other(checker, case):
+    found = findings(history_with(VIOLATIONS[checker][case]))
+    assert {name for name, finding in found if not finding.allowance} == {checker}
+
+
+@pytest.mark.parametrize("allowance", Allowance, ids=lambda allowance: allowance.name)
+def test_an_allowed_finding_names_a_sentence_of_the_manual(allowance):
+    named = {finding.allowance for _, finding in findings(history_with(ALLOWED[allowance]))}
+    assert allowance in named and None not in named
+    page = (REPOSITORY / "docs" / allowance.page).read_text()
+    assert allowance.words in " ".join(page.split())
+
+
+def test_a_task_with_a_key_is_judged_as_an_ordinary_one():
+    twice = run("x", "h1", 100, 110, kind="keyed") + run("x", "h2", 105, 115, kind="keyed")
+    [(_, finding)] = findings(history_with(twice + SPLIT))
+    assert finding.allowance is Allowance.APART
+
+
+@pytest.mark.parametrize(
+    ("lines", "code", "words"),
+    [
+        (REPEAT + SPLIT, 0, Allowance.APART.words),
+        (REPEAT, 1, "FAIL second_starts: 1"),
+        ([line(100, "harness_error", trace="KeyError")], 2, "KeyError"),
+    ],
+)
+def test_the_report_gives_the_verdict_and_its_reason(lines, code, words, capsys):
+    births = [line(0, "born", life="h1.1")]
+    assert print_report(history_with(births + lines)) == code
+    assert words in capsys.readouterr().out
+
+
+def test_a_reader_of_the_ledger_skips_a_line_that_is_being_written(tmp_path):
+    Ledger(tmp_path, host="h1").note("born", life="h1.1")
+    with (tmp_path / FILE_NAME).open("a") as file:
+        file.write('{"t": 1')
+    [born] = read_ledger(tmp_path)
+    assert (born["event"], born["host"], born["life"]) == ("born", "h1", "h1.1")
