@@ -97,6 +97,10 @@ class BackPressure(Unavailable):
     code = "backpressure"
 
 
+class NodeStopped(Unavailable):
+    """The node has stopped, or is stopping. Waiting does not help unless somebody starts it."""
+
+
 class Unknown(MeshError):
     """The response timed out, so the operation may or may not have happened."""
 

@@ -17,6 +17,7 @@ Opening a node:
   service.
 - `clock` and `sleeps`: the time, and the machine's sleeps, which do not count against a run's time
   limit.
+- `stalls`: the times when this process stood still, which count against no disk and no peer.
 
 From an input to its effects:
 

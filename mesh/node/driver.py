@@ -37,7 +37,7 @@ from mesh.core.effects import (
     Send,
     StoreRange,
 )
-from mesh.core.errors import UNREADABLE, MeshError, StorageError, Unavailable, Unknown
+from mesh.core.errors import UNREADABLE, MeshError, NodeStopped, StorageError, Unknown
 from mesh.core.events import Event
 from mesh.core.inputs import (
     MDNS,
@@ -305,7 +305,7 @@ class Driver(Generic[E]):
             self.requests.stop()
             self._windows.dismiss()
             self.readers.reject_readers(
-                Unavailable("the node is stopping", hint="start it again: mesh up")
+                NodeStopped("the node is stopping", hint="start it again: mesh up")
             )
 
     def distrust(self, error: MeshError) -> None:

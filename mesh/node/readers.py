@@ -16,6 +16,7 @@ import trio
 from crdt.classes import define, field
 from mesh.core.errors import MeshError, Unavailable
 from mesh.node.requests import REQUEST_S_MAX
+from mesh.node.stalls import ends_within
 
 #: Checkpoints needed until woken readers have run; in the first, we may be scheduled before them.
 _ROUNDS: Final = 2
@@ -68,13 +69,18 @@ class Readers:
             Unavailable: The database commit is taking too long.
             MeshError: The commit failed, and the state could not be reloaded.
         """
-        if self._is_closed and self._refusal is None:
-            with trio.move_on_after(REQUEST_S_MAX) as timeout:
-                await self._waiters.park()
-            if timeout.cancelled_caught:
-                raise Unavailable(
-                    f"the disk has not responded for {REQUEST_S_MAX:g} s",
-                    hint="check the system log, then try again",
-                )
+        if self._must_wait and not await ends_within(REQUEST_S_MAX, self._wait):
+            raise Unavailable(
+                f"the disk has not responded for {REQUEST_S_MAX:g} s",
+                hint="check the system log, then try again",
+            )
         if self._refusal is not None:
             raise copy(self._refusal) from self._refusal.__cause__
+
+    @property
+    def _must_wait(self) -> bool:
+        return self._is_closed and self._refusal is None
+
+    async def _wait(self) -> None:
+        if self._must_wait:
+            await self._waiters.park()

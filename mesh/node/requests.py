@@ -16,8 +16,9 @@ import trio
 
 from crdt.classes import define, field
 from mesh.core.effects import Reply
-from mesh.core.errors import BackPressure, MeshError, Unavailable, Unknown
+from mesh.core.errors import BackPressure, MeshError, NodeStopped, Unknown
 from mesh.core.inputs import Input
+from mesh.node.stalls import ends_within
 
 #: Maximum number of waiting requests; each holds one task of an interface.
 REQUESTS_MAX: Final = 4_096
@@ -76,10 +77,18 @@ class Requests:
             )
         number = next(self._numbers)
         waiter = self._waiting[number] = _Waiter()
+        is_queued = False
+
+        async def reply() -> None:
+            nonlocal is_queued
+            if not is_queued:
+                await put(item)
+                is_queued = True
+            await waiter.done.wait()
+
         try:
-            with trio.CancelScope(deadline=trio.current_time() + timeout_s):
-                await put(make(number))
-                await waiter.done.wait()
+            item = make(number)
+            await ends_within(timeout_s, reply)
         finally:
             del self._waiting[number]
         if waiter.done.is_set():
@@ -137,7 +146,7 @@ class Requests:
 
     def stop(self) -> None:
         """Fail all waiting and future requests, because the node is stopping."""
-        self._stopped = Unavailable("the node is stopping", hint="start it again: mesh up")
+        self._stopped = NodeStopped("the node is stopping", hint="start it again: mesh up")
         self.fail_accepted(
             Unknown("the node stopped before it responded, so the operation's outcome is unknown")
         )

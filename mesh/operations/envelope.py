@@ -42,6 +42,8 @@ def status_of(error: MeshError) -> int:
 
 def as_mesh_error(error: Exception) -> MeshError:
     """Convert any exception to an error for the client. A bug reveals only its class name."""
+    while isinstance(error, ExceptionGroup):  # The operation has run in a nursery.
+        error = error.exceptions[0]
     if isinstance(error, MeshError):
         return error
     if isinstance(error, CapabilityError):

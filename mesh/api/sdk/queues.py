@@ -11,8 +11,8 @@ import json
 import os
 import random
 from collections import deque
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 import anyio
@@ -22,6 +22,7 @@ from crdt.classes import define, field, frozen
 from mesh.api.sdk.errors import Unsupported, error_of
 from mesh.api.sdk.helpers import RETRY_S, masked
 from mesh.api.sdk.link import Link
+from mesh.api.sdk.node_waits import is_passing
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition, Unknown
 from mesh.core.workers import ClaimState
 from mesh.operations.specs.programs import TAKEN_MAX
@@ -208,6 +209,15 @@ class PolledQueue:
             await link.ask("update", node=arguments["node"], set=[["status", "failed"]])
 
 
+@contextmanager
+def _only_passing_errors() -> Iterator[None]:
+    try:
+        yield
+    except MeshError as error:
+        if is_passing(error):
+            raise
+
+
 @define(eq=False)
 class _Report:
     run: list[Any]
@@ -227,6 +237,8 @@ class NodeQueue:
     #: The `repr` of each `Wanted` for which this session has already looked for claims that an
     #: earlier process with its name has left.
     _recovered: set[str] = field(factory=set)
+    #: The requests for tasks that have failed with a passing error, perhaps after a claim.
+    _failed: deque[tuple[Wanted, str]] = field(factory=deque)
 
     async def take(self, wanted: Wanted, most: int, **more: object) -> list[Claim] | None:
         """
@@ -237,8 +249,9 @@ class NodeQueue:
         """
         if self.link.caller.named and repr(wanted) not in self._recovered:
             self._recovered.add(repr(wanted))
-            self.link.start(self._release_strays, wanted, None)
+            self.link.start(self._release_strays_in_time, wanted, None)
         try:
+            await self._clean_up_failed_request()
             return await self._take(wanted, min(most, TAKEN_MAX), more)
         except Unknown:
             await anyio.sleep(_JITTER_S)
@@ -262,18 +275,39 @@ class NodeQueue:
             )  # fmt: skip
         except (Unknown, anyio.get_cancelled_exc_class()):
             # The node may have claimed tasks of which this program will never hear.
-            link.start(self._release_strays, wanted, request)
+            link.start(self._release_strays_in_time, wanted, request)
+            raise
+        except MeshError as error:
+            if is_passing(error) and not isinstance(error, BackPressure):
+                self._failed.append((wanted, request))
             raise
         self._claimed.update(view["id"] for view in taken["tasks"])
         claims = [Claim(view, taken["inputs"].get(view["id"])) for view in taken["tasks"]]
         return claims if claims or taken["empty"] else None
 
+    async def _clean_up_failed_request(self) -> None:
+        """Release what one failed request has claimed. Each failure adds one, so none pile up."""
+        if self._failed:
+            failed = self._failed.popleft()
+            try:
+                await self._release_strays(*failed)
+            except BaseException:
+                self._failed.append(failed)
+                raise
+
+    async def _release_strays_in_time(self, wanted: Wanted, request: str | None) -> None:
+        while True:
+            with suppress(MeshError):
+                return await self._release_strays(wanted, request)
+            await anyio.sleep(POLL_S)
+
     async def _release_strays(self, wanted: Wanted, request: str | None) -> None:
+        """Release the claims on which nobody works. Only a passing error is raised."""
         link = self.link
-        with suppress(MeshError):
+        with _only_passing_errors():
             for stray in await link.repeated("loop_strays", **wanted.filters, request=request):
                 if stray["id"] not in self._claimed:
-                    with suppress(Conflict, Precondition):
+                    with _only_passing_errors():
                         operation = "worker_abandon" if stray["has_run"] else "release"
                         await link.repeated(operation, node=stray["id"])
 

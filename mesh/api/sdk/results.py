@@ -21,7 +21,15 @@ from mesh.api.sdk.errors import TaskFailed, log_warning, session_closed
 from mesh.api.sdk.helpers import RETRY_S
 from mesh.api.sdk.link import Link
 from mesh.api.sdk.trace import traceback_of
-from mesh.core.errors import BackPressure, MeshError, Precondition, Unavailable, UsageError
+from mesh.core.errors import (
+    BackPressure,
+    Denied,
+    MeshError,
+    NotFound,
+    Precondition,
+    Unavailable,
+    UsageError,
+)
 from mesh.operations.arguments import ITEMS_MAX
 
 #: A wait without progress is explained after this long, and its tasks are all read again.
@@ -41,6 +49,8 @@ _END_STAGES: Final = {
     "failed": "failed",
     "expired": "failed",
 }
+#: The errors that one task can cause in a request for the results of many.
+_ABOUT_A_TASK: Final = (NotFound, Precondition, Denied)
 #: Identifies the cause of a wait: its hint for the user, and when the cause began.
 _CauseKey = tuple[str, str | None]
 
@@ -254,17 +264,28 @@ class ResultWaits:
             self._wake(awaited)
 
     async def _blame(self, error: MeshError) -> None:
-        """End the waits whose tasks have caused *error*; all, if none has."""
+        """End the waits whose tasks have caused *error*, or all waits if the node has."""
         waits = {awaited for group in self._by_task.values() for awaited in group}
         failed: dict[Awaited, MeshError] = {}
-        for awaited in waits if len(waits) > 1 and not error.retryable else ():
-            try:
-                await self.link.ask("values_results", nodes=list(awaited.open)[:ITEMS_MAX])
-            except MeshError as own:
+        for awaited in () if error.retryable else waits:
+            if (own := await self._error_of(list(awaited.open))) is not None:
                 failed[awaited] = own
+        if not failed and isinstance(error, _ABOUT_A_TASK):
+            # The missing task has arrived meanwhile, or its wait has been given up.
+            await anyio.sleep(_POLL_S)
+            self._wake_overdue(self._blocked)
+            return
         for awaited, cause in (failed or dict.fromkeys({*waits, *self._blocked}, error)).items():
             self.remove(awaited)
             self._wake(awaited, cause)
+
+    async def _error_of(self, tasks: list[str]) -> MeshError | None:
+        try:
+            for at in range(0, len(tasks), ITEMS_MAX):
+                await self.link.ask("values_results", nodes=tasks[at : at + ITEMS_MAX])
+        except MeshError as error:
+            return error
+        return None
 
     # -- explanations ---------------------------------------------------------------------------
 

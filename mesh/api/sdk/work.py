@@ -86,16 +86,22 @@ class ClaimedTask(Worknode):
         self._loop_thread = threading.current_thread()
 
     async def _prepare(
-        self, origin: Origin, loop: Loop | None = None, text: str | None = None
+        self,
+        origin: Origin,
+        loop: Loop | None = None,
+        text: str | None = None,
+        *,
+        until_empty: bool = False,
     ) -> Self:
         """Load the task's input, unless *text* has it."""
         run = self._run
         run.origin = origin
         run.loop = loop
+        run.until_empty = until_empty
         self._has_values = await run.link.has_values()
         if text is None and self.get("has_input"):
             try:
-                text = await run.link.repeated("values_input", node=self.id)
+                text = await run.patiently(partial(run.link.repeated, "values_input", node=self.id))
             except anyio.get_cancelled_exc_class() as error:
                 if origin is not Origin.SERVE:
                     await run.settle(error, None)
@@ -788,7 +794,9 @@ class Work:
         for claim in claims:
             state.claims.keep(claim.view)
             task = new_task(claim.view, self._policy)
-            return await task._prepare(Origin.WORK, loop, claim.input)  # noqa: SLF001 - hidden only from programs
+            return await task._prepare(  # noqa: SLF001 - hidden only from programs
+                Origin.WORK, loop, claim.input, until_empty=self._wanted.until_empty
+            )
         self._loop = None
         return None
 

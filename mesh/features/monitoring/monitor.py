@@ -37,6 +37,7 @@ from mesh.features.reporting import setup_needed
 from mesh.features.runs import paused_workers, takers
 from mesh.node.node import Node
 from mesh.node.polling import poll
+from mesh.node.stalls import Stalls
 
 #: Delivery attempts per alert, and the first retry delay, which then grows eightfold.
 ATTEMPTS_MAX: Final = 4
@@ -45,6 +46,8 @@ RETRY_S: Final = 1.0
 CONCURRENT_ALERTS_MAX: Final = 64
 #: How often the node looks for a change in what it publishes about itself.
 PUBLISH_S: Final = 5.0
+#: A timeout that fires this much too late shows a stall of this process. A guess.
+_LATE_S: Final = 1.0
 _PEERS: Final = "peers"
 _SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
 
@@ -164,16 +167,25 @@ class Monitor:
 
 async def run_check(node: Node, check: Check, backup_folder: str) -> list[Problem]:
     """Run a health check and return its problems; an error or a timeout is also a problem."""
-    problems: list[Problem] = []
-    with trio.move_on_after(check.time_s) as scope:
-        try:
-            problems = await check.probe(node, backup_folder)
-        except MeshError as error:
-            return [Problem("", f"{check.name}: {error.message}", error.hint or "mesh doctor")]
-    if scope.cancelled_caught:
+    began_s = trio.current_time()
+    problems = await _probe(node, check, backup_folder)
+    if problems is None and trio.current_time() - began_s > check.time_s + _LATE_S:
+        # The timeout itself came late, so this process has stood still.
+        problems = await _probe(node, check, backup_folder)
+    if problems is None:
         message = f"{check.name}: no response within {check.time_s:g} s"
         return [Problem("", message, "check this machine's CPU and disk load")]
     return problems
+
+
+async def _probe(node: Node, check: Check, backup_folder: str) -> list[Problem] | None:
+    """Return the problems that *check* finds, or None at its timeout."""
+    with trio.move_on_after(check.time_s):
+        try:
+            return await check.probe(node, backup_folder)
+        except MeshError as error:
+            return [Problem("", f"{check.name}: {error.message}", error.hint or "mesh doctor")]
+    return None
 
 
 async def run_monitor(
@@ -183,6 +195,7 @@ async def run_monitor(
     monitor = node.services.add(Monitor(node, settings, backup_folder))
     try:
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(node.services.get(Stalls).watch)
             nursery.start_soon(prune_peers, node)
             await monitor.run()
     finally:

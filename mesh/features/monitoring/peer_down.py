@@ -28,6 +28,7 @@ from mesh.gossip.targets import PeerView
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.node.route_problems import route_problems
+from mesh.node.stalls import Stalls
 from mesh.replica.replica import Replica
 from mesh.replica.transient import forgotten, is_ephemeral, permanent_members
 from mesh.swarm.heartbeats import MISSED_MIN
@@ -56,13 +57,15 @@ def down_peers(node: Node) -> Iterator[Problem]:
     """
     Yield a problem for each permanent member that has stopped responding.
 
-    Only members heard since startup, and not forgotten, are considered.
+    Only members heard since startup, and not forgotten, are considered. A stall of this process
+    restarts the timer of each member that was not down before it.
     """
     now = node.now()
     beats = node.beats
     members = set(filter(beats.is_expected, permanent_members(node.replica.entry_store)))
     silent_s = {key: beats.last_heard_s(key, now) or 0 for key in members}
-    silent = [key for key in sorted(members) if silent_s[key] >= DOWN_S]
+    stalls = node.services.get(Stalls)
+    silent = [it for it in sorted(members) if stalls.has_witnessed(DOWN_S, within_s=silent_s[it])]
     if not silent:
         return
     gone = departed(node)

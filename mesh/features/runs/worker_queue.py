@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 import trio
 from attrs import evolve
 
+from capability.entry import LANE_DATA
 from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
@@ -265,9 +266,13 @@ class _Waiter:
                     # The claim may yet be written; the worker's next call would then return it.
                     raise
             else:
+                is_refused = view is None and bool(self._selected)
+                if is_refused and self.loop is not None and node.replica.recovery.is_active:
+                    # The search takes a restored node's refusal for a lost race. Say the cause.
+                    node.replica.writer.may_write(LANE_DATA)
                 # After a race, claims of a ready task are refused until the reconciler has set its
                 # status. So if one search has selected a task twice in vain, skip it briefly.
-                if view is None and self._selected and self._selected[-1] in self._selected[:-1]:
+                if is_refused and self._selected[-1] in self._selected[:-1]:
                     self.queue.withhold(self._selected[-1], _POLL_S)
                 if view is None:
                     self._wake_named_agents()

@@ -1,0 +1,79 @@
+"""How a loop waits for a node that runs, but cannot take or store work for the time being."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+import anyio
+
+from crdt.classes import define
+from mesh.api.sdk.errors import log_warning
+from mesh.api.sdk.helpers import RETRY_S
+from mesh.core.errors import MeshError, NodeStopped, Precondition, StorageError
+from mesh.core.status_texts import RECOVERING
+
+#: How long a loop with `until_empty` waits. Somebody is waiting for such a program to end.
+UNTIL_EMPTY_WAIT_S: Final = 60.0
+
+_T = TypeVar("_T")
+
+
+def is_passing(error: MeshError) -> bool:
+    """Whether *error* may end without a restart: a full or slow disk, or a restored node's wait."""
+    if isinstance(error, NodeStopped):
+        return False
+    if isinstance(error, Precondition):
+        # A restored node's refusal has no code of its own.
+        return error.message.startswith(RECOVERING)
+    return error.retryable or isinstance(error, StorageError)
+
+
+@define(eq=False)
+class NodeWaits:
+    """
+    The calls of one loop that wait for its node. The log gets one pause, however many they are.
+
+    Attributes:
+        has_node: False for a SQLite file, whose errors are raised at once.
+    """
+
+    has_node: bool
+    _waiting: int = 0
+
+    @property
+    def is_waiting(self) -> bool:
+        return self._waiting > 0
+
+    async def outlast(self, call: Callable[[], Awaitable[_T]], *, until_empty: bool) -> _T:
+        """Repeat *call*, which must be safe to repeat, for as long as its error `is_passing`."""
+        try:
+            return await call()
+        except MeshError as error:
+            if not (self.has_node and is_passing(error)):
+                raise
+            if not self._waiting:
+                remedy = f"; {error.hint}" if error.hint else ""
+                log_warning(f"this worker waits for its node: {error.message}{remedy}")
+        self._waiting += 1
+        try:
+            result = await _repeat(call, UNTIL_EMPTY_WAIT_S if until_empty else math.inf)
+        finally:
+            self._waiting -= 1
+        if not self._waiting:
+            log_warning("this worker no longer waits for its node")
+        return result
+
+
+async def _repeat(call: Callable[[], Awaitable[_T]], limit_s: float) -> _T:
+    deadline_s = anyio.current_time() + limit_s
+    while True:
+        await anyio.sleep(RETRY_S)
+        # Decide before the call, so that a process that has stood still during it tries again.
+        is_last = anyio.current_time() >= deadline_s
+        try:
+            return await call()
+        except MeshError as error:
+            if is_last or not is_passing(error):
+                raise
