@@ -14,7 +14,7 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -291,16 +291,33 @@ async def _ping_watchdog(manager: ServiceManager) -> None:
 async def _stop_on_signals(node: Any, stop: Any, task_status: Any) -> None:
     import trio  # noqa: PLC0415 - as above
 
-    from mesh.replica.transient import is_ephemeral  # noqa: PLC0415 - as above
-
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         task_status.started()
-        if await anext(signals) == signal.SIGTERM and is_ephemeral(node.replica, node.node_key):
-            from mesh.features.cluster.handover import outlast_workers  # noqa: PLC0415 - rare
-
-            await outlast_workers(node)
+        if await anext(signals) == signal.SIGTERM:
+            await _outlast_workers(node, signals)
         stop.set()
         await trio.sleep_forever()
+
+
+async def _outlast_workers(node: Any, signals: AsyncIterator[int]) -> None:
+    """Stay for the workers that have got SIGTERM too. A second signal ends the wait for a grace."""
+    import trio  # noqa: PLC0415 - as above
+
+    from mesh.features.runs.graces import outlast_graces  # noqa: PLC0415 - as above
+    from mesh.replica.transient import is_ephemeral  # noqa: PLC0415 - as above
+
+    async def cancel_at_signal(scope: trio.CancelScope) -> None:
+        await anext(signals)
+        scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cancel_at_signal, nursery.cancel_scope)
+        await outlast_graces(node)
+        nursery.cancel_scope.cancel()
+    if is_ephemeral(node.replica, node.node_key):
+        from mesh.features.cluster.handover import outlast_workers  # noqa: PLC0415 - rare
+
+        await outlast_workers(node)
 
 
 def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:

@@ -3,6 +3,9 @@ The registry of this machine's Python loops: one file for each, in `HOME/loops/`
 
 A program may have several loops, and outlives them, so they are listed apart from the processes
 of `worker_registry`. `registry_file` has what the two share.
+
+A loop with a grace has a second file, `NAME.grace`, with the grace in seconds. At SIGTERM the loop
+renames it to `NAME.ending`, so that a node that is being stopped too can wait for the loop.
 """
 
 from __future__ import annotations
@@ -18,6 +21,8 @@ from mesh.core.sessions import Process, read_process
 from mesh.storage.registry_file import ACTIVE, RegistryFile
 
 FOLDER: Final = "loops"
+_GRACE: Final = ".grace"
+_ENDING: Final = ".ending"
 _NAME: Final = re.compile(r"(.+)-([0-9]{1,18})")
 
 
@@ -62,6 +67,31 @@ class LoopRegistration(RegistryFile):
                 case ["", "", str(slowdown)]:
                     return Trouble(slowdown=slowdown)
         return Trouble()
+
+    def offer_grace(self, grace_s: float) -> None:
+        with suppress(OSError):
+            self._path(_GRACE).write_text(str(grace_s))
+
+    def begin_grace(self) -> None:
+        with suppress(OSError):
+            self._path(_GRACE).replace(self._path(_ENDING))
+
+    def grace_s(self) -> float:
+        """Return the loop's grace; 0 if it has none, or has ended."""
+        # In this order, a rename between the two attempts hides nothing.
+        for suffix in (_GRACE, _ENDING):
+            with suppress(OSError, ValueError):
+                return float(self._path(suffix).read_text())
+        return 0.0
+
+    def is_in_grace(self) -> bool:
+        return self._path(_ENDING).exists()
+
+    def remove(self) -> None:
+        super().remove()
+        for suffix in (_GRACE, _ENDING):
+            with suppress(OSError):
+                self._path(suffix).unlink()
 
 
 def loop_registrations(home: Path) -> list[LoopRegistration]:

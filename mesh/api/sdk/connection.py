@@ -26,6 +26,7 @@ from mesh.api.sdk.link import Caller
 from mesh.api.sdk.portals import open_portal
 from mesh.api.sdk.session import ConnectedSession, Session
 from mesh.api.sdk.state import SessionState
+from mesh.api.sdk.termination import TERMINATION
 from mesh.core.errors import NodeStopped, Precondition, Unavailable, Unknown, UsageError
 from mesh.core.sessions import read_process
 from mesh.observe.process_locks import showing_alive
@@ -334,6 +335,7 @@ class Connection(Unopened):
         self._calls: BlockingPortal
         self._context: AbstractContextManager[Session]
         self._alive = ExitStack()
+        self._signals = ExitStack()
 
     async def __aenter__(self) -> Session:
         self._background = BackgroundTasks()
@@ -363,10 +365,12 @@ class Connection(Unopened):
         portal = self._calls = self._portal.__enter__()
         try:
             self._context = portal.wrap_async_context_manager(self)
-            return Blocking(self._context.__enter__(), portal)
+            session = self._context.__enter__()
         except BaseException:
             self._portal.__exit__(*sys.exc_info())
             raise
+        self._signals.enter_context(TERMINATION.handled_for_threads())
+        return Blocking(session, portal)
 
     def __exit__(self, *_: object) -> None:
         try:
@@ -375,7 +379,8 @@ class Connection(Unopened):
             # Other threads may still be waiting in calls, which nothing else would end.
             with suppress(RuntimeError):
                 self._calls.call(self._calls.stop, True)
-            self._portal.__exit__(None, None, None)
+            with self._signals:
+                self._portal.__exit__(None, None, None)
 
 
 def connect(to: str = "", /, *, session: str = "", home: Path | str | None = None) -> Connection:

@@ -13,50 +13,151 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Final, NoReturn
 
+import anyio
+
+_POLL_S: Final = 0.05
+
 
 class _Termination:
-    """Turns SIGTERM into an orderly end of every `serve`, unless the program handles it itself."""
+    """
+    Turns SIGTERM into an orderly end of every `serve`, unless the program handles it itself.
+
+    Only the main thread can set a signal's handler. It does so for its own `serve`, and for a
+    synchronous session, which the `serve` of other threads may use.
+    """
 
     def __init__(self) -> None:
         self.is_requested = False
+        #: The main thread's calls of `serve`, and its synchronous sessions.
         self._users = 0
-        # A process pool ends its forked workers with SIGTERM, so they need the default action.
-        os.register_at_fork(after_in_child=self._restore)
+        self._sessions = 0
+        #: The grace of each `serve` that may hold tasks, on any thread.
+        self._graces_s: dict[object, float] = {}
+        #: Whether the signal has come while only other threads were serving.
+        self._is_exit_owed = False
+        os.register_at_fork(after_in_child=self._forget_parent)
 
-    def _request(self, *_: object) -> None:
-        self.is_requested = True
+    def _forget_parent(self) -> None:
+        self._sessions = 0
+        self._graces_s = {}
+        # A process pool ends its forked workers with SIGTERM, so they need the default action.
         self._restore()
 
+    @property
+    def is_handled(self) -> bool:
+        """Whether SIGTERM would begin a grace, or has begun one."""
+        return self.is_requested or self._has_signal
+
+    @property
+    def has_other_handler(self) -> bool:
+        return not self.is_handled and signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
+
+    @property
+    def is_serving(self) -> bool:
+        return bool(self._graces_s)
+
+    @property
+    def _has_signal(self) -> bool:
+        return signal.getsignal(signal.SIGTERM) == self._request
+
+    def _request(self, *_: object) -> None:
+        if self._users:
+            self.is_requested = True
+            self._restore()
+        elif self._is_exit_owed and not self.is_serving:
+            self._is_exit_owed = False
+            self.is_requested = False
+            self._restore()
+            raise SystemExit(128 + signal.SIGTERM)
+        elif not self.is_requested and any([*self._graces_s.values()]):
+            self._is_exit_owed = True
+            self.is_requested = True
+        elif self._has_signal:
+            self._restore()
+            signal.raise_signal(signal.SIGTERM)
+
+    def _install(self) -> None:
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            with suppress(ValueError):  # A subinterpreter, as under mod_wsgi, has no signals.
+                signal.signal(signal.SIGTERM, self._request)
+
     def _restore(self) -> None:
-        if signal.getsignal(signal.SIGTERM) == self._request:
+        if self._has_signal and _is_main_thread():
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
     @contextmanager
-    def handled(self) -> Iterator[None]:
+    def handled(self) -> Iterator[bool]:
         """
         Handle SIGTERM during the block, if this is the main thread and the program has no handler.
 
         After the signal, the last such block to end raises SystemExit, so that the program leaves
-        its enclosing `with` statements too.
+        its enclosing `with` statements too. Yield whether this is the main thread, whose block
+        must therefore end with `wait_for_graces`.
         """
-        if threading.current_thread() is not threading.main_thread():
-            yield
+        if not _is_main_thread():
+            yield False
             return
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            signal.signal(signal.SIGTERM, self._request)
+        self._install()
         self._users += 1
         must_exit = False
         try:
-            yield
+            yield True
         finally:
             self._users -= 1
             if not self._users:
-                self._restore()
+                if not self._sessions:
+                    self._restore()
                 must_exit, self.is_requested = self.is_requested, False
+                self._is_exit_owed = False
         if must_exit:
             raise_exit(SystemExit(128 + signal.SIGTERM))
 
+    async def wait_for_graces(self) -> None:
+        """After SIGTERM, wait until every `serve` of the process has ended."""
+        while self.is_requested and self.is_serving:  # noqa: ASYNC110 - they are on other threads
+            await anyio.sleep(_POLL_S)
 
+    @contextmanager
+    def handled_for_threads(self) -> Iterator[None]:
+        """
+        Like `handled`, but only for a `serve` with a grace on another thread.
+
+        SystemExit is raised in the main thread when the last `serve` has ended. Without such a
+        `serve`, the signal has its default action.
+        """
+        if not _is_main_thread():
+            yield
+            return
+        self._install()
+        self._sessions += 1
+        try:
+            yield
+        finally:
+            self._sessions = max(self._sessions - 1, 0)
+            if not (self._sessions or self._users or self.is_serving):
+                self._restore()
+
+    @contextmanager
+    def serving(self, grace_s: float) -> Iterator[None]:
+        """Keep the process from exiting at SIGTERM until the block has ended, on any thread."""
+        key = object()
+        self._graces_s[key] = grace_s
+        try:
+            yield
+        finally:
+            with _ending:
+                self._graces_s.pop(key, None)
+                if self._is_exit_owed and not self.is_serving:
+                    # Only a signal interrupts whatever the main thread is waiting for.
+                    os.kill(os.getpid(), signal.SIGTERM)
+
+
+def _is_main_thread() -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
+#: Ensures that only one thread finds its `serve` to be the last.
+_ending: Final = threading.Lock()
 TERMINATION: Final = _Termination()
 
 
