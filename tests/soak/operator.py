@@ -30,7 +30,7 @@ class Operator:
                 await self.look_at_health(host, "health")
                 await self._release_exclusive_tasks(host)
             is_free = host.name in CORE and not host.lock.locked()
-            if is_free and (await self.status(host)).get("blocked"):
+            if is_free and await self._needs_repair(host):
                 self.lab.spawn(self._mend_later(host))
 
     async def look_at_health(self, host: Host, event: str) -> None:
@@ -68,10 +68,8 @@ class Operator:
         """Follow "Restored or copied homes" in the page on troubleshooting."""
         if await self._is_forked(host):
             await self._replace_keys([host])
-        elif reason := (await self.status(host)).get("blocked"):
-            host.note("blocked", why=reason)
-            if WAITS_FOR_PEERS not in reason:
-                await self._repair(host)
+        elif await self._needs_repair(host):
+            await self._repair(host)
 
     async def part_twins(self, host: Host, twin: Host) -> None:
         if await self._is_forked(host):
@@ -86,6 +84,12 @@ class Operator:
         async with host.lock:
             with self.lab.fault("repair", [host.name]):
                 await self.mend(host)
+
+    async def _needs_repair(self, host: Host) -> bool:
+        reason = (await self.status(host)).get("blocked")
+        if reason:
+            host.note("blocked", why=reason)
+        return bool(reason) and WAITS_FOR_PEERS not in reason
 
     async def _is_forked(self, host: Host) -> bool:
         statuses = await asyncio.gather(*map(self.status, {host, *self.lab.running_hosts()}))

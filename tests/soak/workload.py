@@ -189,12 +189,16 @@ class Users:
         dice = self.service.dice(f"{key} {message}")
         await asyncio.sleep(dice.uniform(0, 25))
         copies = 2 if dice.random() < 0.3 else 1
-        for _ in range(copies):
-            with suppress(CallFailed):
-                host, _ = await self.service.insist(
-                    dice, "send", task, message, key=message, give_up=("Pruned", "Precondition")
-                )
+        # A task that has ended refuses a message for good, and a restored node only for a while.
+        while copies and key in self.awaited:
+            host = await self.service.client(dice)
+            try:
+                await host.call("send", task, message, key=message)
+            except CallFailed:
+                await asyncio.sleep(3)
+            else:
                 self.note("ack", what="message", host=host.name, key=key, value=message)
+                copies -= 1
 
     async def _meddle(self, key: str, task: str, parent: str) -> None:
         dice = self.service.dice(f"{key} meddling")
