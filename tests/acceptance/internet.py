@@ -44,7 +44,7 @@ table ip router {{
     chain out {{ type nat hook postrouting priority 100; oifname {wan} masquerade; }}
 }}
 """
-_ONLY_OUTGOING = """
+ONLY_OUTGOING = """
 table inet closed {
     chain in { type filter hook input priority 0; iifname != lo tcp flags == syn drop; }
 }
@@ -89,7 +89,7 @@ class Internet:
         if kind == "six":
             self._add_ipv6(host)
             run("ip", "-n", host.namespace, "-4", "addr", "flush", "dev", INTERFACE)
-            run(*host.prefix, "nft", "-f", "-", text=_ONLY_OUTGOING)
+            run(*host.prefix, "nft", "-f", "-", text=ONLY_OUTGOING)
         elif kind != "vm":
             router = self.routers[host] = self._public(f"r{name}")
             network = f"192.168.{len(self._lan.hosts)}"

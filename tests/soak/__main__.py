@@ -15,7 +15,7 @@ from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import skip_reason
 from tests.soak.faults import DECK
 from tests.soak.history import History
-from tests.soak.lab import OWN_NAMESPACES
+from tests.soak.lab import OWN_NAMESPACES, Shape
 from tests.soak.ledger import read_ledger
 from tests.soak.report import print_report
 from tests.soak.run import Plan, soak
@@ -24,6 +24,12 @@ from tests.soak.run import Plan, soak
 @click.command(context_settings={"show_default": True})
 @click.option("--seed", default=1, help="Fixes what users and faults draw, but not the timing.")
 @click.option("--duration", "duration_s", default=600.0, help="Seconds of load and faults.")
+@click.option(
+    "--shape",
+    type=click.Choice([shape.value for shape in Shape]),
+    default=Shape.LAN.value,
+    help="Who can be dialled: every host, only the founder, or only a relay.",
+)
 @click.option(
     "--fault",
     "faults",
@@ -43,7 +49,7 @@ from tests.soak.run import Plan, soak
 )
 @click.option("--inside", is_flag=True, hidden=True)
 def main(
-    *, out: Path | None, check: Path | None, inside: bool, faults: Any, **options: Any
+    *, out: Path | None, check: Path | None, inside: bool, shape: str, faults: Any, **options: Any
 ) -> None:
     """Run a service under random faults. Exit with 1 on a violation, and 2 if the run broke off."""
     if check:
@@ -53,7 +59,7 @@ def main(
             raise click.UsageError(reason)
         command = (*OWN_NAMESPACES, sys.executable, "-m", "tests.soak", "--inside", *sys.argv[1:])
         os.execvp(command[0], command)
-    plan = Plan(faults=faults or DECK, **options)
+    plan = Plan(shape=Shape(shape), faults=faults or DECK, **options)
     name = f"{plan.seed}-{time.strftime('%Y%m%d-%H%M%S')}"
     out = (out or REPOSITORY / "reports/soak" / name).resolve()
     if out.exists():

@@ -15,7 +15,7 @@ from random import Random
 from tests.acceptance.netns import run
 from tests.soak.history import History
 from tests.soak.host import DISK_SIZE, SCRATCH, WORKER_HOSTS, Host
-from tests.soak.lab import Lab
+from tests.soak.lab import RELAY, Lab
 from tests.soak.ledger import read_ledger
 from tests.soak.network import Loss, both_ways, one_way
 from tests.soak.operator import Operator
@@ -26,7 +26,7 @@ from tests.soak.workload import Users
 DECK = (
     *("kill", "kill", "kill_all", "terminate", "terminate", "interrupt", "end_worker"),
     *("freeze", "freeze", "clock", "clock", "disk"),
-    *("split", "one_way", "bridge", "loss", "latency", "address"),
+    *("split", "one_way", "bridge", "loss", "latency", "address", "kill_relay"),
     *("restore", "restore_founder", "clone"),
 )
 SIGNALS = (signal.SIGKILL, signal.SIGTERM)
@@ -180,10 +180,20 @@ class Nemesis:
                 await self.lab.pause(dice.uniform(20, 60))
 
     async def address(self, dice: Random) -> None:
-        name = dice.choice(CORE)
+        # Nobody could find a hub at a new address, since it can dial nobody.
+        name = dice.choice([name for name in CORE if name != self.lab.middle])
         with self.lab.fault("address", [name]):
             self.lab.network.change_address(name, dice.randint(1, 20))
             await self.lab.pause(10)
+
+    async def kill_relay(self, dice: Random) -> None:
+        relay, self.lab.relay = self.lab.relay, None
+        if relay:
+            with self.lab.fault("kill_relay", [RELAY]):
+                relay.kill()
+                await relay.wait()
+                await self.lab.pause(dice.choice([1, 10, 40]))
+                await self.lab.start_relay()
 
     # Homes.
 

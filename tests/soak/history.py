@@ -59,6 +59,8 @@ class History:
             self._lines[line["event"]].append(line)
         begin = self["begin"][0] if self["begin"] else {"t": 0}
         self._zero = begin["t"]
+        #: The hub or relay through which all hosts are connected, if there is one.
+        self._middle = begin.get("middle")
         #: The runs of each task, by its key.
         self.runs = self._pair_runs()
         self.faults = self._pair_faults()
@@ -101,6 +103,9 @@ class History:
     def _affects(self, fault: Fault, hosts: set[str]) -> bool:
         if fault.hosts & hosts:
             return True
+        if self._middle:
+            is_cut_off = any(self._middle in pair and pair & hosts for pair in fault.pairs)
+            return is_cut_off or self._middle in fault.hosts
         if len(hosts) <= 2:
             return any(hosts <= pair for pair in fault.pairs)
         return any(hosts & pair for pair in fault.pairs)

@@ -149,6 +149,7 @@ class NodeProgram(Supervised):
             "name": host.node_name,
             "region": REGIONS[host.name],
             "timeout_s": 60,
+            **host.node_options,
         }
         _write_line(process, {**host.settings(self.life), "node": node, "ticket": host.ticket})
         return process
@@ -225,6 +226,7 @@ class Host:
         self.home = self.disk / "home"
         self.node_name = name
         self.node_id = ""
+        self.node_options: dict[str, Any] = {}
         self.ticket: str | None = None
         self.clock_offset_s = 0
         self.is_client = False

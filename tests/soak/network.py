@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.acceptance import wire
+from tests.acceptance.internet import ONLY_OUTGOING
 from tests.acceptance.netns import INTERFACE, NETWORK, Lan, run
 
 
@@ -38,6 +39,9 @@ class Network:
         self._losses: list[Loss] = []
         for name in names:
             self._ip(name, "link", "set", INTERFACE, "address", self._hardware_address(name))
+
+    def refuse_incoming(self, name: str) -> None:
+        run(*self.machines[name].prefix, "nft", "-f", "-", text=ONLY_OUTGOING)
 
     def change_address(self, name: str, block: int) -> None:
         """Give a machine its address in another block of ten, which no other machine can have."""

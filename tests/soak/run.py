@@ -9,7 +9,7 @@ from attrs import frozen
 
 from tests.soak import observing
 from tests.soak.faults import Nemesis
-from tests.soak.lab import Lab
+from tests.soak.lab import Lab, Shape
 from tests.soak.operator import Operator
 from tests.soak.service import HEARTBEAT_S
 from tests.soak.workload import Users
@@ -25,6 +25,7 @@ class Plan:
 
     seed: int
     duration_s: float
+    shape: Shape
     faults: tuple[str, ...]
     lanes: int
     gap_s: float
@@ -34,7 +35,7 @@ class Plan:
 
 async def soak(plan: Plan, out: Path) -> None:
     """Write the ledger and the logs of one run into the folder *out*."""
-    lab = Lab(out, plan.seed)
+    lab = Lab(out, plan.seed, plan.shape)
     # As an activity, the run has its errors noted, so the logs are saved in any case.
     await lab.spawn(_go_through_phases(lab, plan))
     for activity in list(lab.activities):
@@ -53,7 +54,7 @@ async def _go_through_phases(lab: Lab, plan: Plan) -> None:
         await lab.form_mesh()
         await users.set_up()
 
-    lab.note("begin", seed=plan.seed)
+    lab.note("begin", seed=plan.seed, middle=lab.middle)
     users.start(actions_per_s=plan.actions_per_s)
     lab.spawn(operator.watch())
     lab.spawn(observing.sample(lab))

@@ -270,6 +270,15 @@ def test_a_task_with_a_key_is_judged_as_an_ordinary_one():
 
 
 @pytest.mark.parametrize(
+    ("cut", "allowance"), [(("h2", "relay"), Allowance.APART), (("h1", "h2"), None)]
+)
+def test_behind_a_relay_only_a_cut_from_the_relay_parts_two_hosts(cut, allowance):
+    lines = [line(0, "begin", middle="relay"), *fault("split", 95, 135, pairs=[cut]), *REPEAT]
+    [(_, finding)] = findings(History(lines))
+    assert finding.allowance is allowance
+
+
+@pytest.mark.parametrize(
     ("lines", "code", "words"),
     [
         (REPEAT + SPLIT, 0, Allowance.APART.words),
