@@ -35,6 +35,7 @@ from mesh.features.agents.claim_views import (
     work_view,
 )
 from mesh.features.runs import takers
+from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.runs.metering import note_worker
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunId, RunningTasks
@@ -441,7 +442,9 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     if any(map(selects, about_to_resume(context.node))):
         return False
     counts = count(context, task_filter)
-    return not (counts["ready"] or counts["claimed"] or counts["later"])
+    if counts["ready"] or counts["claimed"] or counts["later"]:
+        return False
+    return not is_task_due(context, task_filter)
 
 
 def _run_of(view: WorkView) -> RunId:
