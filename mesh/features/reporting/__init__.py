@@ -38,7 +38,7 @@ Problems of machines and of the mesh:
 - `setup_needed` publishes and lists what is amiss in each machine's set-up.
 - `clocks` names the machines whose clocks differ by over a minute.
 - `slowed_workers` lists the Python workers that a rate limit has slowed.
-- `suspended_triggers` says why a trigger has stopped firing.
+- `suspended_triggers` names the triggers that have stopped firing.
 - `reused_tickets` finds the ordinary tickets with which two machines have joined.
 - `late_machines` finds the machines that have joined with a reusable ticket after its revocation.
 - `revoked_members` finds the revoked members that still have access, or still count as voters.
