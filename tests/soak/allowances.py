@@ -49,6 +49,10 @@ class Allowance(Enum):
     )
     RATE_APART = ("reference/tasks/budgets.md", "The rate on each side.")
     REVOKED = (GUARANTEES, "A revocation takes effect on each node when it arrives there.")
+    REVOKED_LOOP = (
+        "reference/python/failures.md",
+        "with `Denied` if its member has been revoked",
+    )
     HOME_RESTORED = (
         "reference/operations/troubleshooting.md",
         (

@@ -34,7 +34,7 @@ FORGETFUL_FAULTS = {"kill", "kill_worker", "restore", "clone", "revoke"}
 SOUND_OUTCOMES = {"done", "Halted", "Stopped", "CancelledError"}
 #: The errors with which a program may end, since only a person can help it.
 LAST_WORDS = {
-    "revoked read and write access": Allowance.REVOKED,
+    "revoked read and write access": Allowance.REVOKED_LOOP,
     "older than what its peers hold": Allowance.HOME_RESTORED,
     "has forked": Allowance.HOME_RESTORED,
 }

@@ -226,7 +226,11 @@ ALLOWED = {
     Allowance.WORKERS_CLOCK: EARLY_WAKING + fault("clock", 95, 135, ["h1"], offset_s=40),
     Allowance.HARD_BUDGET: calls(41),
     Allowance.RATE_APART: rated(100, 101, 102) + run("x", "h2", 103, 104, kind="rated") + SPLIT,
-    Allowance.REVOKED: death("a member has revoked read and write access"),
+    Allowance.REVOKED: [
+        *run("x", "guest", 100, 110, outcome="Denied"),
+        *fault("revoke", 105, 135, ["guest"]),
+    ],
+    Allowance.REVOKED_LOOP: death("a member has revoked read and write access"),
     Allowance.HOME_RESTORED: death("the home is older than what its peers hold"),
 }
 
