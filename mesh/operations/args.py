@@ -1240,7 +1240,7 @@ class ScheduleArgs(TypedDict):
     under: str | None
     input: str | None
     timezone: str | None
-    no_overlap: bool
+    overlap: bool
 
 
 class SearchArgs(TypedDict):

@@ -312,8 +312,9 @@ class BlockingVerbs:
         """
         given = masked({"input": None if input is None else json_text(input, "the input")})
         arguments = {"cron": cron, "title": title, "key": key, "timezone": timezone, **given}
+        # Nodes up to 0.9.0 refuse this argument, so it is sent only if it is false.
         if not overlap:
-            arguments["no_overlap"] = True
+            arguments["overlap"] = False
         return Worknode(self.ask("schedule", under=name_of(under), **arguments))
 
     def agents(self) -> Documents:

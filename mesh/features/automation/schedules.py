@@ -114,7 +114,7 @@ def _action(context: Context, args: ScheduleArgs) -> dict[str, Json]:
     else:
         name = CREATE_WITH_INPUT
         task = {"title": args["title"], "input": _checked_input(context, args["input"])}
-    return without_overlap(context, task) if args["no_overlap"] else {name: task}
+    return {name: task} if args["overlap"] else without_overlap(context, task)
 
 
 def _checked_input(context: Context, text: str) -> str:

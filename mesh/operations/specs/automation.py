@@ -27,13 +27,6 @@ _TEXT: Final = Argument(
 )
 _RESULT: Final = "the task with `questions`, a list of `text, by, at, attempt, answer`"
 
-_NO_OVERLAP: Final = Argument(
-    "no_overlap",
-    "flag",
-    default=False,
-    help="Create no task while an earlier task of this cron trigger is open.",
-)
-
 _ADD: Final = Operation(
     "trigger_add",
     "mesh.features.automation.triggers:add",
@@ -67,7 +60,12 @@ _ADD: Final = Operation(
             value="F=V",
             help="Set a field of the task that the trigger creates. Repeatable.",
         ),
-        _NO_OVERLAP,
+        Argument(
+            "no_overlap",
+            "flag",
+            default=False,
+            help="Create no task while an earlier task of this cron trigger is open.",
+        ),
         Argument(
             "notify",
             "texts",
@@ -170,7 +168,12 @@ _SCHEDULE: Final = Operation(
         Argument("under", help="The parent of the trigger and its tasks."),
         Argument("input", bytes_max=4 * 1024 * 1024, help="The input of its tasks, as JSON."),
         Argument("timezone", bytes_max=64, help="The time zone. Default: the node's."),
-        _NO_OVERLAP,
+        Argument(
+            "overlap",
+            "flag",
+            default=True,
+            help="If false, create no task while an earlier task of this schedule is open.",
+        ),
     ),
     effect="write",
     is_command=False,
@@ -180,7 +183,7 @@ _SCHEDULE: Final = Operation(
     errors=(
         MISSING,
         DENIED,
-        (5, "a member is too old for an input, or for `no_overlap`"),
+        (5, "a member is too old for an input, or for `overlap` false"),
         (7, "there are too many triggers"),
     ),
 )

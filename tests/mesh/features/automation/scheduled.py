@@ -35,9 +35,12 @@ async def inputs(member):
     return [await member.do("values_input", node=task["id"]) for task in tasks]
 
 
-async def state(member, operation, stated=None, **more):
+async def state(member, operation, stated=None, *, overlap=True, **more):
     """State a daily schedule, by default a new `digest`, with either operation."""
     stated = stated or digest()
     if operation == "trigger_add":
         stated = {"type": "cron", "when": stated["cron"], "zone": "UTC", "create": "Digest"}
+        more["no_overlap"] = not overlap
+    else:
+        more["overlap"] = overlap
     return await member.do(operation, **stated, **more)

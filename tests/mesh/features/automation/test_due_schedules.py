@@ -49,7 +49,7 @@ async def test_only_a_worker_that_would_take_the_task_waits(tmp_path, clock):
 async def test_nobody_waits_for_a_schedule_that_will_not_fire(tmp_path, clock, obstacle):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
-        trigger = (await state(anna, "schedule", no_overlap=True))["id"]
+        trigger = (await state(anna, "schedule", overlap=False))["id"]
         if obstacle == "paused":
             await anna.do("trigger_pause", node=trigger)
         elif obstacle == "removed":

@@ -83,24 +83,24 @@ async def test_a_time_that_any_member_can_write_starts_no_program(tmp_path, cloc
 
 
 @both_ways
-@pytest.mark.parametrize("no_overlap", [False, True])
-async def test_tasks_pile_up_only_with_overlaps(tmp_path, clock, operation, no_overlap):
+@pytest.mark.parametrize("overlap", [False, True])
+async def test_tasks_pile_up_only_with_overlaps(tmp_path, clock, operation, overlap):
     async with mesh_of(tmp_path) as mesh:
         anna, runner = mesh.anna, Runner(mesh.anna.node)
         stated = digest()
-        await state(anna, operation, stated, no_overlap=no_overlap)
-        assert (await state(anna, operation, stated, no_overlap=no_overlap))["existed"]
+        await state(anna, operation, stated, overlap=overlap)
+        assert (await state(anna, operation, stated, overlap=overlap))["existed"]
         for day in range(3):
             clock.ahead_s = day * DAY_S + 4 * HOUR_S
             tasks = await tasks_after(runner, anna)
-        assert len(tasks) == (1 if no_overlap else 3)
+        assert len(tasks) == (3 if overlap else 1)
 
 
 @pytest.mark.parametrize("end", ["done", "cancel", "archive"])
 async def test_only_the_latest_time_is_made_up_for_when_the_open_task_ends(tmp_path, clock, end):
     async with mesh_of(tmp_path) as mesh:
         anna, runner = mesh.anna, Runner(mesh.anna.node)
-        await anna.do("schedule", **digest(cron="* * * * *", input="7", no_overlap=True))
+        await anna.do("schedule", **digest(cron="* * * * *", input="7", overlap=False))
         clock.ahead_s = HOUR_S
         (first,) = await tasks_after(runner, anna)
         await anna.do("move", node=first, under=await anna.new("Elsewhere", kind="swarm"))
@@ -115,23 +115,23 @@ async def test_only_the_latest_time_is_made_up_for_when_the_open_task_ends(tmp_p
 async def test_neither_a_replacement_nor_another_member_overlaps(tmp_path, clock):
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
-        await anna.do("schedule", **digest(input="1", no_overlap=True))
+        await anna.do("schedule", **digest(input="1", overlap=False))
         clock.ahead_s = 4 * HOUR_S
-        await anna.do("schedule", **digest(input="2", no_overlap=True))
+        await anna.do("schedule", **digest(input="2", overlap=False))
         await mesh.agree(anna, ben)
         clock.ahead_s += DAY_S
         assert await inputs(ben) == await inputs(anna) == ["1"]
-        await ben.do("schedule", **digest(input="3", no_overlap=True))
+        await ben.do("schedule", **digest(input="3", overlap=False))
         assert await inputs(ben) == ["1"]
 
 
 async def test_an_open_task_delays_neither_messages_nor_other_schedules(tmp_path, clock):
     async with mesh_of(tmp_path) as mesh:
         anna, runner = mesh.anna, Runner(mesh.anna.node)
-        await state(anna, "trigger_add", no_overlap=True, notify=["all"])
+        await state(anna, "trigger_add", overlap=False, notify=["all"])
         clock.ahead_s = 4 * HOUR_S
         await tasks_after(runner, anna)
-        await state(anna, "schedule", no_overlap=True)
+        await state(anna, "schedule", overlap=False)
         clock.ahead_s += DAY_S
         assert len(await tasks_after(runner, anna)) == 2
         assert len(await anna.do("list", kind="message")) == 2
