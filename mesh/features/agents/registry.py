@@ -192,10 +192,21 @@ def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
 
 def local_agent(node: Node, session: bytes) -> LocalAgent:
     """Return the name and the process of the session with this id on *node*."""
-    agent = agent_of(node.replica, node.node_key, session)
-    if not node.replica.store.exists(agent):
-        return local_agents.load(node.home.path, session) or LocalAgent("", None)
-    return LocalAgent(session_name(node.replica, agent), process_of(node.replica, agent))
+    replica = node.replica
+    agent = agent_of(replica, node.node_key, session)
+    if replica.store.exists(agent):
+        return _recorded(replica, agent)
+    if (saved := local_agents.load(node.home.path, session)) is not None:
+        return saved
+    # A new key writes the old key's stranded claims again, but not the records of their agents.
+    for key in sorted(replica.recovery.former_keys):
+        if (former := _recorded(replica, agent_of(replica, key, session))).session:
+            return former
+    return LocalAgent("", None)
+
+
+def _recorded(replica: Readable, agent: WorknodeId) -> LocalAgent:
+    return LocalAgent(session_name(replica, agent), process_of(replica, agent))
 
 
 def register_locally(node: Node, session: str, process: str) -> None:
