@@ -15,7 +15,7 @@ import trio
 from mesh.api.embedded import Node
 from mesh.api.sdk.connection import Connection, Request, SocketSession
 from mesh.api.sdk.helpers import BackgroundTasks
-from mesh.core.errors import NodeStopped, Precondition
+from mesh.core.errors import Precondition, node_stopped
 
 _T = TypeVar("_T")
 
@@ -96,7 +96,7 @@ class _ThreadSession(SocketSession):
 
     def request(self, operation: str, arguments: dict[str, Any]) -> Request:
         if self._thread.is_stopping or self._thread.ended.done():
-            raise NodeStopped(
+            raise node_stopped(
                 "this session's node has stopped", hint="start it again, and open a new session"
             )
         return super().request(operation, arguments)

@@ -89,6 +89,8 @@ class Unavailable(LocalError):
     code = "unavailable"
     exit_code = 7
     retryable = True
+    #: If so, waiting does not help unless somebody starts the node.
+    has_node_stopped = False
 
 
 class BackPressure(Unavailable):
@@ -97,8 +99,11 @@ class BackPressure(Unavailable):
     code = "backpressure"
 
 
-class NodeStopped(Unavailable):
-    """The node has stopped, or is stopping. Waiting does not help unless somebody starts it."""
+def node_stopped(message: str, *, hint: str = "start it again: mesh up") -> Unavailable:
+    """Return the error of a node that has stopped. Programs expect exactly `Unavailable`."""
+    error = Unavailable(message, hint=hint)
+    error.has_node_stopped = True
+    return error
 
 
 class Unknown(MeshError):

@@ -37,7 +37,7 @@ from mesh.core.effects import (
     Send,
     StoreRange,
 )
-from mesh.core.errors import UNREADABLE, MeshError, NodeStopped, StorageError, Unknown
+from mesh.core.errors import UNREADABLE, MeshError, StorageError, Unknown, node_stopped
 from mesh.core.events import Event
 from mesh.core.inputs import (
     MDNS,
@@ -304,9 +304,7 @@ class Driver(Generic[E]):
         finally:
             self.requests.stop()
             self._windows.dismiss()
-            self.readers.reject_readers(
-                NodeStopped("the node is stopping", hint="start it again: mesh up")
-            )
+            self.readers.reject_readers(node_stopped("the node is stopping"))
 
     def distrust(self, error: MeshError) -> None:
         """Schedule a rebuild of the node's state from its log, as a reader found it corrupt."""

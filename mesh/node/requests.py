@@ -16,7 +16,7 @@ import trio
 
 from crdt.classes import define, field
 from mesh.core.effects import Reply
-from mesh.core.errors import BackPressure, MeshError, NodeStopped, Unknown
+from mesh.core.errors import BackPressure, MeshError, Unknown, node_stopped
 from mesh.core.inputs import Input
 from mesh.node.stalls import ends_within
 
@@ -146,7 +146,7 @@ class Requests:
 
     def stop(self) -> None:
         """Fail all waiting and future requests, because the node is stopping."""
-        self._stopped = NodeStopped("the node is stopping", hint="start it again: mesh up")
+        self._stopped = node_stopped("the node is stopping")
         self.fail_accepted(
             Unknown("the node stopped before it responded, so the operation's outcome is unknown")
         )

@@ -27,7 +27,7 @@ from mesh.api.sdk.portals import open_portal
 from mesh.api.sdk.session import ConnectedSession, Session
 from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.termination import TERMINATION
-from mesh.core.errors import NodeStopped, Precondition, Unavailable, Unknown, UsageError
+from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError, node_stopped
 from mesh.core.sessions import read_process
 from mesh.observe.process_locks import showing_alive
 from mesh.operations.specs import OPERATIONS
@@ -258,7 +258,7 @@ class RetryTimer:
                 hint="close some files or connections, or raise the limit: ulimit -n 4096",
             )
         else:
-            raise NodeStopped("the node has stopped", hint="start it again: mesh up")
+            raise node_stopped("the node has stopped")
 
 
 @define(eq=False)

@@ -11,7 +11,7 @@ import anyio
 from crdt.classes import define
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import RETRY_S
-from mesh.core.errors import MeshError, NodeStopped, Precondition, StorageError
+from mesh.core.errors import MeshError, Precondition, StorageError, Unavailable
 from mesh.core.status_texts import RECOVERING
 
 #: How long a loop with `until_empty` waits. Somebody is waiting for such a program to end.
@@ -22,7 +22,7 @@ _T = TypeVar("_T")
 
 def is_passing(error: MeshError) -> bool:
     """Whether *error* may end without a restart: a full or slow disk, or a restored node's wait."""
-    if isinstance(error, NodeStopped):
+    if isinstance(error, Unavailable) and error.has_node_stopped:
         return False
     if isinstance(error, Precondition):
         # A restored node's refusal has no code of its own.
