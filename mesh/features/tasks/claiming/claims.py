@@ -424,7 +424,8 @@ async def submit_claim(
                 writes = await claim_writes(context, claim)
             except HeldByAnother as refusal:
                 await ask_if_void(context, claim.node, refusal.holder)
-                raise
+                # A program with an embedded node sees the class, and expects exactly `Conflict`.
+                raise Conflict(refusal.message, hint=refusal.hint) from None
             await submit_as_agent(context, claim.node, [*writes, *more], branch=branch)
     finally:
         taking.remove(claim.node)

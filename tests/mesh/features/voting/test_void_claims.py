@@ -3,7 +3,7 @@
 import pytest
 
 from capability.ops import NS_PLAIN
-from mesh.core.errors import Denied
+from mesh.core.errors import Conflict, Denied
 from mesh.core.inputs import Decide
 from mesh.core.workers import UNKNOWN_OUTCOME
 from mesh.core.writes import SetRegister
@@ -56,4 +56,7 @@ async def test_record_of_a_void_claim_frees_no_task_of_a_member(tmp_path):
         await ben.node.request(lambda number: Decide(number, seat.keys, seat.lot, task, b"", True))
         await anna.node.submit([SetRegister(task, NS_PLAIN, VOID_HOLDER, ben.node.node_key)])
         assert not await claimed(anna, name)
+        with pytest.raises(Conflict) as refusal:
+            await anna.do("claim", node=name)
+        assert type(refusal.value) is Conflict
         assert (await anna.do("show", node=name))["stage"] == "ready"
