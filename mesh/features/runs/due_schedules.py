@@ -21,13 +21,12 @@ from mesh.operations.context import Context
 from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import Effect, creates_tasks, task_id_of
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
-from mesh.worknode.gates import VALIDATE
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.view import kind_of
 
-#: How long a firing keeps workers running, since a quota or a permission may prevent it for good.
-#: This covers the wait after a start and the turns of four other nodes, and ends before the next
-#: minute's firing.
+#: How long a firing keeps workers running, since a quota or a permission may prevent it
+#: permanently. This covers the wait after a start and the turns of four other nodes, and ends
+#: before the next minute's firing.
 FIRING_WAIT_MS_MAX: Final = 35_000
 
 
@@ -84,13 +83,9 @@ def _may_select(context: Context, task_filter: TaskFilter, task: Effect) -> bool
     """Judge by the task's place and skills. Other conditions need a task that exists."""
     parent = next((write.parent for write in task.writes if isinstance(write, Move)), task.place)
     lineage = (parent, *ancestors_of(context.node.replica.store, parent))
-    under = Eligibility(context, task_filter).under
+    eligibility = Eligibility(context, task_filter)
+    under = eligibility.under
     if (under is not None and under not in lineage) or not context.can_see(parent):
         return False
-    if task_filter.skills is None:
-        return True
-    skills = {skill.strip() for skill in task_filter.skills.split(",")}
-    if task_filter.checks:
-        skills.add(VALIDATE)
     additions = (write for write in task.writes if isinstance(write, AddToSet))
-    return all(write.value in skills for write in additions if write.name == "skills")
+    return eligibility.has_skills({str(it.value) for it in additions if it.name == "skills"})

@@ -8,6 +8,7 @@ permissions, assignment, and the separation of workers from validators. Every of
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from collections.abc import Set as AbstractSet
 from typing import Final
 
 from attrs import evolve
@@ -250,15 +251,17 @@ class Eligibility:
     def selects(self, task_id: WorknodeId) -> bool:
         """Return whether the caller sees a task, and has asked for such tasks."""
         node = self.context.node
-        skills = self._skills
-        if skills is not None and (row := node.tasks.row(task_id)) is not None:
-            extra = {VALIDATE} if self.task_filter.checks else set()
-            if not row.skills <= skills | extra:
-                return False
+        row = None if self._skills is None else node.tasks.row(task_id)
+        if row is not None and not self.has_skills(row.skills):
+            return False
         if self._meets_conditions is not None and not self._meets_conditions(task_id):
             return False
         is_below = self.under is None or self.under in ancestors_of(node.replica.store, task_id)
         return is_below and self.context.can_see(task_id)
+
+    def has_skills(self, required: AbstractSet[str]) -> bool:
+        extra = {VALIDATE} if self.task_filter.checks else set()
+        return self._skills is None or required <= self._skills | extra
 
     def _for_caller(self, task_id: WorknodeId) -> Obstacle | None:
         node = self.context.node
