@@ -239,7 +239,7 @@ Payload: TypeAlias = (
     | Result
     | Reserved
 )
-#: The payloads that hold dots. Whoever moves an entry in a log must translate those dots.
+#: The payloads that hold dots. Code that moves an entry in a log must translate those dots.
 Removal: TypeAlias = MultiValue | SetAdd | SetRemove | Release
 
 

@@ -89,7 +89,7 @@ class Unavailable(LocalError):
     code = "unavailable"
     exit_code = 7
     retryable = True
-    #: If so, waiting does not help unless somebody starts the node.
+    #: If so, waiting does not help until the node is started again.
     has_node_stopped = False
 
 

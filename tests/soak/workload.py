@@ -69,7 +69,7 @@ class Users:
         self.note = service.note
         #: The ids of the board's items, by name, since those items move.
         self.ids: dict[str, str] = {}
-        #: The keys of the tasks for whose results somebody waits.
+        #: The keys of the tasks for whose results a user waits.
         self.awaited: set[str] = set()
         self._limit_usd = 0.0
         self._schedule = ""
@@ -189,7 +189,7 @@ class Users:
         dice = self.service.dice(f"{key} {message}")
         await asyncio.sleep(dice.uniform(0, 25))
         copies = 2 if dice.random() < 0.3 else 1
-        # A task that has ended refuses a message for good, and a restored node only for a while.
+        # A task that has ended refuses a message permanently, and a restored node for a while.
         while copies and key in self.awaited:
             host = await self.service.client(dice)
             try:

@@ -14,7 +14,7 @@ from mesh.api.sdk.helpers import RETRY_S
 from mesh.core.errors import MeshError, Precondition, StorageError, Unavailable
 from mesh.core.status_texts import RECOVERING
 
-#: How long a loop with `until_empty` waits. Somebody is waiting for such a program to end.
+#: How long a loop with `until_empty` waits. Its user expects such a program to end.
 UNTIL_EMPTY_WAIT_S: Final = 60.0
 
 _T = TypeVar("_T")

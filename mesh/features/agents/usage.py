@@ -3,8 +3,8 @@ Usage: the tokens, money and time that attempts have consumed.
 
 Each report is appended to a hidden log on the task. A report holds the attempt's totals so far, and
 readers take the maximum of each count, so a report can be repeated but never lowers the usage. Only
-the node that made a claim can report on it. Whoever may change the task's budgets can correct
-the counts either way. Any other caller's correction only raises them.
+the node that made a claim can report on it. A caller that may change the task's budgets can
+correct the counts either way. Any other caller's correction only raises them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Whoever may not change a budget may not lower what it has counted."""
+"""A caller that may not change a budget may not lower what it has counted."""
 
 import pytest
 

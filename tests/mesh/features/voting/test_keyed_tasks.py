@@ -1,4 +1,4 @@
-"""Below `exclusive=always`, whoever creates a task that stays ordinary is told so."""
+"""Below `exclusive=always`, the creator of a task that stays ordinary is told so."""
 
 import base64
 import json
