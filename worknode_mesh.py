@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from mesh.api.sdk.current import current_task
     from mesh.api.sdk.documents import Event, Worknode
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
+    from mesh.api.sdk.log_fields import log_fields
     from mesh.api.sdk.mapping import Outcome
     from mesh.api.sdk.session import Session
     from mesh.api.sdk.step_returns import JsonValue
@@ -78,6 +79,7 @@ __all__ = [
     "current_task",
     "init",
     "join",
+    "log_fields",
     "main",
     "offer",
     "open_node",
@@ -115,6 +117,7 @@ _SDK = {
     "current_task": "api.sdk.current",
     "init": "api.own_node",
     "join": "api.own_node",
+    "log_fields": "api.sdk.log_fields",
     "open_node": "api.embedded",
     "rehearsals": "testing",
 }

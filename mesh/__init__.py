@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from mesh.api.sdk.current import current_task
     from mesh.api.sdk.documents import Event, Worknode
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
+    from mesh.api.sdk.log_fields import log_fields
     from mesh.api.sdk.mapping import Outcome
     from mesh.api.sdk.session import Session
     from mesh.api.sdk.step_returns import JsonValue
@@ -95,6 +96,7 @@ __all__ = [
     "current_task",
     "init",
     "join",
+    "log_fields",
     "open_node",
 ]
 
@@ -126,6 +128,7 @@ _MODULES: Final = {
     "current_task": "mesh.api.sdk.current",
     "init": "mesh.api.own_node",
     "join": "mesh.api.own_node",
+    "log_fields": "mesh.api.sdk.log_fields",
     "open_node": "mesh.api.embedded",
 }
 

@@ -107,6 +107,10 @@ def _do_work() -> Any:
     return _WORK.get()()
 
 
+vars(_new_tag)["public_name"] = "agent.begin"
+vars(_do_work)["public_name"] = "agent.call"
+
+
 @contextmanager
 def setting(variable: ContextVar[Any], value: object) -> Iterator[None]:
     token = variable.set(value)

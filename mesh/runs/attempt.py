@@ -144,6 +144,10 @@ class Attempt:
         return self._termination is not None
 
     @property
+    def has_report(self) -> bool:
+        return self._exit is not None or self.must_terminate
+
+    @property
     def stop_reason(self) -> str | None:
         """Why the brake or a hard budget has interrupted the run, if one has."""
         reason = self._termination

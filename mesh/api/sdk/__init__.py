@@ -44,6 +44,8 @@ One run:
 - `failures` decides what an exception means for the task and for the loop.
 - `responses` reads the usage in a provider's response, and `spending` adds it up.
 - `trace` writes and reads the run's log.
+- `spans` gives OpenTelemetry the creations, runs and steps, and `log_fields` names the run in a
+  log record.
 - `handler_context` knows to which handler or block the calling code belongs.
 - `current` has `current_task`, which gives that code the task in a form that it can call.
 

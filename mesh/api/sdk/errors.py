@@ -160,9 +160,16 @@ def session_closed() -> Unavailable:
     )
 
 
-def log_warning(text: str) -> None:
-    """Log a warning from an API response; by default, it goes to standard error."""
-    logging.getLogger("mesh").warning("%s", printable(text))
+def log_warning(text: str, fields: Mapping[str, object] | None = None) -> None:
+    """Log a warning, whose record gets *fields*; by default, it goes to standard error."""
+    logger = logging.getLogger("mesh")
+    if logger.isEnabledFor(logging.WARNING):
+        # `extra` would raise if the program's record factory has set one of the fields.
+        record = logger.makeRecord(
+            logger.name, logging.WARNING, __file__, 0, "%s", (printable(text),), None
+        )
+        record.__dict__.update(fields or {})
+        logger.handle(record)
 
 
 def error_of(response: Mapping[str, Any]) -> MeshError:

@@ -163,6 +163,11 @@ class Catches:
         if not has_checked_followers:
             self._checks.note_recovered(call)
 
+    def step_that_raised(self, error: BaseException) -> str | None:
+        """Return the name of the innermost step whose error has led to *error*, if any."""
+        origins = set(map(id, _origins(error)))
+        return next((it.call.name for it in self._raised if id(it.error) in origins), None)
+
     # -- storing --------------------------------------------------------------------------------
 
     def notes_before(self, step: Scope) -> list[Record]:

@@ -155,6 +155,22 @@ def _name_of_function(function: object) -> str:
         code = function.__code__
         texts = [it for it in code.co_consts if isinstance(it, str)]
         return " ".join([*code.co_names, *code.co_freevars, *texts])
+    return _own_name(function)
+
+
+def qualified_name(function: object) -> str:
+    """
+    Return a name for spans and metrics, which comes from the code and never from its data.
+
+    An integration gives its functions a `public_name`, since their own names are part of digests.
+    """
+    while isinstance(function, partial):
+        function = function.func
+    public_name = vars(function).get("public_name") if isinstance(function, FunctionType) else None
+    return str(public_name or _own_name(function))
+
+
+def _own_name(function: object) -> str:
     is_named = isinstance(function, FunctionType | MethodType | BuiltinMethodType | type)
     return str(getattr(function if is_named else type(function), "__qualname__", ""))
 

@@ -39,7 +39,8 @@ class Maps:
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
                 scope.era = steps.line.era
-                with scope.entered():
+                scope.function_name = "task.map"
+                with self._run.computing(scope):
                     async with self._waiting(scope, under):
                         batch = self._batch(scope, inputs, under, options)
                         outcomes = [done async for done in Map(batch, inputs)]

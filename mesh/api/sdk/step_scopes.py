@@ -36,6 +36,7 @@ class Scope:
         name: For people, with its number and the names of the enclosing steps.
         kind: The method that was called, such as `step` or `confirm`.
         given_name: The name or text that the caller has passed.
+        function_name: The qualified name of its function. Unlike `name`, it holds no input.
         previous: The previous call with the same kind and name, until `check_order` clears it.
         arguments: The digest of its explicit arguments; empty if none of them is data.
         handled: The exception that its caller was handling, in an `except` or `finally`.
@@ -58,6 +59,7 @@ class Scope:
     name: str = ""
     kind: str = ""
     given_name: str = ""
+    function_name: str = ""
     moment: Moment | None = None
     previous: Scope | None = None
     arguments: str = ""

@@ -32,6 +32,7 @@ from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.mapping import check_inputs, task_options
 from mesh.api.sdk.queues import Wanted
 from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
+from mesh.api.sdk.spans import NO_SPAN
 from mesh.api.sdk.step_branches import enter_handler
 from mesh.api.sdk.step_checks import StepPolicy
 from mesh.api.sdk.step_maps import Maps
@@ -60,7 +61,7 @@ class ClaimedTask(Worknode):
 
     __slots__ = (
         "_has_values", "_input", "_loop_thread", "_maps", "_outer", "_outer_handling", "_pid",
-        "_questions", "_run", "_steps", "_waits", "reported_s", "result", "session",
+        "_questions", "_run", "_span", "_steps", "_waits", "reported_s", "result", "session",
     )  # fmt: skip
 
     def __init__(
@@ -82,6 +83,8 @@ class ClaimedTask(Worknode):
         #: If this task's block is nested in another block or handler, the run of the outer one.
         self._outer: Run | None = None
         self._outer_handling: Handling | None = None
+        #: Keeps the run's span current during a block.
+        self._span: AbstractContextManager[None] = NO_SPAN
         self._pid = os.getpid()
         self._loop_thread = threading.current_thread()
 
@@ -288,10 +291,13 @@ class ClaimedTask(Worknode):
         self._outer = CURRENT.get()
         self._outer_handling = HANDLING.get()
         CURRENT.set(self._run)
+        self._span = self._run.in_span()
+        self._span.__enter__()
         begin_handling(self)
         enter_handler()
 
     def _leave_block(self) -> None:
+        self._span.__exit__(None, None, None)
         CURRENT.set(self._outer)
         HANDLING.set(self._outer_handling)
 
@@ -692,7 +698,7 @@ class BlockingTask(ClaimedTask):
         computed = NOT_COMPUTED
         try:
             if (text := self._call(steps.begin_in_thread, scope)) is None:
-                with scope.entered():
+                with self._run.computing(scope):
                     computed = _without_await(call())
                 text = self._call(steps.store_in_thread, scope, computed, returns)
         finally:

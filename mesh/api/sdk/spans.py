@@ -1,0 +1,198 @@
+"""
+OpenTelemetry spans for creations, runs and steps, once the program has set a tracer provider.
+
+The SDK never imports OpenTelemetry first, so other programs pay one look-up in `sys.modules`.
+
+Spans leave the mesh, so they hold no input, result, title, question or error message. A step's name
+often holds an input, so a step's span is named after the step's function.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
+from datetime import datetime
+from importlib import import_module
+from typing import Any, Final
+
+from mesh.api.sdk.errors import Snooze, Stopped
+from mesh.api.sdk.failures import members
+from mesh.core.version import VERSION
+
+#: The task's field that holds the context of its creation, in the W3C's format.
+TRACEPARENT: Final = "traceparent"
+#: A run that begins later than this after its task's creation starts a trace of its own, since
+#: collectors do not keep a trace open for days. A guess.
+SAME_TRACE_S: Final = 3_600
+_NAME: Final = "mesh"
+_API: Final = "opentelemetry.trace"
+_CONTEXT: Final = "opentelemetry.context"
+_DISABLED: Final = "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"
+_TASK_KINDS: Final = ("task", "subtask")
+NO_SPAN: Final = nullcontext()
+
+
+def _tracer() -> Any:
+    """Return the program's tracer, or None if no spans are wanted."""
+    api: Any = sys.modules.get(_API)
+    # Another thread may be halfway through importing the module.
+    if api is None or not hasattr(api, "get_tracer_provider"):
+        return None
+    provider = api.get_tracer_provider()
+    if isinstance(provider, api.ProxyTracerProvider | api.NoOpTracerProvider):
+        return None
+    disabled = {name.strip() for name in os.environ.get(_DISABLED, "").split(",")}
+    return None if disabled & {_NAME, "*"} else provider.get_tracer(_NAME, VERSION)
+
+
+def _propagator() -> Any:
+    # The program's own propagator would add baggage, which every member could read.
+    return import_module(f"{_API}.propagation.tracecontext").TraceContextTextMapPropagator()
+
+
+def _messaging(operation: str) -> dict[str, Any]:
+    return {
+        "messaging.system": _NAME,
+        "messaging.operation.name": operation,
+        "messaging.operation.type": operation,
+    }
+
+
+def _mark_failed(span: Any, error: BaseException) -> None:
+    span.set_attribute("error.type", type(next(members(error))).__qualname__)
+    span.set_status(sys.modules[_API].StatusCode.ERROR)
+
+
+class _Current:
+    """Makes a span the parent of a block's spans. A generator would alter the block's exception."""
+
+    def __init__(self, span: Any) -> None:
+        self._span = span
+
+    def __enter__(self) -> None:
+        self._context = sys.modules[_API].set_span_in_context(self._span)
+        self._token = sys.modules[_CONTEXT].attach(self._context)
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        contexts = sys.modules[_CONTEXT]
+        # The block may end in another context, as when its coroutine is garbage collected.
+        # OpenTelemetry would then log an error.
+        if contexts.get_current() is self._context:
+            contexts.detach(self._token)
+
+
+class _UntilEnd(_Current):
+    """Also ends the span with the block. A stop, a wait or a cancellation is no error."""
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        super().__exit__(kind, error, trace)
+        for member in members(error):
+            if isinstance(member, Exception) and not isinstance(member, Stopped | Snooze):
+                _mark_failed(self._span, member)
+                break
+        self._span.end()
+
+
+# -- creations ------------------------------------------------------------------------------------
+
+
+def sending(operation: str, args: dict[str, Any]) -> AbstractContextManager[None]:
+    """Return the span of a request that creates tasks, and add the span's context to *args*."""
+    if operation not in {"create", "values_create"} or (tracer := _tracer()) is None:
+        return NO_SPAN
+    creations = [it for it in _creations(operation, args) if it.get("kind", "task") in _TASK_KINDS]
+    if not creations:
+        return NO_SPAN
+    api = sys.modules[_API]
+    attributes = _messaging("send")
+    if len(creations) > 1:
+        attributes["messaging.batch.message_count"] = len(creations)
+    span = tracer.start_span("send", kind=api.SpanKind.PRODUCER, attributes=attributes)
+    carrier: dict[str, str] = {}
+    _propagator().inject(carrier, api.set_span_in_context(span))
+    if traceparent := carrier.get(TRACEPARENT):
+        for creation in creations:
+            creation["set"] = _with_traceparent(creation.get("set") or [], traceparent)
+    return _UntilEnd(span)
+
+
+def _creations(operation: str, args: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the arguments of each `create` in a request."""
+    if operation == "create":
+        return [args]
+    return [more for _, more in args.get("tasks", ())]
+
+
+def _with_traceparent(fields: object, traceparent: str) -> object:
+    """Return the `set` of a creation with *traceparent*, unless the program has set its own."""
+    if not isinstance(fields, list | tuple):
+        return fields
+    for pair in fields:
+        match pair:
+            case [str(name), _] if name == TRACEPARENT:
+                return fields
+    return [*fields, [TRACEPARENT, traceparent]]
+
+
+# -- runs -----------------------------------------------------------------------------------------
+
+
+class RunSpan:
+    """The span of one run, and the source of its steps' spans."""
+
+    def __init__(self, tracer: Any, view: Mapping[str, Any], swarm: str | None) -> None:
+        api = sys.modules[_API]
+        # The span that is current in a loop, such as that of the program's start, is no parent.
+        no_parent = sys.modules[_CONTEXT].Context()
+        carrier = {TRACEPARENT: str(view["fields"].get(TRACEPARENT, ""))}
+        creation = _propagator().extract(carrier, no_parent)
+        sent = api.get_current_span(creation).get_span_context()
+        attributes = _messaging("process")
+        attributes["messaging.message.id"] = view["id"]
+        attributes["mesh.attempt"] = view["claim"]["attempt"]
+        if swarm:
+            attributes["messaging.destination.name"] = swarm
+        self.has_failed = False
+        self._tracer = tracer
+        self._span = tracer.start_span(
+            f"process {swarm}" if swarm else "process",
+            context=creation if _age_s(view) < SAME_TRACE_S else no_parent,
+            kind=api.SpanKind.CONSUMER,
+            attributes=attributes,
+            links=[api.Link(sent)] if sent.is_valid else [],
+        )
+
+    @classmethod
+    def begin(cls, view: Mapping[str, Any], swarm: str | None) -> RunSpan | None:
+        """Start the span of a run of the task *view*; return None if no spans are wanted."""
+        tracer = _tracer()
+        return None if tracer is None else cls(tracer, view, swarm)
+
+    def current(self) -> AbstractContextManager[None]:
+        return _Current(self._span)
+
+    def step(self, function_name: str) -> AbstractContextManager[None]:
+        """Return the span of a step's function. A replayed step calls none, and so has no span."""
+        api = sys.modules[_API]
+        # A pool's thread lacks the handler's context, and so has no current span.
+        has_parent = api.get_current_span().get_span_context().is_valid
+        context = None if has_parent else api.set_span_in_context(self._span)
+        return _UntilEnd(self._tracer.start_span(function_name, context=context))
+
+    def note_failure(self, error: BaseException) -> None:
+        self.has_failed = True
+        _mark_failed(self._span, error)
+
+    def end(self, outcome: str) -> None:
+        self._span.set_attribute("mesh.outcome", outcome)
+        if outcome == "failed":
+            self._span.set_status(sys.modules[_API].StatusCode.ERROR)
+        self._span.end()
+
+
+def _age_s(view: Mapping[str, Any]) -> float:
+    created = (view.get("created") or {}).get("at")
+    return time.time() - datetime.fromisoformat(created).timestamp() if created else 0.0
