@@ -30,7 +30,7 @@ from mesh.node.polling import poll
 from mesh.node.route_problems import route_problems
 from mesh.node.stalls import Stalls
 from mesh.replica.replica import Replica
-from mesh.replica.transient import forgotten, is_ephemeral, permanent_members
+from mesh.replica.transient import forgotten, is_ephemeral, lasting_members, permanent_members
 from mesh.swarm.heartbeats import MISSED_MIN
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.reading import read_fields
@@ -57,12 +57,12 @@ def down_peers(node: Node) -> Iterator[Problem]:
     """
     Yield a problem for each permanent member that has stopped responding.
 
-    Only members heard since startup, and not forgotten, are considered. A stall of this process
-    restarts the timer of each member that was not down before it.
+    Only members heard since startup that have neither left nor been forgotten are considered.
+    A stall of this process restarts the timer of each member that was not down before it.
     """
     now = node.now()
     beats = node.beats
-    members = set(filter(beats.is_expected, permanent_members(node.replica.entry_store)))
+    members = set(filter(beats.is_expected, lasting_members(node.replica.entry_store)))
     silent_s = {key: beats.last_heard_s(key, now) or 0 for key in members}
     stalls = node.services.get(Stalls)
     silent = [it for it in sorted(members) if stalls.has_witnessed(DOWN_S, within_s=silent_s[it])]
@@ -193,30 +193,40 @@ def stale_alert_writes(node: Node) -> list[Write]:
     Return writes that resolve this node's peer-down alerts for peers now back or removed.
 
     This catches alerts raised before a restart, which the in-memory alert state has forgotten.
-    Any alert about this node itself is resolved too, since its reporter may be gone.
+    An alert about this node itself, or about a former member, is resolved whichever node has
+    raised it, since its reporter may be gone.
     """
     replica = node.replica
     now = node.now()
     views = node.known_peers()
-    permanent = permanent_members(replica.entry_store)
-    gone = set(permanent).difference(view.node for view in views)
+    lasting = lasting_members(replica.entry_store)
+    gone = set(lasting).difference(view.node for view in views)
     gone = {key for key in gone if not node.beats.is_expected(key)}
     gone |= {view.node for view in views if has_new_key(view, views)}
-    # Alerts can have other subjects, such as plans.
-    members = {key.hex(): key for key in permanent}
     resolutions: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
-        origin = replica.store.origins.get(alert)
         reader = read_fields(replica, alert)
+        is_open = reader.register(NS_WORK, "status") != "over"
+        member = _member_named(replica, reader.register(NS_SELF, "about")) if is_open else None
+        if member is None:
+            continue
+        origin = replica.store.origins.get(alert)
         is_own = origin is not None and origin.key[:32] == node.node_key
-        about = reader.register(NS_SELF, "about")
-        is_concerned = is_own or about == node.node_key.hex()
-        member = members.get(about) if is_concerned and isinstance(about, str) else None
-        if member is not None and reader.register(NS_WORK, "status") != "over":
-            silent_s = node.beats.last_heard_s(member, now)
-            if member in gone or (silent_s is not None and silent_s < DOWN_S):
-                resolutions.append(SetRegister(alert, NS_WORK, "status", "over"))
+        silent_s = node.beats.last_heard_s(member, now)
+        is_over = member in gone or (silent_s is not None and silent_s < DOWN_S)
+        if member not in lasting or (is_over and (is_own or member == node.node_key)):
+            resolutions.append(SetRegister(alert, NS_WORK, "status", "over"))
     return resolutions
+
+
+def _member_named(replica: Replica, about: object) -> NodeKey | None:
+    """Return the present or former member that is an alert's subject. Others are plans, say."""
+    with suppress(ValueError):
+        key = NodeKey(bytes.fromhex(str(about)))
+        ledger = replica.entry_store.ledger
+        if ledger.is_member(key) or ledger.grants_held(key):
+            return key
+    return None
 
 
 def alert_writes(replica: Replica, problem: Problem, *, severity: str, nonce: bytes) -> list[Write]:
