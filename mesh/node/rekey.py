@@ -23,6 +23,7 @@ from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, StorageError, UsageError
 from mesh.core.records import PutMeta, Record
+from mesh.node.former_agents import save_claiming_agents
 from mesh.node.repair import read_files, refuse_unusable, verified_salvage, write_database
 from mesh.node.setup import META_TICKET_PEERS, read_ticket, refuse_expired
 from mesh.node.swap import (
@@ -118,6 +119,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
         metas[META_TICKET_PEERS] = encode(ticket.addresses)
         remove(new_database(home))
         write_database(new_database(home), salvaged, retired.records(signer.public, metas, mode))
+        save_claiming_agents(home.path, retired.stranded)
         old_key = preserve_key(home)
         aside = preserve_database(home, label="old", is_key_new=True)
     except BaseException:

@@ -1,5 +1,7 @@
 """
-The agents of a node that may not write to the agents folder: a file each, in `HOME/agents/`.
+The agents that have no record in the agents folder: a file each, in `HOME/agents/`.
+
+Their node may not write to that folder, or has had a new key since they claimed a task.
 
 A claim carries only a hash of its session. To end it later, the node needs the session's name and
 its process, also after a restart.

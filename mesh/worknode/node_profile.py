@@ -21,6 +21,9 @@ from mesh.worknode.text import id_bytes, to_json
 FOLDER: Final = "agents"
 #: The nonce of the node's default session: all zeros.
 NO_SESSION: Final = bytes(16)
+#: An agent's fields for its session name, and for the process whose exit ends the session.
+AGENT_SESSION: Final = "session"
+AGENT_PROCESS: Final = "process"
 #: The name that a node has been given since it joined.
 NAME: Final = "_name"
 #: When a node has permanently left the mesh.

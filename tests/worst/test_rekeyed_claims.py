@@ -22,12 +22,14 @@ def member(node):
     return Member(Context(node, is_running=True))
 
 
-async def test_stranded_claim_is_released_once_its_agent_has_died(tmp_path):
+@pytest.mark.parametrize("first_session", ["job", "another"], ids=["known", "stranded"])
+async def test_stranded_claim_is_released_once_its_agent_has_died(tmp_path, first_session):
     a, b = await pair(tmp_path)
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as agent:  # noqa: ASYNC220
         process = identity(agent.pid).text()
         async with up(a) as alpha, up(b, alpha) as beta:
-            await member(beta).do("claim", "job", node=await member(beta).new("1"), process=process)
+            first = await member(beta).new("1")
+            await member(beta).do("claim", first_session, node=first, process=process)
             await converge(alpha, beta)
         async with up(b) as beta:
             task = await member(beta).new("stranded")

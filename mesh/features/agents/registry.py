@@ -23,14 +23,18 @@ from mesh.replica.write.grants import session_of
 from mesh.storage import local_agents
 from mesh.storage.local_agents import LocalAgent
 from mesh.worknode.folders import folder_writes
-from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of, profile_id
+from mesh.worknode.node_profile import (
+    AGENT_PROCESS,
+    AGENT_SESSION,
+    FOLDER,
+    NO_SESSION,
+    folder_of,
+    profile_id,
+)
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import Json, from_json, id_text, to_json
 
-#: The agent's fields for its session name, and for the process whose exit ends the session.
-_SESSION: Final = "session"
-_PROCESS: Final = "process"
 _REGION: Final = "region"
 #: Marks an agent that takes its tasks with the SDK's `work()` or `serve`, and so is a worker.
 _LOOP: Final = "_loop"
@@ -74,10 +78,10 @@ def agent_writes(
         process = ""
         earlier = process_of(replica, agent)
         if earlier is not None and not is_running(earlier):
-            updates.append(SetRegister(agent, NS_SELF, _PROCESS, None))
+            updates.append(SetRegister(agent, NS_SELF, AGENT_PROCESS, None))
     updates += [
         SetRegister(agent, NS_SELF, name, value)
-        for name, value in ((_PROCESS, process), (_REGION, region))
+        for name, value in ((AGENT_PROCESS, process), (_REGION, region))
         if value and (existing is None or existing.register(NS_SELF, name) != value)
     ]
     if existing is not None:
@@ -88,7 +92,7 @@ def agent_writes(
         *folder_writes(replica.store, FOLDER),
         Create(parent, "agent", nonce=session_key or NO_SESSION),
         SetRegister(agent, NS_PLAIN, "title", f"{title} at {node_name}" if session else title),
-        SetRegister(agent, NS_SELF, _SESSION, session),
+        SetRegister(agent, NS_SELF, AGENT_SESSION, session),
         *updates,
     ]
 
@@ -167,7 +171,7 @@ def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
 
 def session_name(replica: Readable, agent: WorknodeId) -> str:
     """Return the session name under which an agent acts on its node; empty if not known here."""
-    name = read_fields(replica, agent).register(NS_SELF, _SESSION)
+    name = read_fields(replica, agent).register(NS_SELF, AGENT_SESSION)
     return name if isinstance(name, str) else ""
 
 
@@ -186,27 +190,16 @@ def session_label(replica: Replica, author: NodeKey, session: bytes) -> str | No
 
 def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
     """Return the OS process whose exit means that the agent is gone; None if none is recorded."""
-    process = read_fields(replica, agent).register(NS_SELF, _PROCESS)
+    process = read_fields(replica, agent).register(NS_SELF, AGENT_PROCESS)
     return sessions.read_process(process) if isinstance(process, str) else None
 
 
 def local_agent(node: Node, session: bytes) -> LocalAgent:
     """Return the name and the process of the session with this id on *node*."""
-    replica = node.replica
-    agent = agent_of(replica, node.node_key, session)
-    if replica.store.exists(agent):
-        return _recorded(replica, agent)
-    if (saved := local_agents.load(node.home.path, session)) is not None:
-        return saved
-    # A new key writes the old key's stranded claims again, but not the records of their agents.
-    for key in sorted(replica.recovery.former_keys):
-        if (former := _recorded(replica, agent_of(replica, key, session))).session:
-            return former
-    return LocalAgent("", None)
-
-
-def _recorded(replica: Readable, agent: WorknodeId) -> LocalAgent:
-    return LocalAgent(session_name(replica, agent), process_of(replica, agent))
+    agent = agent_of(node.replica, node.node_key, session)
+    if not node.replica.store.exists(agent):
+        return local_agents.load(node.home.path, session) or LocalAgent("", None)
+    return LocalAgent(session_name(node.replica, agent), process_of(node.replica, agent))
 
 
 def register_locally(node: Node, session: str, process: str) -> None:

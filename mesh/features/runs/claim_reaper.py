@@ -100,8 +100,9 @@ async def prune_local_files(node: Node) -> None:
         await trio.to_thread.run_sync(_clean_up_files, node.home.path, node.now().wall_ms / 1_000)
         await prune_sessions(node)
         await refresh_backlog(node, TimeSlices(node, is_background=True))
-        claiming = {claim.session for claim in node.tasks.claims_of(node.node_key).values()}
-        local_agents.prune(node.home.path, claiming, node.now().wall_ms / 1_000)
+        if not node.replica.reissue.is_active:  # Otherwise more claims are to come.
+            claiming = {claim.session for claim in node.tasks.claims_of(node.node_key).values()}
+            local_agents.prune(node.home.path, claiming, node.now().wall_ms / 1_000)
 
     await poll(node, "old logs", step, TIDY_S, starts_now=True)
 
@@ -198,6 +199,8 @@ async def release_claims_of(node: Node, pid: int) -> None:
 
 
 async def _end_suspects(node: Node) -> None:
+    if node.replica.reissue.done:
+        return  # The next step of the reissue may bring a claim's result.
     claims = await node.services.get(ClaimWatch).suspects(node)
     # Find the dead sessions before reading the spool. In the other order, a worker could save its
     # result and die in between, and its claim would end without the result.
