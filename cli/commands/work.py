@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from attrs import evolve
 
 from cli.app import App, OutputClosed, discard
 from cli.client.repository import explain_stale_link, linked_project
@@ -30,11 +31,12 @@ from cli.worker.setting_options import SectionedCommand, section, setting_option
 from cli.worker.shown_settings import settings_text, shown_settings
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
+from mesh.core.transient import is_transient
 from mesh.observe.process_locks import showing_alive
 from mesh.observe.processes import identity
 from mesh.runs.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from mesh.worker.clock import SYSTEM
-from mesh.worker.connection import Connection, NodeDown, is_transient
+from mesh.worker.connection import Connection, NodeDown
 from mesh.worker.execution import Toolkit
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.plain import PlainDriver
@@ -123,7 +125,7 @@ def work(app: App, *, checks: bool, role: str | None, words: tuple[str, ...], **
         wanted["checks"] = checks or None
         show_dry_run(app, agents.driver(app, words, model), wanted, shown)
         return 0
-    connection = connect(app)
+    connection = evolve(connect(app), outlasts_recovery=True)
     sandbox.start(connection, agents.agent, words, agents.other_agents)
     model = None if role is None else _model_of(connection.call("roles", {}), role)
     is_validator = checks or ("gate", "check") in pairwise(words)

@@ -34,6 +34,7 @@ Texts that several layers print or recognize:
 - `checks`: what is said of a lander's check.
 - `excerpts`: which lines of a command's output explain its failure.
 - `report_texts`: the phrases that `mesh report` shares with notices.
+- `transient`: the errors that a worker waits out.
 - `status_texts` and `tunnel_problems`: the problems of a node, and of its relays and SSH hosts.
 - `durations`: spans of time.
 - `visible_text`: users' text without the controls that steer a terminal or reorder a line.

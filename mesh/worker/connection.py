@@ -10,8 +10,9 @@ from typing import Any, Final, TypeVar
 from attrs import field, frozen
 
 from mesh.api.socket import client
-from mesh.core.errors import MeshError, NotFound, StorageError, Unavailable, UsageError
+from mesh.core.errors import MeshError, NotFound, Unavailable, UsageError
 from mesh.core.sessions import Process
+from mesh.core.transient import is_recovering, is_transient
 from mesh.core.workers import HANDOVER_S
 from mesh.operations.specs import OPERATIONS
 from mesh.runs.backoff import Backoff
@@ -38,11 +39,6 @@ class NodeDown(Unavailable):
     """The local node is not running: nothing listens on its Unix socket."""
 
 
-def is_transient(error: MeshError) -> bool:
-    """Whether *error* means that the node is down, busy or out of disk, so a retry may succeed."""
-    return error.retryable or error.code == StorageError.code
-
-
 @frozen
 class Connection:
     """
@@ -61,6 +57,8 @@ class Connection:
     kept: client.KeptConnections = field(factory=client.KeptConnections, kw_only=True)
     clock: Clock = field(default=SYSTEM, kw_only=True)
     outbox: Outbox = field(factory=Outbox, kw_only=True)
+    #: Whether calls also wait for a restored node, whose peers may stay away for days.
+    outlasts_recovery: bool = field(default=False, kw_only=True)
 
     def upload_later(self, upload: Upload) -> None:
         self.outbox.keep(self.home.path, upload)
@@ -129,6 +127,8 @@ class Connection:
                 return action()
             except MeshError as error:
                 if not is_transient(error) or until():
+                    raise
+                if is_recovering(error) and not self.outlasts_recovery:
                     raise
                 pause_s = backoff.pause(self.clock.now(), _RETRY_S_MIN, _RETRY_S_MAX)
                 if self.clock.now() > notice_at_s and pause_s >= _RETRY_S_MAX:

@@ -19,6 +19,7 @@ from typing import Any, Final, cast
 from attrs import define, evolve, field, frozen
 
 from mesh.core.errors import MeshError, NotFound
+from mesh.core.transient import is_transient
 from mesh.core.workers import ClaimState
 from mesh.observe.masking import TRACKED_VARIABLE, MaskedStream, Masker, tracked_digests
 from mesh.runs.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
@@ -28,7 +29,7 @@ from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worker import confinement, machine
 from mesh.worker.attachments import Copies, input_file
 from mesh.worker.confinement import Cell, Seat
-from mesh.worker.connection import Connection, is_transient
+from mesh.worker.connection import Connection
 from mesh.worker.plain import PlainDriver, Tail
 from mesh.worker.process import SupervisedProcess, os_bytes
 from mesh.worker.protocols import (

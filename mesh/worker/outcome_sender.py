@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 from attrs import define, evolve
 
 from mesh.core.errors import Conflict, MeshError, Precondition
+from mesh.core.transient import is_transient
 from mesh.core.workers import ClaimState
 from mesh.runs.attempt import final_call
 from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.storage import spool
-from mesh.worker.connection import Connection, is_transient
+from mesh.worker.connection import Connection
 from mesh.worker.protocols import Assignment
 
 if TYPE_CHECKING:

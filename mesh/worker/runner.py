@@ -24,6 +24,7 @@ from mesh.core.durations import span
 from mesh.core.errors import LocalError, MeshError, Unavailable
 from mesh.core.excerpts import failure_line, telling_line
 from mesh.core.sessions import of_process
+from mesh.core.transient import is_transient
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.limits import raise_open_files_limit
 from mesh.observe.process_tree import WORKER_MARKER
@@ -31,7 +32,7 @@ from mesh.runs.breaker import Breaker
 from mesh.runs.outcomes import Fault, Outcome, Report, as_pairs
 from mesh.storage.worker_registry import Registration, clear_stop, record_stop, timed_reason
 from mesh.worker.clock import Clock
-from mesh.worker.connection import Connection, is_transient
+from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
 from mesh.worker.landing.job import Host, LandingJob
 from mesh.worker.outcome_sender import OutcomeSender

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import Final
 
 from mesh.core.errors import MeshError
-from mesh.worker.connection import Connection, is_transient
+from mesh.core.transient import is_transient
+from mesh.worker.connection import Connection
 from mesh.worker.protocols import Run
 
 _LOOK_S: Final = 0.5

@@ -11,8 +11,8 @@ import anyio
 from crdt.classes import define
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import RETRY_S
-from mesh.core.errors import MeshError, Precondition, StorageError, Unavailable
-from mesh.core.status_texts import RECOVERING
+from mesh.core.errors import MeshError, Unavailable
+from mesh.core.transient import is_transient
 
 #: How long a loop with `until_empty` waits. Its user expects such a program to end.
 UNTIL_EMPTY_WAIT_S: Final = 60.0
@@ -21,13 +21,8 @@ _T = TypeVar("_T")
 
 
 def is_passing(error: MeshError) -> bool:
-    """Whether *error* may end without a restart: a full or slow disk, or a restored node's wait."""
-    if isinstance(error, Unavailable) and error.has_node_stopped:
-        return False
-    if isinstance(error, Precondition):
-        # A restored node's refusal has no code of its own.
-        return error.message.startswith(RECOVERING)
-    return error.retryable or isinstance(error, StorageError)
+    """Whether a loop waits *error* out. Unlike `mesh work`, a loop ends with its node."""
+    return is_transient(error) and not (isinstance(error, Unavailable) and error.has_node_stopped)
 
 
 @define(eq=False)
