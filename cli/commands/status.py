@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -10,6 +12,7 @@ from cli.app import App
 from cli.output import status as screen
 from cli.output import tasks
 from cli.output.monitoring import health as shown
+from cli.output.workers import worker_list
 from cli.parsing.from_spec import handwritten
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType
@@ -47,18 +50,26 @@ def status(app: App, *, watch: bool, interval: float) -> None:
 
 
 @command("agents")
+@click.option(
+    "--workers",
+    is_flag=True,
+    help="List the workers and Python loops, with their states, versions and running steps.",
+)
 @_WATCH
 @_INTERVAL
-def agents(app: App, *, watch: bool, interval: float) -> None:
+def agents(app: App, *, workers: bool, watch: bool, interval: float) -> None:
     """Show what each agent is working on, and how many tasks remain."""
+
+    def rendered(call: Callable[[str], Any]) -> tuple[Any, str]:
+        if not workers:
+            return _agents(call("agents"), call("backlog"))
+        found = call("worker_list")
+        return found, worker_list(found)
+
     if watch:
-        repeat(
-            app,
-            interval,
-            lambda: _agents(call_running(app, "agents"), call_running(app, "backlog")),
-        )
+        repeat(app, interval, lambda: rendered(partial(call_running, app)))
     else:
-        app.done(*_agents(app.call("agents"), app.call("backlog")))
+        app.done(*rendered(app.call))
 
 
 def _agents(found: list[AgentView], backlog: BacklogCounts) -> tuple[Any, str]:

@@ -9,7 +9,7 @@ handler's result type, imported only for annotations; `full_views` has the types
 - Items: `tree` prints items and kinds, `files` attachments, `memory` shared memory and messages,
   and `imports` the report of an import.
 - Work: `tasks` prints claims, reviews and goals, `steps` steps and confirmations, `landing` a
-  task's change, and `processes` spawned processes.
+  task's change, `workers` the list of workers, and `processes` spawned processes.
 - Rules: `policy` prints gates, plans and budgets, `automation` triggers, escalations and questions,
   and `events` membranes.
 - Reports: `query` prints reports, saved views and SQL, with `reporting` for waits and merge queues

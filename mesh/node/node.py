@@ -51,7 +51,6 @@ from mesh.gossip.session import LinkSync
 from mesh.gossip.targets import PeerView
 from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import system_now
-from mesh.node.commit_thread import REAL_DISK, Disk
 from mesh.node.invitations import Admitter
 from mesh.node.last_port import bind_again
 from mesh.node.pairing import PairingOffer
@@ -511,7 +510,6 @@ async def open_node(
     routes: Routes = TCP_ONLY,
     bootstrap: Bootstrap | None = None,
     keeps_port: bool = False,
-    disk: Disk = REAL_DISK,
 ) -> AsyncIterator[Node]:
     """
     Run a node without background services; `mesh.open_node` describes the arguments.
@@ -525,11 +523,9 @@ async def open_node(
     beat_ms = _beat_ms(beat_s)
     failure: Exception | None = None
     with ExitStack() as stack:
-        opened_home, store, log = _open_home(Path(home), disk, stack)
+        opened_home, store, log = _open_home(Path(home), stack)
         routes = with_stored_ticket(routes, store)
-        options = Options(
-            mdns, name, region_label, record, advertise, is_offline, beat_ms, routes, disk
-        )
+        options = Options(mdns, name, region_label, record, advertise, is_offline, beat_ms, routes)
         listeners = await (bind_again(store, listen) if keeps_port else tcp.bind(listen))
         # The links also close these, but may never be created; closing twice is harmless.
         for listener in listeners:
@@ -562,13 +558,11 @@ def _beat_ms(beat_s: float) -> int:
     return round(beat_s * 1000)
 
 
-def _open_home(
-    path: Path, disk: Disk, stack: ExitStack
-) -> tuple[Home, SqliteStore, Callable[[Log], None]]:
+def _open_home(path: Path, stack: ExitStack) -> tuple[Home, SqliteStore, Callable[[Log], None]]:
     home = Home.open(path)
     stack.enter_context(home.lock())
     stack.enter_context(process_locks.watching(home.path))
-    store = stack.enter_context(SqliteStore(home.database_path, flushes=disk.flushes))
+    store = stack.enter_context(SqliteStore(home.database_path))
     mesh_id = store.meta(META_MESH) or b""
     ids = {"mesh": mesh_id, "node": SeedSigner(home.seed()).public}
     return home, store, stack.enter_context(open_log(home, ids))

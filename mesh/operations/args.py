@@ -1675,6 +1675,10 @@ class WorkerLeaveArgs(TypedDict):
     pass
 
 
+class WorkerListArgs(TypedDict):
+    under: str | None
+
+
 class WorkerMeterArgs(TypedDict):
     node: str
     input_tokens: int | None

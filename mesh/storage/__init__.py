@@ -37,6 +37,7 @@ What runs on this machine:
 
 - `worker_registry` and `loop_registry`: the workers and Python loops, and whether each is paused or
   draining. `registry_file` is the file that lists one of them, and that `mesh drain` renames.
+  `worker_status` is what each says about its jobs and steps.
 - `local_agents`: the agents of a node that may not write to the agents folder.
 - `setup_notices`: project files that await acceptance, and failing services and alert channels.
 

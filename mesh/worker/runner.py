@@ -31,6 +31,7 @@ from mesh.observe.process_tree import WORKER_MARKER
 from mesh.runs.breaker import Breaker
 from mesh.runs.outcomes import Fault, Outcome, Report, as_pairs
 from mesh.storage.worker_registry import Registration, clear_stop, record_stop, timed_reason
+from mesh.storage.worker_status import StatusWriter, WorkerStatus, own_version
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
@@ -142,8 +143,9 @@ class Worker:
             if reviewer is not None:
                 job = self.job_connections(jobs + 1)[-1]
                 reviews = [self._start(partial(reviewer.assist, job, self._closing, self._busy))]
-            self._monitor(threads, registration)
-            self._shut_down([*threads, *reviews])
+            show_status = partial(self._show_status, StatusWriter(registration.write_status), jobs)
+            self._monitor(threads, registration, show_status)
+            self._shut_down([*threads, *reviews], show_status)
             self.failure = self.failure or (reviewer.failure if reviewer else None)
         finally:
             with suppress(MeshError):
@@ -191,7 +193,26 @@ class Worker:
 
     # -- the main thread ------------------------------------------------------------------------
 
-    def _monitor(self, threads: list[threading.Thread], registration: Registration) -> None:
+    def _show_status(self, writer: StatusWriter, jobs: int) -> None:
+        now_s = self._clock.now()
+        busy = min(len(self._busy), jobs)
+        if writer.is_due(now_s, has_changed=busy != writer.written.busy):
+            wanted = self.task_filter
+            status = WorkerStatus(
+                under=wanted.get("under"),
+                skills=wanted.get("skills"),
+                version=own_version(),
+                jobs=jobs,
+                busy=busy,
+            )
+            writer.write(status, now_s)
+
+    def _monitor(
+        self,
+        threads: list[threading.Thread],
+        registration: Registration,
+        show_status: Callable[[], None],
+    ) -> None:
         published = None
         while not self._closing.is_set() and not self.connection.stopping.is_set():
             if registration.is_draining():
@@ -202,6 +223,7 @@ class Worker:
                 with suppress(OSError):
                     registration.write(reason)
                     published = reason
+            show_status()
             threads = [thread for thread in threads if thread.is_alive()]
             if not threads:
                 break
@@ -210,15 +232,17 @@ class Worker:
             self.connection.note("ending the commands and releasing their tasks …")
         self._closing.set()
 
-    def _shut_down(self, threads: list[threading.Thread]) -> None:
+    def _shut_down(self, threads: list[threading.Thread], show_status: Callable[[], None]) -> None:
         """Wait for the running tasks to end; abandon idle threads if the node does not respond."""
         deadline_s = self._clock.now() + _SHUTDOWN_S_MAX
         for thread in threads:
             while thread.is_alive() and (self._busy or self._clock.now() < deadline_s):
                 if self._clock.now() < deadline_s:
                     self.cancel_claim_waits()
+                show_status()
                 thread.join(_TICK_S)
         while not self._landing_lock.acquire(timeout=_SHUTDOWN_S_MAX):
+            show_status()
             if self.connection.stopping.is_set():
                 break
 

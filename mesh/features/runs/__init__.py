@@ -25,4 +25,6 @@ adds those messages. `graces` keeps a stopping node up while such a session fini
 
 Each node publishes its workers in its profile. From the profiles, `takers` tells whether any worker
 would take a ready task, and `paused_workers` lists the workers that are paused or slowed.
+`own_workers` reads the status of this machine's workers, and finds the frozen ones.
+`published_workers` is what other machines learn of that, and `worker_list` lists them all.
 """

@@ -14,6 +14,7 @@ from typing import Final
 from capability.ids import NodeKey
 from capability.ops import NS_SELF
 from crdt.hlc import milliseconds
+from mesh.core.sessions import Process
 from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
@@ -40,12 +41,17 @@ REWORD_MS: Final = 30 * 60_000
 STOPPED_MS: Final = 3 * 86_400_000
 
 
+def worker_name(process: Process, number: int | None) -> str:
+    """Return the name of a `mesh work` process, or of the Python loop with *number*."""
+    return str(process.pid) if number is None else f"{process.pid}-{number}"
+
+
 def _own(node: Node, field: str) -> dict[str, str]:
     """Return the reasons that belong in one field of the profile, by worker."""
     home = node.home.path
-    found = []
+    found: list[tuple[Process, int | None, str]] = []
     if field == _PAUSED:
-        found = [(it.process, "", it.pause_reason()) for it in registrations(home)]
+        found = [(it.process, None, it.pause_reason()) for it in registrations(home)]
     for loop in loop_registrations(home):
         trouble = loop.trouble()
         by_field = {
@@ -53,10 +59,10 @@ def _own(node: Node, field: str) -> dict[str, str]:
             _HELD_JOBS: trouble.held_jobs,
             _SLOWED: trouble.slowdown,
         }
-        found.append((loop.process, f"-{loop.number}", by_field[field]))
+        found.append((loop.process, loop.number, by_field[field]))
     reasons = [
-        (f"{process.pid}{suffix}", reason[:_REASON_CHARACTERS_MAX])
-        for process, suffix, reason in found
+        (worker_name(process, number), reason[:_REASON_CHARACTERS_MAX])
+        for process, number, reason in found
         if reason and is_running(process)
     ]
     return dict(reasons[:WORKERS_MAX])
@@ -104,6 +110,18 @@ def paused_count(node: Node, author: NodeKey) -> int:
     return len(reasons) if isinstance(reasons, dict) else 0
 
 
+def pause_reasons(node: Node, author: NodeKey) -> dict[str, str]:
+    """Return why a machine's workers have paused, by their names."""
+    return _reasons(node, author, _PAUSED)
+
+
+def _reasons(node: Node, author: NodeKey, field: str) -> dict[str, str]:
+    if author == node.node_key:
+        return _own(node, field)
+    published = profile_field(node.replica, author, field)
+    return {name: str(it) for name, it in published.items()} if isinstance(published, dict) else {}
+
+
 def _own_stop(node: Node) -> list[str | int] | None:
     stop = last_stop(node.home.path)
     return None if stop is None else [stop.reason[:_REASON_CHARACTERS_MAX], stop.hint, stop.at_ms]
@@ -148,9 +166,8 @@ def _machines(context: Context, field: str) -> Iterator[tuple[str, str, list[str
     replica = context.node.replica
     for author in publishers(node, field):
         is_own = author == node.node_key
-        paused = _own(node, field) if is_own else profile_field(replica, author, field)
-        if not isinstance(paused, dict) or not paused:
+        if not (paused := _reasons(node, author, field)):
             continue
         if is_own or not (is_unresponsive(context, author) or has_left(replica.store, author)):
             machine = context.labels()(author) or author.hex()[:8]
-            yield author.hex(), machine, [*map(str, paused.values())][:WORKERS_MAX]
+            yield author.hex(), machine, [*paused.values()][:WORKERS_MAX]

@@ -24,7 +24,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
 from mesh.core.events import Event
-from mesh.core.sessions import is_detected
+from mesh.core.sessions import is_detected, process_in
 from mesh.core.writes import FinishTask, ReleaseTask
 from mesh.features.agents.authority import require_not_revoked
 from mesh.features.agents.claim_views import (
@@ -37,6 +37,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.runs import takers
 from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.runs.metering import note_worker
+from mesh.features.runs.own_workers import AnyRegistration, is_frozen, note_alive
 from mesh.features.runs.run_stops import Jobs
 from mesh.features.runs.running_tasks import RunId, RunningTasks
 from mesh.features.tasks.claiming import hiccups
@@ -58,6 +59,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage.loop_registry import LoopRegistration
+from mesh.storage.worker_registry import Registration
 from mesh.worknode.obstacles import column_of
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.steps import is_step_change
@@ -185,8 +187,11 @@ class _Waiter:
         line = self._line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
         self.queue.waiters.add(self)
         self.keeps_looking = self.deadline_s > trio.current_time()
+        worker = self._registration()
+        note_alive(self.context.node, worker)
         try:
-            while True:
+            # A frozen worker asks again when it wakes.
+            while not is_frozen(self.context.node, worker):
                 began_s = trio.current_time()
                 with provisional.readings() as missing:
                     if (claimed := await self._claim_once_caught_up(task_filter)) is not None:
@@ -201,10 +206,17 @@ class _Waiter:
                 else:
                     await self._wait(line)
                 if trio.current_time() >= self.deadline_s:
-                    return {"task": None, "empty": False}
+                    break
+            return {"task": None, "empty": False}
         finally:
             self._turn.close()
             self.queue.waiters.discard(self)
+
+    def _registration(self) -> AnyRegistration | None:
+        if self.loop is not None:
+            return self.loop.registration
+        process = process_in(self.context.session)
+        return process and Registration(self.context.node.home.path, process)
 
     async def _wait_for(self, missing: provisional.Missing) -> None:
         """Wait until budgets are added up, but look for tasks outside of them now and then."""

@@ -360,12 +360,31 @@ _AGENTS: Final = Operation(
     (),
     effect="read",
     help="Show what each agent is working on.",
-    text="With --watch, the display refreshes until interrupted.",
+    text="With --workers, it lists the workers and Python loops instead, also the idle ones. With "
+    "--watch, the display refreshes until interrupted.",
     has_custom_command=True,
     answer="a list of `agent, name, session, node, region, state, task, progress, since, lease`; "
     "`state` is `working`, `away` if the machine is unreachable but keeps the task, or `silent` "
     "once the task is offered to others",
     may="read",
+)
+
+_WORKER_LIST: Final = Operation(
+    "worker_list",
+    "mesh.features.runs.worker_list:listing",
+    (
+        Argument(
+            "under", value="ITEM", help="Only the workers that may take tasks in this subtree."
+        ),
+    ),
+    effect="read",
+    is_command=False,
+    help="List the workers and Python loops of every machine, as `mesh agents --workers` does.",
+    answer="a list of `name, node, node_id, kind, swarm, under, skills, state, reason, jobs, busy, "
+    "version, runs`; `state` is `idle`, `busy`, `paused`, `frozen` or `away`",
+    errors=(MISSING,),
+    may="read",
+    subtree=("under",),
 )
 
 _BACKLOG: Final = Operation(
@@ -439,6 +458,7 @@ TASKS: Final = Family(
         _RENEW,
         _BACKLOG,
         _AGENTS,
+        _WORKER_LIST,
         _REGIONS,
         _STEAL,
     ),
