@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from cli.output import reach
 from cli.output.render import one_line, peer_name
 from mesh.core.addresses import is_private
+from mesh.core.clock_blame import Blame, blame_clocks
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.relays import WEB
 from mesh.core.status_texts import (
@@ -366,19 +367,15 @@ def clock(status: Mapping[str, Any]) -> Finding | None:
     if skew is None or not peers:
         return None
     measured = f"{skew:+d} ms relative to its peers"
-    # `skew_ms` is the peer's clock minus ours.
-    behind = [peer for peer in peers if peer["skew_ms"] > SKEW_MS_MAX]
-    ahead = [peer for peer in peers if peer["skew_ms"] < -SKEW_MS_MAX]
-    off = behind + ahead
+    blame, skews_ms = blame_clocks({at: peer["skew_ms"] for at, peer in enumerate(peers)})
     remedy = f"set the clock ({'chronyc tracking' if sys.platform == 'linux' else 'sntp'})"
-    if not off:
+    if blame is Blame.NOBODY:
         return Finding("clock", True, measured)
-    majority = max(behind, ahead, key=len)
-    if len(peers) > 1 and len(majority) * 2 > len(peers):
-        direction = "behind" if majority is behind else "ahead, so peers defer its writes"
+    if blame is Blame.OWN:
+        direction = "behind" if min(skews_ms.values()) > 0 else "ahead, so peers defer its writes"
         return Finding("clock", False, f"{measured}: this clock is {direction}", remedy)
-    names = ", ".join(peer_name(peer) for peer in off)
-    if len(peers) > 1 and len(off) * 2 < len(peers):
+    names = ", ".join(peer_name(peers[at]) for at in skews_ms)
+    if blame is Blame.PEERS:
         return Finding("clock", False, f"the clock of {names} differs from all others", remedy)
     return Finding(
         "clock",

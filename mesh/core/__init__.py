@@ -24,6 +24,7 @@ Data:
 
 - `json_values`: a task's input as JSON, and how a stored result gets its type back.
 - `waits`: the record of why a task waits.
+- `clock_blame`: whose clock is wrong, if the clocks of connected nodes differ.
 - `tariffs`: what decides the price of a model request.
 - `reflog`: which commits were made in a checkout, and which only arrived there.
 - `chunks`: the format in which a new member receives the log.

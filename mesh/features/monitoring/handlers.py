@@ -72,6 +72,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     # A node that fails a critical check may not answer further questions.
     if all(result["ok"] for result in results if result["critical"]):
         with suppress(MeshError):
+            await _warn_of_checks(context, folder)
             warn_of_pruning(context)
             about_workers = await warnings.worker_warnings(context, expects_worker=True)
             for text in (*about_workers, *await warnings.other_warnings(context)):
@@ -79,6 +80,12 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
             for result in results:
                 result["has_warning"] = result["check"] == "workers" and bool(about_workers)
     return results
+
+
+async def _warn_of_checks(context: Context, backup_folder: str) -> None:
+    for check in (check for check in CHECKS if check.only_warns):
+        for problem in await run_check(context.node, check, backup_folder):
+            context.warn(f"{problem.found}; {problem.remedy}")
 
 
 async def logs(context: Context, args: LogsArgs) -> LogChunk:

@@ -27,13 +27,14 @@ Finished work:
 - `outcomes` says what is known of a landing, and which flags a task has.
 - `account` sums up how a period's tasks landed, and which were flagged or returned.
 - `remarks` extracts the gist of a summary, the agents' assumptions and the reviewers' notes.
-- `incidents` decides which finished tasks need a person, and for how long.
+- `incident_kinds` declares the flags that need a person, and `incidents` finds the tasks with one.
 - `responses` is the guard that records to which incidents a person has responded.
 - `late_writes` lists the stubs that a person has yet to look at.
 - `commits` finds the task behind a commit.
 
 Problems of machines and of the mesh:
 
+- `mesh_problems` declares each of these once, for the report, the warnings and the alerts.
 - `warnings` collects what `mesh health`, `mesh doctor` and `mesh setup` warn of.
 - `setup_needed` publishes and lists what is amiss in each machine's set-up.
 - `clocks` names the machines whose clocks differ by over a minute.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from mesh.core.limits import SKEW_MS_MAX
+from mesh.core.clock_blame import Blame, blame_clocks
 from mesh.core.waits import new_wait
 from mesh.features.agents.principals import display_name
 from mesh.features.reporting.waits import CLOCK, Found
@@ -20,17 +20,16 @@ _HINT: Final = (
 
 def wrong_clocks(context: Context) -> Iterator[Found]:
     """Name this node if it differs from most of its peers, and otherwise each peer that differs."""
-    skews_ms = context.node.skews_ms()
-    ahead = {peer: ms for peer, ms in skews_ms.items() if ms > SKEW_MS_MAX}
-    behind = {peer: ms for peer, ms in skews_ms.items() if ms < -SKEW_MS_MAX}
-    most = max(ahead, behind, key=len)
-    if len(most) > 1 and 2 * len(most) > len(skews_ms):
+    if not context.can_see(context.node.replica.store.root):
+        return
+    blame, skews_ms = blame_clocks(context.node.skews_ms())
+    if blame is Blame.OWN:
         own = display_name(context, context.node.node_key)
-        relation = _relation(-min(most.values(), key=abs))
+        relation = _relation(-min(skews_ms.values(), key=abs))
         message = f"the clock of this machine, {own}, is {relation} those of its peers"
         yield Found(new_wait(CLOCK, message, _HINT), "own")
         return
-    for peer, skew_ms in sorted((ahead | behind).items()):
+    for peer, skew_ms in sorted(skews_ms.items()):
         name = display_name(context, peer)
         message = f"the clock of {name} is {_relation(skew_ms)} this machine's"
         yield Found(new_wait(CLOCK, message, _HINT), peer.hex())

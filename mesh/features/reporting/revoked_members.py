@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from capability.ids import NodeKey
 from crdt.classes import define, field
@@ -15,8 +14,6 @@ from mesh.features.reporting.waits import Found
 from mesh.operations.context import Context
 from mesh.worknode.names import is_archived, path_of, short_id
 from mesh.worknode.voters import voters_at
-
-STILL_MEMBER: Final = "still_member"
 
 
 @define
@@ -46,7 +43,7 @@ def still_members(context: Context) -> Iterator[Found]:
     for member in staying_members(context, _cache(context).leftovers):
         name = display_name(context, NodeKey(bytes.fromhex(member["node_id"])))
         message = f"{name} is still a member, although it or its inviter was revoked"
-        yield Found(new_wait(STILL_MEMBER, message, member["hint"]), member["node_id"])
+        yield Found(new_wait("still_member", message, member["hint"]), member["node_id"])
 
 
 def revoked_voters(context: Context) -> Iterator[str]:

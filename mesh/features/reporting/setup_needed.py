@@ -15,14 +15,14 @@ from mesh.operations.context import Context
 from mesh.storage import setup_notices
 from mesh.worknode.node_profile import has_left
 
+SETUP_NEEDED: Final = "setup_needed"
 SERVICE_FAILING: Final = "service_failing"
-#: The codes that leave the exit code of `mesh health` alone.
-WARNINGS: Final = (SERVICE_FAILING, "channel_failing")
+CHANNEL_FAILING: Final = "channel_failing"
 #: The folder of each code's notices. Its field in a profile is `_CODE`.
 _FOLDERS: Final = {
-    "setup_needed": setup_notices.FOLDER,
+    SETUP_NEEDED: setup_notices.FOLDER,
     SERVICE_FAILING: setup_notices.SERVICES,
-    "channel_failing": setup_notices.CHANNELS,
+    CHANNEL_FAILING: setup_notices.CHANNELS,
 }
 #: Notices of one machine and code, and the characters of a text, so that they fit in one field.
 NOTICES_MAX: Final = 8
@@ -41,14 +41,13 @@ async def publish(node: Node) -> None:
             await node.submit(profile_writes(node.replica, f"_{code}", own, node_name=node.name))
 
 
-def setup_needed(context: Context, *codes: str) -> Iterator[Found]:
-    """Yield the notices with *codes*, or all, of this machine and the others that respond."""
+def setup_needed(context: Context, code: str) -> Iterator[Found]:
+    """Yield the notices with *code* of this machine and the others that respond."""
     node = context.node
     replica = context.node.replica
     if not context.can_see(replica.store.root):
         return
-    pairs = [(code, key) for code in codes or _FOLDERS for key in publishers(node, f"_{code}")]
-    for code, author in pairs:
+    for author in publishers(node, f"_{code}"):
         is_own = author == node.node_key
         rows = _own(node, code) if is_own else profile_field(replica, author, f"_{code}")
         if not isinstance(rows, list) or (

@@ -9,9 +9,8 @@ from typing import Final
 from capability.ids import WorknodeId
 from mesh.core.workers import disputed_key
 from mesh.features.landing.pull_requests import record_of
-from mesh.features.reporting.clocks import wrong_clocks
-from mesh.features.reporting.revoked_members import revoked_voters, still_members
-from mesh.features.reporting.setup_needed import WARNINGS, setup_needed
+from mesh.features.reporting.mesh_problems import MESH_PROBLEMS
+from mesh.features.reporting.revoked_members import revoked_voters
 from mesh.features.reporting.slowed_workers import slowed_workers
 from mesh.features.reporting.suspended_triggers import suspension_warnings
 from mesh.features.reporting.untaken import UNTAKEN
@@ -68,7 +67,7 @@ async def worker_warnings(context: Context, *, expects_worker: bool) -> list[str
 
 
 async def other_warnings(context: Context) -> list[str]:
-    problems = (*setup_needed(context, *WARNINGS), *still_members(context), *wrong_clocks(context))
+    problems = (it for kind in MESH_PROBLEMS if kind.is_warning for it in kind.find(context))
     texts = [f"{it.wait['message']}; {it.wait['hint']}" for it in problems]
     texts += revoked_voters(context)
     texts += await suspension_warnings(context)

@@ -1,0 +1,63 @@
+"""
+The problems of machines and of the mesh, each declared once.
+
+The report, `mesh health`, the warnings of `mesh doctor` and the alerts all read `MESH_PROBLEMS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final, Literal
+
+from crdt.classes import field, frozen
+from mesh.features.reporting.clocks import wrong_clocks
+from mesh.features.reporting.late_machines import late_machines
+from mesh.features.reporting.reused_tickets import reused_tickets
+from mesh.features.reporting.revoked_members import still_members
+from mesh.features.reporting.setup_needed import (
+    CHANNEL_FAILING,
+    SERVICE_FAILING,
+    SETUP_NEEDED,
+    setup_needed,
+)
+from mesh.features.reporting.slowed_workers import slowed_workers
+from mesh.features.reporting.waits import Found, Waits
+from mesh.operations.context import Context
+
+CheckName = Literal["workers", "landing", "services", "members", "clocks"]
+
+
+@frozen
+class MeshProblem:
+    """
+    One kind of problem that no single task has.
+
+    Attributes:
+        find: Returns the present ones.
+        check: The health check that raises an alert for those that need a person; None for none.
+        is_warning: Whether `mesh health` and `mesh doctor` only warn of it. Its check then has no
+            line in `mesh health`.
+    """
+
+    find: Callable[[Context], Iterable[Found]]
+    check: CheckName | None = field(kw_only=True)
+    is_warning: bool = field(default=False, kw_only=True)
+
+
+def _paused_workers(context: Context) -> list[Found]:
+    return Waits(context).workers
+
+
+MESH_PROBLEMS: Final = (
+    MeshProblem(_paused_workers, check="workers"),
+    MeshProblem(slowed_workers, check=None),
+    MeshProblem(partial(setup_needed, code=SETUP_NEEDED), check="landing"),
+    MeshProblem(partial(setup_needed, code=SERVICE_FAILING), check="services", is_warning=True),
+    # An alert would go to the channel that fails.
+    MeshProblem(partial(setup_needed, code=CHANNEL_FAILING), check=None, is_warning=True),
+    MeshProblem(reused_tickets, check="landing"),
+    MeshProblem(late_machines, check="landing"),
+    MeshProblem(still_members, check="members", is_warning=True),
+    MeshProblem(wrong_clocks, check="clocks", is_warning=True),
+)
