@@ -8,14 +8,14 @@ for the network may have exhausted it.
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from queue import SimpleQueue
 from threading import Thread
 from typing import Any, Final, TypeAlias
 
 import trio
 
-from crdt.classes import define, field
+from crdt.classes import define, field, frozen
 
 
 @define(eq=False)
@@ -78,3 +78,27 @@ class Worker:
         if job.error is not None:
             raise job.error
         return job.value
+
+
+@frozen
+class Disk:
+    """
+    How a node commits.
+
+    Attributes:
+        new_runner: Returns what calls each commit's function, with its arguments.
+        flushes: Whether a commit waits until its data is on the disk.
+    """
+
+    new_runner: Callable[[], Callable[..., Awaitable[Any]]] = Worker
+    flushes: bool = True
+
+
+async def _at_once(run: Callable[..., Any], *arguments: Any) -> Any:
+    await trio.lowlevel.cancel_shielded_checkpoint()
+    return run(*arguments)
+
+
+REAL_DISK: Final = Disk()
+#: For virtual time, in which a commit takes no time, and no machine loses its power.
+INSTANT_DISK: Final = Disk(lambda: _at_once, flushes=False)

@@ -51,6 +51,7 @@ from mesh.gossip.session import LinkSync
 from mesh.gossip.targets import PeerView
 from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import system_now
+from mesh.node.commit_thread import REAL_DISK, Disk
 from mesh.node.invitations import Admitter
 from mesh.node.last_port import bind_again
 from mesh.node.pairing import PairingOffer
@@ -510,6 +511,7 @@ async def open_node(
     routes: Routes = TCP_ONLY,
     bootstrap: Bootstrap | None = None,
     keeps_port: bool = False,
+    disk: Disk = REAL_DISK,
 ) -> AsyncIterator[Node]:
     """
     Run a node without background services; `mesh.open_node` describes the arguments.
@@ -523,9 +525,11 @@ async def open_node(
     beat_ms = _beat_ms(beat_s)
     failure: Exception | None = None
     with ExitStack() as stack:
-        opened_home, store, log = _open_home(Path(home), stack)
+        opened_home, store, log = _open_home(Path(home), disk, stack)
         routes = with_stored_ticket(routes, store)
-        options = Options(mdns, name, region_label, record, advertise, is_offline, beat_ms, routes)
+        options = Options(
+            mdns, name, region_label, record, advertise, is_offline, beat_ms, routes, disk
+        )
         listeners = await (bind_again(store, listen) if keeps_port else tcp.bind(listen))
         # The links also close these, but may never be created; closing twice is harmless.
         for listener in listeners:
@@ -558,11 +562,13 @@ def _beat_ms(beat_s: float) -> int:
     return round(beat_s * 1000)
 
 
-def _open_home(path: Path, stack: ExitStack) -> tuple[Home, SqliteStore, Callable[[Log], None]]:
+def _open_home(
+    path: Path, disk: Disk, stack: ExitStack
+) -> tuple[Home, SqliteStore, Callable[[Log], None]]:
     home = Home.open(path)
     stack.enter_context(home.lock())
     stack.enter_context(process_locks.watching(home.path))
-    store = stack.enter_context(SqliteStore(home.database_path))
+    store = stack.enter_context(SqliteStore(home.database_path, flushes=disk.flushes))
     mesh_id = store.meta(META_MESH) or b""
     ids = {"mesh": mesh_id, "node": SeedSigner(home.seed()).public}
     return home, store, stack.enter_context(open_log(home, ids))

@@ -29,6 +29,7 @@ from mesh.engine.engine import Engine, EngineConfig
 from mesh.engine.wire import is_broadcast
 from mesh.node.bootstrap_verify import load_bootstrapped, verify_bootstrap
 from mesh.node.clock import system_now
+from mesh.node.commit_thread import REAL_DISK, Disk
 from mesh.node.driver import Driver
 from mesh.node.file_jobs import FileJobs
 from mesh.node.handshake import ChannelKeys
@@ -62,6 +63,7 @@ class Options:
     is_offline: bool = False
     beat_ms: int = BEAT_MS
     routes: Routes = TCP_ONLY
+    disk: Disk = REAL_DISK
 
 
 @define(eq=False)
@@ -184,6 +186,7 @@ async def assemble(
         emit=subscriptions.publish,
         log=log,
         recorder=recorder,
+        in_thread=options.disk.new_runner(),
         inbox=inbox,
         run_file_job=file_jobs.submit,
     )

@@ -52,16 +52,29 @@ class SqliteStore:
     It implements `mesh.core.ports.LogReader`.
     """
 
-    __slots__ = ("_keys", "_lock", "_log", "_must_reopen", "_path", "_reader", "_writer", "commits")
+    __slots__ = (
+        "_flushes",
+        "_keys",
+        "_lock",
+        "_log",
+        "_must_reopen",
+        "_path",
+        "_reader",
+        "_writer",
+        "commits",
+    )
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, flushes: bool = True) -> None:
         """
         Open, create or migrate the database at *path*. The cost is independent of its size.
+
+        Without *flushes*, a commit outlasts the process but not the machine, as a simulation needs.
 
         Raises:
             StorageError: It cannot be opened, or is damaged, foreign or from a newer version.
         """
         self._path = path
+        self._flushes = flushes
         self._must_reopen = False
         # Serializes commits, and makes `close` wait for the last one.
         self._lock = Lock()
@@ -69,12 +82,18 @@ class SqliteStore:
         self._log = Log(path, self._rows)
         # The committed integer keys of Worknodes; cleared after a rollback.
         self._keys: dict[bytes, int] = {}
-        self._writer = open_writer(path)
+        self._writer = self._open_writer()
         try:
             self._reader = open_reader(path)
         except StorageError:
             self._writer.close()
             raise
+
+    def _open_writer(self) -> sqlite3.Connection:
+        writer = open_writer(self._path)
+        if not self._flushes:
+            writer.execute("PRAGMA synchronous = OFF")
+        return writer
 
     def __enter__(self) -> Self:
         return self
@@ -288,7 +307,7 @@ class SqliteStore:
         """Open the file if a swap has left it closed. Raises StorageError, and can be repeated."""
         if self._must_reopen:
             self._writer.close()
-            self._writer = open_writer(self._path)
+            self._writer = self._open_writer()
             self._reader = open_reader(self._path)
             self._keys.clear()
             self._log = Log(self._path, self._rows)

@@ -70,6 +70,12 @@ class Interrupter:
             points += [Point(Cut.ERROR_IN_STEP, it) for it, kind in numbered if kind == "step"]
         return points
 
+    def note_claim(self, run: Run) -> None:
+        """A claim is no point of interruption."""
+
+    def note_end(self, run: Run, error: BaseException | None) -> None:
+        """Only `before_outcome` can change how a run ends."""
+
     async def before_step(self, run: Run, traffic: Traffic, step: Scope) -> None:
         if run.id != self._task:
             return

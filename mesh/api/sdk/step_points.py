@@ -1,4 +1,4 @@
-"""The points at which `mesh.testing.rehearsals` interrupts the runs of its own session."""
+"""The points at which `mesh.testing` sees or interrupts the runs of its own sessions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,13 @@ from mesh.api.sdk.step_traffic import Traffic
 
 
 class Points(Protocol):
-    """The hooks through which a rehearsal interrupts a run, in the session's event loop."""
+    """The hooks through which a test sees or interrupts a run, in the session's event loop."""
+
+    def note_claim(self, run: Run) -> None:
+        """The session has claimed the task of *run*."""
+
+    def note_end(self, run: Run, error: BaseException | None) -> None:
+        """The handler or block of *run* has ended, in whatever way."""
 
     async def before_step(self, run: Run, traffic: Traffic, step: Scope) -> None:
         """Raise if *step*, which is not stored, must not be computed now."""

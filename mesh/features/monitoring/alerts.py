@@ -56,6 +56,11 @@ class Alerts:
 
     _causes: dict[tuple[str, str], _Cause] = field(factory=dict)
 
+    @property
+    def is_pending(self) -> bool:
+        """Whether a problem is present whose alert has not been sent yet."""
+        return any(it.is_present and not it.is_alerted for it in self._causes.values())
+
     def update(self, check: Check, problems: Iterable[Problem], now_s: float) -> list[Alert]:
         """Record the *problems* that a health check found, and return the alerts to send."""
         alerts: list[Alert] = []

@@ -1,0 +1,251 @@
+"""Looks at each node's tasks now and then: which ones wait and why, and how they have ended."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+import trio
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field, frozen
+from mesh.api.embedded import Node
+from mesh.core.errors import MeshError
+from mesh.features.reporting.waits import Waits
+from mesh.operations.context import Context
+from mesh.testing.ledger import Ledger
+from mesh.testing.records import Wait
+from mesh.testing.verdict import FINALLY, Verdict
+from mesh.worknode.names import path_of, short_id
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import id_bytes, id_text
+
+#: A wait is long if it lasts this many heartbeats.
+_LONG_BEATS: Final = 2
+#: In real time, the looks take at most this share of a node's time.
+_TIME_SHARE_MAX: Final = 0.02
+_PAGE: Final = 1_000
+_ENDS: Final = frozenset({Stage.DONE, Stage.FAILED, Stage.CANCELLED})
+#: The stages in which a task without a run waits, with the reason if its node gives none.
+_REASONS: Final = {
+    Stage.READY: "it is ready, but no worker for it is free",
+    Stage.RUNNING: "it is claimed, and no handler runs",
+    Stage.NEEDS_ANSWER: "it waits for an answer",
+    Stage.PAUSED: "it is paused",
+}
+
+
+@frozen
+class FinalState:
+    """A task at the time of the verdict. *end* is its stage, with any result."""
+
+    stage: str
+    end: str
+
+    @property
+    def is_done(self) -> bool:
+        return self.stage == Stage.DONE
+
+
+@define
+class _Task:
+    """
+    What the looks have found out about one task.
+
+    Attributes:
+        ends: How it has ended on each node while the mesh was not whole.
+        waits: Each wait up to its last sighting, by the number of runs before it.
+        over: The keys of the waits that a node has seen end without a run.
+    """
+
+    path: str
+    short: str
+    is_shared: bool = False
+    ends: dict[str, str] = field(factory=dict)
+    waits: dict[int, Wait] = field(factory=dict)
+    over: set[int] = field(factory=set)
+
+
+class Inspector:
+    """Adds what the nodes know to what the handlers have written into the *ledger*."""
+
+    def __init__(self, ledger: Ledger, beat_s: float) -> None:
+        self._ledger = ledger
+        self._beat_s = beat_s
+        self._tasks: dict[str, _Task] = {}
+        #: By node: the time of its last look, and the tasks that were open then.
+        self._looked_s: dict[str, float] = {}
+        self._open: dict[str, set[str]] = {}
+        self._lock = threading.Lock()
+
+    async def watch(self, name: str, node: Node) -> None:
+        """Look at a node once per heartbeat, until cancelled."""
+        took_s = 0.0
+        while True:
+            await trio.sleep(max(self._beat_s, took_s / _TIME_SHARE_MAX))
+            began_s = time.perf_counter()
+            await self.look(name, node)
+            took_s = time.perf_counter() - began_s
+
+    async def look(self, name: str, node: Node) -> None:
+        with suppress(MeshError):
+            await node.settled()
+            self._ledger.end_bare_claims()
+            with self._lock:
+                closed = self._note_open_tasks(name, node)
+            if not self._ledger.is_whole:
+                for task in closed:
+                    await self._note_end(name, node, task)
+
+    def _note_open_tasks(self, name: str, node: Node) -> list[str]:
+        """Note the waits on a node; return the tasks that may have ended since its last look."""
+        waits = Waits(Context(node, is_running=True))
+        before_s = self._looked_s.get(name, 0.0)
+        now_ms = node.now().wall_ms
+        still_open = set()
+        for task in node.tasks.open():
+            stage = node.tasks.stage(task, now_ms)
+            if stage is not None and stage not in _ENDS:
+                still_open.add(id_text(task))
+                self._note_open_task(name, node, task, stage, waits)
+        ran = self._ledger.tasks_run_since(before_s)
+        closed = (self._open.get(name, set()) | ran) - still_open
+        self._open[name] = still_open
+        self._looked_s[name] = self._ledger.clock()
+        return sorted(closed)
+
+    def _note_open_task(
+        self, name: str, node: Node, task: WorknodeId, stage: Stage, waits: Waits
+    ) -> None:
+        if (known := self._tasks.get(id_text(task))) is None:
+            known = _Task(path_of(node.replica, task), short_id(node.replica, task))
+            self._tasks[id_text(task)] = known
+        known.is_shared = known.is_shared or _is_shared(node, task)
+        runs = self._ledger.runs.get(id_text(task), [])
+        # After a run, other nodes may not know what has become of the task.
+        if runs and runs[-1].node != name and not self._ledger.was_down_since(runs[-1]):
+            return
+        if stage not in _REASONS or any(run.ended_s == math.inf for run in runs):
+            known.over.add(len(runs))
+            return
+        now_s = self._ledger.clock()
+        if len(runs) not in known.waits or len(runs) in known.over:
+            row = node.tasks.row(task)
+            assert row is not None
+            now_ms = node.now().wall_ms
+            times_ms = (row.since_ms, row.retry_ms, row.wakes_ms, row.not_before_ms)
+            age_s = (now_ms - max((it for it in times_ms if it <= now_ms), default=now_ms)) / 1_000
+            ended_s = max((run.ended_s for run in runs), default=0.0)
+            began_s = max(now_s - age_s, ended_s, self._looked_s.get(name, 0.0))
+            known.waits[len(runs)] = Wait(began_s, 0.0, _REASONS[stage])
+            known.over.discard(len(runs))
+        wait = known.waits[len(runs)]
+        found = waits.of(task)
+        reason = wait.reason if found is None else f"{name} said: {found.wait['message']}"
+        known.waits[len(runs)] = Wait(wait.began_s, now_s - wait.began_s, reason)
+
+    async def _note_end(self, name: str, node: Node, task: str) -> None:
+        with suppress(MeshError):  # The task has not reached this node, or was pruned.
+            shown = await node.show(task)
+            if shown["stage"] in _ENDS:
+                with self._lock:
+                    known = self._tasks.setdefault(task, _Task(shown["path"], shown["short"]))
+                    known.ends.setdefault(name, _end_text(shown))
+
+    async def final_states(self, node: Node) -> dict[str, FinalState]:
+        """Return the state of every task on *node*, by id."""
+        states: dict[str, FinalState] = {}
+        while page := await node.list(kind="task", past=next(reversed(states), None), limit=_PAGE):
+            for it in page:
+                with self._lock:
+                    known = self._tasks.setdefault(it["id"], _Task(it["path"], it["short"]))
+                known.path = it["path"]
+                end = _end_text(await node.show(it["id"])) if known.ends else ""
+                states[it["id"]] = FinalState(str(it["stage"]), end)
+                known.is_shared = known.is_shared or _is_shared(node, id_bytes(it["id"]))
+        return states
+
+    def verdict(
+        self,
+        states: Mapping[str, FinalState],
+        nodes: list[str],
+        real_causes: Mapping[str, float] | None,
+    ) -> Verdict:
+        """Return the verdict. In real time there are no *real_causes*."""
+        ledger = self._ledger
+        now_s = ledger.clock()
+        with self._lock:
+            tasks = {task: _Task(task, "") for task in list(ledger.runs)} | self._tasks
+            names = _unique_names(tasks)
+            waits = [(names[task], self._longest_wait(task, it)) for task, it in tasks.items()]
+        by_step = [
+            calls
+            for task in tasks
+            for calls in ledger.calls(task, names[task], is_shared=tasks[task].is_shared)
+        ]
+        by_step.sort(key=lambda calls: (calls[0].at_s, calls[0].task))
+        long_s = _LONG_BEATS * self._beat_s
+        long_waits = [(name, it) for name, it in waits if it and it.seconds >= long_s]
+        return Verdict(
+            repeated={(it[0].task, it[0].step): it for it in by_step if it[-1].cause},
+            differed={
+                names[task]: {**dict(sorted(tasks[task].ends.items())), FINALLY: state.end}
+                for task, state in states.items()
+                if set(tasks[task].ends.values()) - {state.end}
+            },
+            waited=dict(sorted(long_waits, key=lambda it: (-it[1].seconds, it[0]))),
+            unfinished={
+                names[it]: state.stage for it, state in states.items() if not state.is_done
+            },
+            real_s=now_s if real_causes is None else sum(real_causes.values(), 0.0),
+            real_causes={cause: it for cause, it in (real_causes or {}).items() if it},
+            calls=sorted((it for calls in by_step for it in calls), key=lambda it: it.at_s),
+            runs=ledger.handler_runs(names),
+            faults=[evolve(it, ended_s=min(it.ended_s, now_s)) for it in ledger.faults],
+            nodes=nodes,
+            elapsed_s=now_s,
+        )
+
+    def _longest_wait(self, task: str, known: _Task) -> Wait | None:
+        runs = self._ledger.runs.get(task, [])
+        waits = [
+            evolve(wait, seconds=runs[number].began_s - wait.began_s)
+            if number < len(runs) and number not in known.over
+            else wait
+            for number, wait in known.waits.items()
+        ]
+        return max(waits, key=lambda it: it.seconds, default=None)
+
+
+def _is_shared(node: Node, task: WorknodeId | None) -> bool:
+    """Whether a task is below a swarm with `when_apart=share`."""
+    above = task
+    while above is not None:
+        if (row := node.tasks.row(above)) is not None and row.shared_since_ms is not None:
+            return True
+        above = node.replica.store.parent(above)
+    return False
+
+
+def _end_text(shown: Mapping[str, Any]) -> str:
+    stage = str(shown["stage"])
+    detail = ""
+    if stage == Stage.DONE:
+        detail = (shown["result"] or {}).get("text") or ""
+    elif stage == Stage.FAILED and shown.get("attempts"):
+        detail = shown["attempts"][-1]["reason"] or ""
+    return f"{stage}: {detail}" if detail else stage
+
+
+def _unique_names(tasks: Mapping[str, _Task]) -> dict[str, str]:
+    uses = Counter(it.path for it in tasks.values())
+    return {
+        task: it.path if uses[it.path] == 1 else f"{it.path} ({it.short})"
+        for task, it in tasks.items()
+    }

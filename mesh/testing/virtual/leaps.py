@@ -1,0 +1,64 @@
+"""How far the wall clocks of an idle mesh may leap, without skipping anything that is due."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Final
+
+from crdt.classes import frozen
+from mesh.api.embedded import Node
+from mesh.features.automation.runner import Runner
+from mesh.features.monitoring.monitor import Monitor
+from mesh.features.pruning import keeper_file
+from mesh.features.pruning.clock_jumps import DAY_MS
+from mesh.operations.token_scope import tokens_of
+from mesh.worknode.stage import Stage
+
+#: How long a node gets to act on a time that has come. It looks for most of them every second, and
+#: for a pruning every ten. After that, the action has failed or is another node's.
+_ACTING_MS: Final = 3_000
+_PRUNING_MS: Final = 60_000
+
+
+@frozen
+class Prospect:
+    """
+    What one node has before it.
+
+    Attributes:
+        idle_s: The time until something is due; 0 if it is due now, or an alert is pending.
+        has_work: A task is ready or claimed.
+    """
+
+    idle_s: float
+    has_work: bool
+
+
+async def prospect(node: Node) -> Prospect:
+    await node.settled()
+    now_ms = node.now().wall_ms
+    monitor = node.services.find(Monitor)
+    # Alerts follow the monotonic clock, which no leap moves.
+    idle_ms = 0 if monitor is not None and monitor.alerts.is_pending else math.inf
+    for due_ms, acting_ms in _due_times(node):
+        if now_ms < due_ms + acting_ms:
+            idle_ms = min(idle_ms, max(0, due_ms - now_ms))
+    stages = (node.tasks.stage(task, now_ms) for task in node.tasks.open())
+    return Prospect(idle_ms / 1_000, any(it in {Stage.READY, Stage.RUNNING} for it in stages))
+
+
+def _due_times(node: Node) -> Iterator[tuple[int, int]]:
+    """Yield each wall time at which something happens, with how long that may take."""
+    for task in node.tasks.open():
+        if (row := node.tasks.row(task)) is not None:
+            times_ms = (row.retry_ms, row.wakes_ms, row.not_before_ms, row.expires_ms, row.due_ms)
+            yield from ((it, _ACTING_MS) for it in times_ms if it)
+    if (runner := node.services.find(Runner)) is not None:
+        yield from ((it, _ACTING_MS) for it in runner.deadlines_ms())
+    for _, grant in node.replica.entry_store.ledger.grants_to(node.node_key):
+        yield grant.exp_ms, _ACTING_MS
+    for token in tokens_of(node).valid(node.now().wall_ms - _ACTING_MS):
+        yield token.expires_ms, _ACTING_MS
+    if (pruning := keeper_file.load(node)).daily_s is not None:
+        yield pruning.ran_ms + DAY_MS, _PRUNING_MS

@@ -1,0 +1,97 @@
+"""The answers that other processes owe. The clock must not jump past them to a timeout."""
+
+from __future__ import annotations
+
+import selectors
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+from weakref import WeakKeyDictionary, WeakSet
+
+from crdt.classes import define
+from mesh.testing.virtual.turns import REAL
+
+#: An event loop also listens on idle connections. So it counts as awaiting an answer only for this
+#: long after a request, and for this long after a part of the answer. Real seconds, and guesses.
+ANSWER_S_MAX: Final = 60.0
+PAUSE_S_MAX: Final = 5.0
+
+
+@define
+class Peer:
+    """
+    The other end of a connection to another process, or to a thread from before the block.
+
+    Attributes:
+        until_s: Until which real time an event loop's reading counts as awaiting an answer.
+        is_read: A thread is waiting in a blocking read.
+        is_read_by_trio: A trio task is waiting to read.
+    """
+
+    address: str
+    until_s: float
+    is_read: bool = False
+    is_read_by_trio: bool = False
+
+    def note_request(self) -> None:
+        self.until_s = REAL.monotonic() + ANSWER_S_MAX
+
+    def note_answer(self) -> None:
+        self.until_s = REAL.monotonic() + PAUSE_S_MAX
+
+    @contextmanager
+    def read_by_trio(self) -> Iterator[None]:
+        self.note_request()
+        self.is_read_by_trio = True
+        try:
+            yield
+        finally:
+            self.is_read_by_trio = False
+
+
+class Outside:
+    """What the members of one simulation have asked of other processes."""
+
+    def __init__(self) -> None:
+        self.peers: WeakKeyDictionary[socket.socket, Peer] = WeakKeyDictionary()
+        self.children: WeakSet[subprocess.Popen[Any]] = WeakSet()
+        self.selectors: WeakSet[selectors.BaseSelector] = WeakSet()
+        #: The ports and paths at which members listen.
+        self._own: set[object] = set()
+
+    def note_listener(self, listener: socket.socket) -> None:
+        self._own.add(_place(listener.getsockname()))
+
+    def note_dial(self, connection: socket.socket, address: Any) -> None:
+        if connection.type == socket.SOCK_STREAM and _place(address) not in self._own:
+            text = f"{address[0]}:{address[1]}" if isinstance(address, tuple) else str(address)
+            self.peers[connection] = Peer(text, REAL.monotonic() + ANSWER_S_MAX)
+
+    def awaited(self) -> str:
+        """Say what the members are waiting for; an empty text if for nothing outside."""
+        if self.children:
+            for child in list(self.children):
+                if child.returncode is None:
+                    return f"the subprocess {child.args!r:.80}"
+        if self.peers:
+            for connection, peer in list(self.peers.items()):
+                if self._is_awaited(connection, peer):
+                    return f"an answer from {peer.address}"
+        return ""
+
+    def _is_awaited(self, connection: socket.socket, peer: Peer) -> bool:
+        descriptor = connection.fileno()
+        if descriptor < 0:
+            return False
+        if peer.is_read:
+            return True
+        if REAL.monotonic() >= peer.until_s:
+            return False
+        watched = (selector.get_map() or () for selector in list(self.selectors))
+        return peer.is_read_by_trio or any(descriptor in it for it in watched)
+
+
+def _place(address: Any) -> object:
+    return address[1] if isinstance(address, tuple) else address

@@ -1,0 +1,340 @@
+"""
+The virtual clock, and the threads that take turns.
+
+A thread keeps its turn until it waits. It then names an *attempt*, which never blocks, and a
+deadline. The turn goes to a thread whose attempt succeeds. If there is none, the clock jumps to the
+first deadline. While a thread is *away*, or the outside owes an answer, the clock does not jump.
+"""
+
+from __future__ import annotations
+
+import _thread
+import math
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from random import Random
+from types import SimpleNamespace
+from typing import Any, Final
+
+#: Not under names of their own, which `patches` would replace in this module as in any other.
+REAL: Final = SimpleNamespace(
+    monotonic=time.monotonic, sleep=time.sleep, lock=_thread.allocate_lock
+)
+#: Every run begins on Monday, 2025-01-06, at 00:00 UTC. Files keep their real times, and after a
+#: start in the future the node would delete new files as old ones.
+EPOCH_US: Final = 1_736_121_600 * 10**6
+#: A thread that computes or blocks for this long in real time loses its turn. A guess.
+PATIENCE_S: Final = 1.0
+#: The same for the mesh's own code, which has no busy loops, but may meet a slow disk. A guess.
+_OWN_PATIENCE_S: Final = 30.0
+#: The monotonic clock at the start. Some code takes 0 for "never".
+_START_US: Final = 1_000 * 10**6
+#: A thread that could go on at once lets the others run after this many waits. A guess.
+_STREAK_MAX: Final = 64
+#: How long the kernel may take to deliver over loopback TCP, which is not at once on macOS.
+_DELIVERY_S: Final = 0.002
+#: How often a thread that outlives the simulation repeats the attempt of its last wait.
+_AFTERWARDS_POLL_S: Final = 0.02
+
+
+class ProgramEnded(SystemExit):
+    """Raised in the waits of a killed program as the simulation ends, to free what it holds."""
+
+
+class Group:
+    """The threads of a program. Once killed, they get no turn, so not even a `finally` runs."""
+
+    is_killed = False
+    is_unwinding = False
+
+
+#: The program that the calling code belongs to. A thread inherits it from the one that starts it.
+GROUP: Final[ContextVar[Group | None]] = ContextVar("mesh program", default=None)
+
+
+class Member:
+    """
+    A thread that takes turns.
+
+    Attributes:
+        gate: Is released to give the thread its turn.
+        lag_us: For how long it was frozen. Its monotonic clock omits that, so that no timer of a
+            killed program fires while it is unwound.
+        is_event_loop: It has waited in `select` or the like.
+    """
+
+    def __init__(self, turns: Turns, group: Group | None, patience_s: float = PATIENCE_S) -> None:
+        self.turns = turns
+        self.group = group
+        self.patience_s = patience_s
+        self.ident = 0
+        self.gate = REAL.lock()
+        self.gate.acquire()
+        self.attempt: Callable[[], Any] = lambda: True
+        self.deadline_us: float = math.inf
+        self.result: Any = None
+        self.error: BaseException | None = None
+        self.streak = 0
+        self.frozen_us = 0
+        self.lag_us = 0
+        self.is_event_loop = False
+        self.has_left = False
+
+    def try_again(self) -> bool:
+        """Make the attempt, on any thread, and return whether the wait is over."""
+        try:
+            self.result = self.attempt()
+        except Exception as error:  # noqa: BLE001 - its own thread raises it
+            self.error = error
+            return True
+        return bool(self.result)
+
+
+#: The threads of the running simulation, by `get_ident`.
+MEMBERS: Final[dict[int, Member]] = {}
+
+
+class Turns:
+    """
+    One simulation, whose first member is the calling thread.
+
+    Attributes:
+        now_us: The monotonic clock.
+        entropy: What `os.urandom` returns.
+        real_s: For how long the clock has run at real speed, by cause.
+        waits: How many waits have begun.
+        has_bytes_in_flight: A member has sent something over loopback TCP since the last jump.
+    """
+
+    def __init__(self, seed: int, awaited: Callable[[], str]) -> None:
+        """*awaited* says what the outside owes; an empty text if nothing."""
+        self.now_us = _START_US
+        self.real_s: dict[str, float] = defaultdict(float)
+        self.waits = 0
+        self.has_bytes_in_flight = False
+        self.is_over = False
+        self.holder: Member | None = Member(self, None)
+        self._wall_offset_us = EPOCH_US - _START_US
+        self._awaited = awaited
+        self._random = Random(f"turns {seed}")  # noqa: S311 - for the order of threads
+        self.entropy = Random(f"urandom {seed}")  # noqa: S311 - it must repeat
+        self._mutex = REAL.lock()
+        self._waiting: list[Member] = []
+        self._frozen: list[Member] = []
+        #: The threads that run without a turn, each with the reason.
+        self._away: dict[Member, str] = {}
+        self._register(self.holder)
+
+    def wall_ns(self) -> int:
+        return (self.now_us + self._wall_offset_us) * 1_000
+
+    def leap(self, seconds: float) -> None:
+        """Set the wall clock forward, but not the monotonic clock."""
+        self._wall_offset_us += max(0, math.ceil(seconds * 1e6))
+
+    # -- the members ----------------------------------------------------------------------------
+
+    def wait(self, me: Member, attempt: Callable[[], Any], timeout_s: float | None) -> Any:
+        """Return the first true result of *attempt*, or a false one after *timeout_s*."""
+        with self._mutex:
+            self.waits += 1
+            # Each wait takes time, so that a loop around `sleep(0)` cannot stop the clock.
+            self.now_us += 1
+            me.streak += 1
+            if self.holder is me and me.streak < _STREAK_MAX:
+                result = attempt()
+                if result or (timeout_s is not None and timeout_s <= 0):
+                    return result
+            me.streak = 0
+            me.attempt = attempt
+            is_endless = timeout_s is None or timeout_s == math.inf
+            me.deadline_us = math.inf if is_endless else self.now_us + round((timeout_s or 0) * 1e6)
+            if self.is_over:
+                me.result = None
+                me.gate.release()
+            elif me.group is not None and me.group.is_killed:
+                self._freeze(me)
+            else:
+                self._waiting.append(me)
+            self._give_up(me)
+        self._await_turn(me)
+        return me.result
+
+    def _await_turn(self, me: Member) -> None:
+        try:
+            me.gate.acquire()
+        except BaseException:  # Ctrl-C, or a test's time limit.
+            with self._mutex:
+                if me in self._waiting:
+                    self._waiting.remove(me)
+                    self._away[me] = "an interrupted thread"
+                me.gate.acquire(False)
+            raise
+        while self.is_over and not (me.result or me.error or me.try_again()):
+            if me.deadline_us <= self.now_us:
+                break
+            REAL.sleep(_AFTERWARDS_POLL_S)
+            me.deadline_us -= _AFTERWARDS_POLL_S * 1e6
+        if (error := me.error) is not None:
+            me.error = None
+            raise error
+
+    def admit(self, member: Member) -> None:
+        """Let a thread that has just been started wait for its first turn, in `arrive`."""
+        with self._mutex:
+            if self.is_over:
+                member.gate.release()
+            else:
+                self._waiting.append(member)
+
+    def arrive(self, me: Member) -> None:
+        self._await_turn(me)
+        with self._mutex:
+            if not self.is_over:
+                self._register(me)
+
+    def leave(self, me: Member) -> None:
+        with self._mutex:
+            me.has_left = True
+            if MEMBERS.get(me.ident) is me:
+                del MEMBERS[me.ident]
+            self._give_up(me)
+
+    def _register(self, me: Member) -> None:
+        me.ident = _thread.get_ident()
+        MEMBERS[me.ident] = me
+
+    # -- the end of a program, and of all -------------------------------------------------------
+
+    def kill(self, group: Group) -> None:
+        with self._mutex:
+            group.is_killed = True
+            for member in [it for it in self._waiting if it.group is group]:
+                self._waiting.remove(member)
+                self._freeze(member)
+
+    def _freeze(self, member: Member) -> None:
+        member.frozen_us = self.now_us
+        self._frozen.append(member)
+
+    def thaw(self) -> list[Member]:
+        """Raise ProgramEnded in the wait of each killed thread, and return those threads."""
+        with self._mutex:
+            thawed = self._frozen
+            self._frozen = []
+            for member in thawed:
+                assert member.group is not None
+                member.group.is_killed = False
+                member.group.is_unwinding = True
+                member.lag_us += self.now_us - member.frozen_us
+            self._waiting += thawed
+        self.interrupt(thawed)
+        return thawed
+
+    def interrupt(self, members: list[Member]) -> None:
+        """Raise ProgramEnded in those of *members* that are waiting."""
+        with self._mutex:
+            for member in members:
+                if member in self._waiting:
+                    member.error = ProgramEnded()
+                    member.attempt = lambda: True
+
+    def have_programs_left(self) -> bool:
+        """Whether all threads of programs have ended. It is an attempt, so it takes no lock."""
+        return all(it.group is None for it in (*self._waiting, *self._away))
+
+    def close(self) -> None:
+        """End the simulation. The threads of no program go on in real time; the others never do."""
+        with self._mutex:
+            self.is_over = True
+            MEMBERS.clear()
+            for member in self._waiting:
+                if member.group is None:
+                    member.result = None
+                    member.gate.release()
+            self._waiting = []
+
+    # -- passing the turn -----------------------------------------------------------------------
+
+    def _give_up(self, me: Member) -> None:
+        self._away.pop(me, None)
+        if self.holder is me or self.holder is None:
+            self._pass_on()
+
+    def _pass_on(self) -> None:
+        self.holder = None
+        if self.is_over or not self._waiting:
+            return
+        # Asked first: an answer that came after the attempts would otherwise be jumped over.
+        may_jump = not (self._away or self._awaited())
+        chosen = self._first_ready()
+        if chosen is None and self.has_bytes_in_flight:
+            self.has_bytes_in_flight = False
+            REAL.sleep(_DELIVERY_S)
+            chosen = self._first_ready()
+        if chosen is None:
+            chosen = min(self._waiting, key=_deadline_of)
+            if not may_jump or chosen.deadline_us == math.inf:
+                return
+            self.now_us = int(chosen.deadline_us)
+        self._waiting.remove(chosen)
+        self.holder = chosen
+        chosen.gate.release()
+
+    def _first_ready(self) -> Member | None:
+        waiting = self._waiting
+        now_us = self.now_us
+        first = int(self._random.random() * len(waiting))
+        for member in waiting[first:] + waiting[:first]:
+            if member.try_again() or member.deadline_us <= now_us:
+                return member
+        return None
+
+    # -- real speed, for the watchdog -----------------------------------------------------------
+
+    @property
+    def is_at_real_speed(self) -> bool:
+        return self.holder is None or bool(self._away)
+
+    def take_turn(self, waits: int, why: str) -> None:
+        """Let the others run beside the turn's holder, unless it has waited since *waits*."""
+        with self._mutex:
+            if self.holder is not None and self.waits == waits:
+                self._away[self.holder] = why
+                self.holder = None
+
+    def follow_real_time(self, seconds: float) -> None:
+        """Move the clock by *seconds*, if it cannot jump."""
+        with self._mutex:
+            if self.is_over or not self.is_at_real_speed:
+                return
+            cause = next(iter(self._away.values()), "") or self._awaited()
+            self.now_us += round(seconds * 1e6)
+            self.real_s[cause or "something outside the block"] += seconds
+            if self.holder is None:
+                self._pass_on()
+
+
+def _deadline_of(member: Member) -> float:
+    return member.deadline_us
+
+
+@contextmanager
+def patiently() -> Iterator[None]:
+    """Let the calling thread, and for all their life those that it starts, keep long turns."""
+    me = MEMBERS.get(_thread.get_ident())
+    if me is None:
+        yield
+        return
+    before_s = me.patience_s
+    me.patience_s = _OWN_PATIENCE_S
+    try:
+        yield
+    finally:
+        me.patience_s = before_s
+        if before_s < _OWN_PATIENCE_S:
+            # The time that this turn has taken must not count against the shorter patience.
+            me.turns.waits += 1

@@ -1,0 +1,58 @@
+"""Takes the turn from a thread that keeps it, and moves the clock while it cannot jump."""
+
+from __future__ import annotations
+
+import sys
+import time
+import traceback
+from types import FrameType
+from typing import Final
+
+from mesh.testing.virtual.turns import REAL, Turns
+
+_TICK_S: Final = 0.05
+#: While the clock runs at real speed, this is its resolution.
+_FINE_TICK_S: Final = 0.002
+#: A thread that gets less of a core is blocked, and not just slow on a busy machine. A guess.
+_BLOCKED_SHARE: Final = 0.005
+#: Older threads may use a little CPU time beside a blocked one. So a turn also ends after this
+#: many times its patience. A guess.
+_PATIENCES_MAX: Final = 30
+
+
+def watch(turns: Turns) -> None:
+    """Run until the simulation is over, on a thread that takes no turns."""
+    waits = -1
+    held_s = 0.0
+    cpu_before_s = 0.0
+    while not turns.is_over:
+        was_real = turns.is_at_real_speed
+        tick_s = _FINE_TICK_S if was_real else _TICK_S
+        before_s = REAL.monotonic()
+        REAL.sleep(tick_s)
+        turns.follow_real_time(REAL.monotonic() - before_s if was_real else 0)
+        cpu_s = time.process_time() - time.thread_time()
+        holder = turns.holder
+        # Ticks are counted instead of seconds, since the whole process may have stood still.
+        held_s += tick_s
+        if holder is not None and waits == turns.waits:
+            if held_s < holder.patience_s:
+                continue
+            used_s = cpu_s - cpu_before_s
+            is_blocked = used_s < _BLOCKED_SHARE * held_s
+            is_overdue = max(used_s, held_s / _PATIENCES_MAX) > holder.patience_s
+            if not (is_blocked or is_overdue):
+                continue
+            frame = sys._current_frames().get(holder.ident)  # noqa: SLF001 - it is documented
+            if frame is not None and (is_blocked or not _is_importing(frame)):
+                place = f"{frame.f_code.co_filename}:{frame.f_lineno}"
+                turns.take_turn(waits, f"a thread that computed or blocked at {place}")
+        waits = turns.waits
+        held_s = 0.0
+        cpu_before_s = cpu_s
+
+
+def _is_importing(frame: FrameType) -> bool:
+    """Only the first run of a process imports, so a turn that is lost there would set it apart."""
+    files = (it.f_code.co_filename for it, _ in traceback.walk_stack(frame))
+    return any(file.startswith("<frozen importlib") for file in files)
