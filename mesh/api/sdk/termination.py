@@ -8,12 +8,15 @@ import os
 import signal
 import threading
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
 import anyio
+
+from mesh.api.sdk.helpers import asyncio_task
 
 _POLL_S: Final = 0.05
 
@@ -23,7 +26,8 @@ class _Termination:
     Turns SIGTERM into an orderly end of every `serve`, unless the program handles it itself.
 
     Only the main thread can set a signal's handler. It does so for its own `serve`, and for a
-    synchronous session, which the `serve` of other threads may use.
+    synchronous session, which the `serve` of other threads may use. While no `serve` needs that
+    handler, it is disarmed: Python would run it only after a long call of C code had returned.
     """
 
     def __init__(self) -> None:
@@ -33,13 +37,21 @@ class _Termination:
         self._sessions = 0
         #: The grace of each `serve` that may hold tasks, on any thread.
         self._graces_s: dict[object, float] = {}
+        #: What tells each of them of the signal. They must be safe in a signal handler.
+        self._wakers: dict[object, Callable[[], object]] = {}
+        #: While the handler is disarmed, the function in C that would call it.
+        self._disarmed: int | None = None
         #: Whether the signal has come while only other threads were serving.
         self._is_exit_owed = False
+        #: Ensures that only one thread finds its `serve` to be the last, or arms the handler.
+        self._changing = threading.Lock()
         os.register_at_fork(after_in_child=self._forget_parent)
 
     def _forget_parent(self) -> None:
+        self._changing = threading.Lock()
         self._sessions = 0
         self._graces_s = {}
+        self._wakers = {}
         # A process pool ends its forked workers with SIGTERM, so they need the default action.
         self._restore()
 
@@ -62,7 +74,7 @@ class _Termination:
 
     def _request(self, *_: object) -> None:
         if self._users:
-            self.is_requested = True
+            self._announce()
             self._restore()
         elif self._is_exit_owed and not self.is_serving:
             self._is_exit_owed = False
@@ -71,15 +83,35 @@ class _Termination:
             raise SystemExit(128 + signal.SIGTERM)
         elif not self.is_requested and any([*self._graces_s.values()]):
             self._is_exit_owed = True
-            self.is_requested = True
+            self._announce()
         elif self._has_signal:
             self._restore()
             signal.raise_signal(signal.SIGTERM)
 
+    def _announce(self) -> None:
+        self.is_requested = True
+        for wake in [*self._wakers.values()]:
+            with suppress(RuntimeError):  # Its event loop has ended.
+                wake()
+
     def _install(self) -> None:
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            with suppress(ValueError):  # A subinterpreter, as under mod_wsgi, has no signals.
+            # A subinterpreter, as under mod_wsgi, has no signals.
+            with self._changing, suppress(ValueError):
                 signal.signal(signal.SIGTERM, self._request)
+                self._disarmed = None
+
+    def _arm_if_needed(self) -> None:
+        """Have the system call the handler only while it has something to do. For any thread."""
+        with self._changing:
+            is_needed = self._users or self.is_requested or any([*self._graces_s.values()])
+            if not self._has_signal:
+                self._disarmed = None
+            elif is_needed and self._disarmed is not None:
+                _set_action(self._disarmed)
+                self._disarmed = None
+            elif not is_needed and self._disarmed is None:
+                self._disarmed = _set_action(None)
 
     def _restore(self) -> None:
         if self._has_signal and _is_main_thread():
@@ -99,6 +131,7 @@ class _Termination:
             return
         self._install()
         self._users += 1
+        self._arm_if_needed()
         must_exit = False
         try:
             yield True
@@ -109,6 +142,7 @@ class _Termination:
                     self._restore()
                 must_exit, self.is_requested = self.is_requested, False
                 self._is_exit_owed = False
+                self._arm_if_needed()
         if must_exit:
             raise_exit(SystemExit(128 + signal.SIGTERM))
 
@@ -130,6 +164,7 @@ class _Termination:
             return
         self._install()
         self._sessions += 1
+        self._arm_if_needed()
         try:
             yield
         finally:
@@ -138,26 +173,59 @@ class _Termination:
                 self._restore()
 
     @contextmanager
-    def serving(self, grace_s: float) -> Iterator[None]:
-        """Keep the process from exiting at SIGTERM until the block has ended, on any thread."""
+    def serving(self, grace_s: float, wake: Callable[[], object] = bool) -> Iterator[None]:
+        """
+        Keep the process from exiting at SIGTERM until the block has ended, on any thread.
+
+        At the signal, *wake* is called in the calling task's event loop.
+        """
         key = object()
+        self._wakers[key] = partial(_call_soon_from_anywhere(), wake)
         self._graces_s[key] = grace_s
+        self._arm_if_needed()
         try:
             yield
         finally:
-            with _ending:
+            self._wakers.pop(key, None)
+            with self._changing:
                 self._graces_s.pop(key, None)
                 if self._is_exit_owed and not self.is_serving:
                     # Only a signal interrupts whatever the main thread is waiting for.
                     os.kill(os.getpid(), signal.SIGTERM)
+            self._arm_if_needed()
+
+
+def _call_soon_from_anywhere() -> Callable[[Callable[[], object]], object]:
+    """Return what has the caller's event loop call a function, even from a signal handler."""
+    if (task := asyncio_task()) is not None:
+        return task.get_loop().call_soon_threadsafe
+    from trio.lowlevel import current_trio_token  # noqa: PLC0415 - slow to import
+
+    return current_trio_token().run_sync_soon
+
+
+def _set_action(function: int | None) -> int | None:
+    """
+    Have SIGTERM call a *function* in C, or take its default action; return the previous function.
+
+    Unlike `signal.signal`, this works on any thread, and leaves the handler in Python in place.
+    Where Python lacks `ctypes`, it does nothing.
+    """
+    try:
+        import ctypes  # noqa: PLC0415 - only a synchronous session needs it
+
+        prototype = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_void_p)
+        set_signal = prototype(("PyOS_setsig", ctypes.pythonapi))
+    except (ImportError, AttributeError):
+        return None
+    previous: int | None = set_signal(signal.SIGTERM, function)
+    return previous
 
 
 def _is_main_thread() -> bool:
     return threading.current_thread() is threading.main_thread()
 
 
-#: Ensures that only one thread finds its `serve` to be the last.
-_ending: Final = threading.Lock()
 TERMINATION: Final = _Termination()
 
 
