@@ -16,6 +16,7 @@ from mesh.api.sdk.run import RUNNING
 from mesh.api.sdk.session import Session
 from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
+from mesh.testing.virtual.turns import Turns
 from mesh.worknode.stage import Stage
 from mesh.worknode.suspension import ENDLESS_MS
 from mesh.worknode.text import id_text
@@ -23,6 +24,8 @@ from mesh.worknode.text import id_text
 #: A task is stuck if it has snoozed this often in a row without beginning a step. A guess.
 IDLE_SNOOZES_MAX: Final = 20
 _POLL_S: Final = 0.01
+#: In virtual time a handler may sleep for hours, so the looks at a running task become this rare.
+_VIRTUAL_POLL_S_MAX: Final = 5.0
 
 
 class RehearsalFailed(AssertionError):
@@ -71,7 +74,10 @@ class Attendant:
         task: Worknode,
         interrupter: Interrupter,
         answer: Callable[[str], str],
+        *,
+        turns: Turns | None,
     ) -> None:
+        self._turns = turns
         self._node = node
         self._session = session
         self._task = task
@@ -82,11 +88,14 @@ class Attendant:
 
     async def until_done(self) -> Worknode:
         """Return the finished task. Raises RehearsalFailed if it fails or is stuck."""
+        pause_s = _POLL_S
         while True:
-            await anyio.sleep(_POLL_S)
+            await anyio.sleep(pause_s)
             tasks = self._node.call(_open_tasks)
             # A run goes on for a while after it has asked a question, or has ended its claim.
             running = {run.id for run in RUNNING.copy()}
+            is_slow = self._turns is not None and self._task.id in running
+            pause_s = min(1.1 * pause_s, _VIRTUAL_POLL_S_MAX) if is_slow else _POLL_S
             if self._task.id not in tasks and self._task.id not in running:
                 return await self._outcome()
             resting = {name: it for name, it in tasks.items() if name not in running}
@@ -111,7 +120,7 @@ class Attendant:
             await self._session.answer(question, self._answer(question["text"]))
 
     async def _end_first_wait(self, waiting: dict[str, _OpenTask]) -> None:
-        """Set the node's clock forward to the next time at which a task becomes ready."""
+        """Set the clock forward to the next time at which a task becomes ready."""
         own = waiting.get(self._task.id)
         times_ms = [it.ready_ms for it in waiting.values() if it.ready_ms is not None]
         if not times_ms:
@@ -120,7 +129,7 @@ class Attendant:
             return
         if own is not None and own.is_deferred and own.ready_ms == min(times_ms):
             self._count_snooze()
-        self._node.call(partial(_advance_clock, min(times_ms)))
+        self._node.call(partial(_advance_clock, min(times_ms), self._turns))
         # Without an event, an idle worker would notice the time only at its next poll.
         await self._session.emit_event("time_skipped")
 
@@ -157,5 +166,9 @@ async def _open_tasks(node: Node) -> dict[str, _OpenTask]:
     return found
 
 
-async def _advance_clock(to_ms: int, node: Node) -> None:
-    THREAD_OFFSET.ms += max(0, to_ms - node.now().wall_ms)
+async def _advance_clock(to_ms: int, turns: Turns | None, node: Node) -> None:
+    by_ms = max(0, to_ms - node.now().wall_ms)
+    if turns is None:
+        THREAD_OFFSET.ms += by_ms
+    else:
+        turns.leap(by_ms / 1_000)

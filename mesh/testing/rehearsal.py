@@ -8,7 +8,7 @@ import tempfile
 import threading
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -27,10 +27,13 @@ from mesh.api.sdk.values import Duration, seconds_of
 from mesh.api.sdk.work import Handler
 from mesh.core.errors import UsageError
 from mesh.node.clock import wall_ms
+from mesh.node.commit_thread import INSTANT_DISK, REAL_DISK, Disk
 from mesh.node.node import open_node
 from mesh.node.setup import init_mesh
 from mesh.testing.attendant import Attendant, RehearsalFailed
 from mesh.testing.points import Interrupter, Point
+from mesh.testing.virtual.patches import virtual_time
+from mesh.testing.virtual.turns import REAL, Turns, patiently
 
 #: The default of `limit`: about half a minute for a handler whose steps take no time.
 POINTS_MAX: Final = 100
@@ -44,6 +47,7 @@ class _Script:
     What all rehearsals of a handler share; see `rehearsals`.
 
     Attributes:
+        runs: How many have been run. That is the next one's seed, so that their ids differ.
         runner: One event loop for all rehearsals, since a client's open connections belong to the
             event loop that has opened them.
     """
@@ -57,6 +61,8 @@ class _Script:
     workers: Mapping[str, Handler]
     allow_flags: bool | frozenset[str]
     timeout_s: float
+    is_virtual: bool
+    runs: int = 0
     runner: asyncio.Runner | None = None
 
     def allows(self, code: str) -> bool:
@@ -77,6 +83,7 @@ def rehearsals(
     allow_flags: bool | Iterable[str] = False,
     limit: int | None = None,
     timeout: Duration = 60,
+    virtual: bool = False,
 ) -> Iterator[Rehearsal]:
     """
     Yield a rehearsal without an interruption, and then one for each point that it has passed.
@@ -103,7 +110,9 @@ def rehearsals(
             `steps_mixed`.
         limit: Rehearse at most this many points, evenly spread. By default that is 100, with a
             warning if there are more.
-        timeout: After this long, a rehearsal's task counts as stuck.
+        timeout: After this long in real time, a rehearsal's task counts as stuck.
+        virtual: Whether each rehearsal runs in virtual time, from now on. The program's clock then
+            advances with each wait, and `time.sleep` takes no time either.
     """
     for each in (handler, *(workers or {}).values()):
         check_handler(each, jobs=1)
@@ -123,6 +132,7 @@ def rehearsals(
         workers=workers or {},
         allow_flags=_allowed_flags(allow_flags),
         timeout_s=seconds_of(timeout, "timeout"),
+        is_virtual=virtual,
     )
     return _each_rehearsal(script, limit)
 
@@ -226,15 +236,18 @@ class Rehearsal:
 
     async def run_async(self) -> Any:
         """Like `run`, but in the caller's event loop, which may be trio's."""
+        script = self._script
+        script.runs += 1
+        clock = virtual_time(script.runs, is_from_now=True) if script.is_virtual else nullcontext()
         try:
-            with _lone_node() as node:
+            with clock as turns, _lone_node(INSTANT_DISK if turns else REAL_DISK) as node:
                 async with node.connect("") as session:
-                    return await self._play(node, session)
+                    return await self._play(node, session, turns)
         except RehearsalFailed as failure:
             failure.add_note(f"In the {self}.")
             raise
 
-    async def _play(self, node: NodeThread, session: Session) -> Any:
+    async def _play(self, node: NodeThread, session: Session, turns: Turns | None) -> Any:
         script = self._script
         swarm = await session.create("Rehearsals", kind="swarm")
         task = await session.create(script.title, under=swarm, input=script.input)
@@ -248,7 +261,7 @@ class Rehearsal:
         for path, worker in script.workers.items():
             under = await _swarm_at(session, path)
             loops.append(partial(serve, worker, under=under, jobs=_WORKERS_JOBS))
-        attendant = Attendant(node, session, task, interrupter, script.answer)
+        attendant = Attendant(node, session, task, interrupter, script.answer, turns=turns)
         done = await self._attend(attendant, loops)
         for flag in done.get("flags") or ():
             if not script.allows(flag["code"]):
@@ -264,7 +277,8 @@ class Rehearsal:
             async with anyio.create_task_group() as group:
                 for loop in loops:
                     group.start_soon(loop)
-                with anyio.move_on_after(timeout_s):
+                with anyio.CancelScope() as attending:
+                    group.start_soon(_cancel_after, timeout_s, attending)
                     done = await attendant.until_done()
                 group.cancel_scope.cancel()
         except BaseExceptionGroup as errors:
@@ -292,14 +306,22 @@ class Rehearsal:
         return self._interrupter.points(with_errors=self._script.error is not None)
 
 
+async def _cancel_after(real_s: float, scope: anyio.CancelScope) -> None:
+    end_s = REAL.monotonic() + real_s
+    while (left_s := end_s - REAL.monotonic()) > 0:  # noqa: ASYNC110 - its sleeps may be virtual
+        await anyio.sleep(min(left_s, 1))
+    scope.cancel()
+
+
 @contextmanager
-def _lone_node() -> Iterator[NodeThread]:
+def _lone_node(disk: Disk) -> Iterator[NodeThread]:
     """Run the only node of a new mesh. It listens on its Unix socket alone."""
     with tempfile.TemporaryDirectory(prefix="mesh-") as folder:
         home = Path(folder) / "home"
-        init_mesh(home, "rehearsal", wall_ms(), node_name="rehearsal")
-        opening = open_node(home, listen=(), mdns=False)
-        node = NodeThread(with_services(opening, serve=True, housekeeping=True))
+        with patiently():
+            init_mesh(home, "rehearsal", wall_ms(), node_name="rehearsal")
+            opening = open_node(home, listen=(), mdns=False, disk=disk)
+            node = NodeThread(with_services(opening, serve=True, housekeeping=True))
         try:
             node.started.result()
             yield node

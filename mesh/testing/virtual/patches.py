@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import _thread
 import logging
+import math
 import os
 import platform
 import queue
@@ -35,6 +36,7 @@ from weakref import WeakKeyDictionary
 
 import trio
 
+from mesh.api.socket import server
 from mesh.core.errors import Precondition
 from mesh.testing.virtual.outside import Outside
 from mesh.testing.virtual.turns import GROUP, MEMBERS, REAL, Group, Member, ProgramEnded, Turns
@@ -87,7 +89,7 @@ def _nanoseconds(real: Callable[[], int]) -> int:
 def _sleep(real: Callable[[float], None], seconds: Any) -> None:
     me = MEMBERS.get(get_ident())
     # The original raises the errors for bad input.
-    if me is None or not isinstance(seconds, int | float) or not 0 <= seconds < float("inf"):
+    if me is None or not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
         real(seconds)
     else:
         me.turns.wait(me, bool, seconds)
@@ -468,9 +470,11 @@ def _subprocesses(outside: Outside) -> list[_Patch]:
 
 
 @contextmanager
-def virtual_time(seed: int) -> Iterator[Turns]:
+def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
     """
     Run the block, and the threads that it starts, in virtual time.
+
+    The clocks begin at fixed times, so that a seed repeats a run, unless *is_from_now*.
 
     Raises:
         Precondition: Another block is running, or a package is missing or too new.
@@ -488,13 +492,15 @@ def virtual_time(seed: int) -> Iterator[Turns]:
         pools = _Pools()
         patches = [*_threads(), *pools.patches(), *_polls(outside), *_chance(seed)]
         patches += [*_Sockets(outside).patches(), *_subprocesses(outside)]
+        # A node imports all its code after a minute, lest an upgrade remove it. That takes seconds.
+        patches.append(_Patch(server, "LOAD_S", math.inf))
         stack.callback(_rebind, [(new, old) for old, new in _replacements()])
         _rebind(_replacements())
         for owner, name, value in patches:
             stack.enter_context(patch.object(owner, name, value))
         stack.callback(random.setstate, random.getstate())
         random.seed(seed)
-        turns = Turns(seed, outside.awaited)
+        turns = Turns(seed, outside.awaited, is_from_now=is_from_now)
         stack.callback(turns.close)
         # This changes the functions in C, so it also reaches `datetime.now` and imported names.
         traveller = stack.enter_context(time_machine.travel(0, tick=False))

@@ -109,15 +109,15 @@ class Turns:
         has_bytes_in_flight: A member has sent something over loopback TCP since the last jump.
     """
 
-    def __init__(self, seed: int, awaited: Callable[[], str]) -> None:
+    def __init__(self, seed: int, awaited: Callable[[], str], *, is_from_now: bool) -> None:
         """*awaited* says what the outside owes; an empty text if nothing."""
-        self.now_us = _START_US
+        self.now_us = math.ceil(REAL.monotonic() * 1e6) if is_from_now else _START_US
         self.real_s: dict[str, float] = defaultdict(float)
         self.waits = 0
         self.has_bytes_in_flight = False
         self.is_over = False
         self.holder: Member | None = Member(self, None)
-        self._wall_offset_us = EPOCH_US - _START_US
+        self._wall_offset_us = (time.time_ns() // 1_000 if is_from_now else EPOCH_US) - self.now_us
         self._awaited = awaited
         self._random = Random(f"turns {seed}")  # noqa: S311 - for the order of threads
         self.entropy = Random(f"urandom {seed}")  # noqa: S311 - it must repeat
