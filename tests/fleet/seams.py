@@ -6,7 +6,6 @@ import functools
 import math
 import os
 import random
-import sqlite3
 import time
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
@@ -20,20 +19,14 @@ from capability import keys
 from mesh.api import calls, embedded, own_node
 from mesh.api.sdk import serving
 from mesh.features.monitoring import peer_down
-from mesh.node import commit_thread, inbox, sliced_work
+from mesh.node import inbox, sliced_work
+from mesh.node.commit_thread import Disk
 from mesh.operations import timeslice
 from tests.fleet.network import HERE
 
 _EPOCH_S = 1_750_000_000
 #: The background services that take part in a claim.
 _CLAIMING_SERVICES = ("metering", "index", "state")
-
-
-class _Unsynced(sqlite3.Connection):
-    def execute(self, text, *values):
-        if text.startswith("PRAGMA synchronous ="):
-            text = "PRAGMA synchronous = OFF"
-        return super().execute(text, *values)
 
 
 async def _without_thread(function, *arguments, **_):
@@ -49,13 +42,14 @@ def _world(clock, network, seed):
     entropy = random.Random(seed)
     with_services = own_node.with_services
 
-    async def commit(_, function, *arguments):
+    async def commit(function, *arguments):
         await trio.sleep(entropy.uniform(0.001, 0.005))
         return function(*arguments)
 
     def without_socket(opening, **options):
         return with_services(opening, **{**options, "serve": False})
 
+    disk = Disk(lambda: commit, flushes=False)
     now = clock.current_time
     return [
         (os, "urandom", entropy.randbytes),
@@ -69,8 +63,7 @@ def _world(clock, network, seed):
         *((module, "perf_counter", now) for module in (calls, inbox, sliced_work, timeslice)),
         (timeslice, "SLICE_S", math.inf),
         (trio.to_thread, "run_sync", _without_thread),
-        (commit_thread.Worker, "__call__", commit),
-        (sqlite3, "connect", functools.partial(sqlite3.connect, factory=_Unsynced)),
+        (own_node, "open_node", functools.partial(own_node.open_node, disk=disk)),
         (os, "fsync", lambda _: None),
         (trio, "open_tcp_listeners", network.listen),
         (trio, "open_tcp_stream", network.dial),
