@@ -52,8 +52,10 @@ def _due_times(node: Node) -> Iterator[tuple[int, int]]:
     """Yield each wall time at which something happens, with how long that may take."""
     for task in node.tasks.open():
         if (row := node.tasks.row(task)) is not None:
-            times_ms = (row.retry_ms, row.wakes_ms, row.not_before_ms, row.expires_ms, row.due_ms)
-            yield from ((it, _ACTING_MS) for it in times_ms if it)
+            is_ready = node.tasks.stage(task, node.now().wall_ms) is Stage.READY
+            for start_ms in (row.retry_ms, row.wakes_ms, row.not_before_ms):
+                yield start_ms, _ACTING_MS if is_ready else 0
+            yield from ((it, _ACTING_MS) for it in (row.expires_ms, row.due_ms) if it)
     if (runner := node.services.find(Runner)) is not None:
         yield from ((it, _ACTING_MS) for it in runner.deadlines_ms())
     for _, grant in node.replica.entry_store.ledger.grants_to(node.node_key):
