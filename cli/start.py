@@ -21,6 +21,10 @@ __all__ = ["main"]
 def main() -> NoReturn:
     """Run the `mesh` program: install the Ctrl-C handler, then import and run the command."""
     interrupts.install()
+    if os.getpid() == 1:
+        from cli.first_process import fork_command  # noqa: PLC0415 - only in a container
+
+        fork_command()
     if "up" in sys.argv or "join" in sys.argv:
         from cli.daemon.prefork import prelaunch  # noqa: PLC0415 - only for these commands
 

@@ -27,6 +27,7 @@ from mesh.core.errors import MeshError, NotFound, UsageError
 from mesh.operations.version import VERSION
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
+from mesh.storage.mounts import shared_mount_warning
 from mesh.storage.wal import lost_commits
 
 _REPAIR: Final = (
@@ -191,6 +192,8 @@ def _rekey(app: App, home: Home, ticket: str, *, accept_absent: bool) -> None:
 
 def _home(home: Home) -> Iterator[Finding]:
     yield Finding("home", True, str(home.path))
+    if mount_warning := shared_mount_warning(home.path):
+        yield Finding("mount", True, f"warning: {mount_warning}")
     paths: list[tuple[str, Path]] = [("key", home.key_path), ("database", home.database_path)]
     for name, path in paths:
         try:
@@ -213,8 +216,10 @@ def _home(home: Home) -> Iterator[Finding]:
     socket = home.find_socket()
     if socket is not None:
         mode = stat.S_IMODE(socket.stat().st_mode)
+        # A shared file system may refuse to set that mode. The socket's folder is private.
+        is_private = not mode & _OTHERS or mount_warning is not None
         yield Finding(
-            "socket", not mode & _OTHERS, f"{socket} has mode {mode:o}", "mesh down, then mesh up"
+            "socket", is_private, f"{socket} has mode {mode:o}", "mesh down, then mesh up"
         )
 
 

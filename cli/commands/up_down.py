@@ -103,6 +103,7 @@ def options_of(app: App, *, reset: bool, record: Path | None = None, **others: A
     """Return the node's `Options` from the flags, environment, saved settings and defaults."""
     from cli.daemon import settings  # noqa: PLC0415 - beside its use
     from cli.daemon.main import Options  # noqa: PLC0415 - as above
+    from mesh.storage.mounts import shared_mount_warning  # noqa: PLC0415 - as above
 
     flags = _given(**others)
     saved = settings.after_reset(app.home.path) if reset else settings.load(app.home.path)
@@ -116,6 +117,8 @@ def options_of(app: App, *, reset: bool, record: Path | None = None, **others: A
     effective = default | settings.effective_settings(saved) | flags
     for problem in settings.missing_requirements(effective):
         app.note(f"{problem.message}; {problem.hint}")
+    if warning := shared_mount_warning(app.home.path):
+        app.note(warning)
     return Options(
         home=str(app.home.path),
         record="" if record is None else str(record.absolute()),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -35,6 +36,7 @@ from mesh.core.transient import is_transient
 from mesh.observe.process_locks import showing_alive
 from mesh.observe.processes import identity
 from mesh.runs.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
+from mesh.storage.mounts import temporary_folder
 from mesh.worker.clock import SYSTEM
 from mesh.worker.connection import Connection, NodeDown
 from mesh.worker.execution import Toolkit
@@ -179,6 +181,10 @@ def connect(app: App, name: str = "worker") -> Connection:
     """Return a worker's connection to the local node, which must be running but may be busy."""
     process = identity(os.getpid())
     lock = threading.Lock()
+    home = app.home.open(app.home.path)
+    if folder := temporary_folder(home.path):
+        # The root is read-only. The worker's commands need a temporary folder too.
+        os.environ["TMPDIR"] = tempfile.tempdir = str(folder)
 
     def printer(show: Callable[[str], None]) -> Callable[[str], None]:
         def print_line(line: str) -> None:
@@ -192,7 +198,7 @@ def connect(app: App, name: str = "worker") -> Connection:
         return print_line
 
     connection = Connection(
-        app.home.open(app.home.path),
+        home,
         process,
         sessions.of_process(name, process),
         stopping=SYSTEM.event(),

@@ -36,6 +36,7 @@ from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
 from mesh.storage.home import OPTIONS_FILE
+from mesh.storage.mounts import shared_mount_warning
 from mesh.transport.routes import TCP_ONLY, Routes
 
 if TYPE_CHECKING:
@@ -209,6 +210,8 @@ async def with_services(
 ) -> AsyncIterator[Node]:
     """Run the node of *opening* with its background services; see `open_node`."""
     async with opening as running, _embedded(running) as (node, group):
+        if warning := shared_mount_warning(node.home.path):
+            log_warning(warning)
         await _start_services(
             node, group, housekeeping=housekeeping, programs=programs, alerts=alerts
         )

@@ -36,6 +36,7 @@ from crdt.codec import decode
 from mesh.core.errors import MeshError, StorageError
 from mesh.core.events import Event
 from mesh.storage.errors import DatabaseRefused
+from mesh.storage.mounts import has_temporary_folder
 from mesh.storage.packing import EVENTS_PER_ROW, pack_events
 from mesh.storage.wal import lost_commits
 
@@ -259,6 +260,9 @@ def _connect(path: Path) -> sqlite3.Connection:
     try:
         connection.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
         connection.execute("PRAGMA trusted_schema = OFF")
+        if not has_temporary_folder():
+            # A large sort or statement would otherwise fail with an I/O error.
+            connection.execute("PRAGMA temp_store = MEMORY")
     except UnicodeDecodeError as error:
         # SQLite's error quoted damaged names, which Python cannot decode.
         connection.close()

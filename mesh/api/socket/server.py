@@ -27,6 +27,7 @@ from mesh.api.http.listener import TcpForwarder
 from mesh.api.http.proxy import READ_BYTES, Relay
 from mesh.api.socket.jsonl import JsonLinesConnection
 from mesh.core.effects import Log
+from mesh.core.errors import StorageError
 from mesh.node.node import Node
 from mesh.operations.dispatch import OPERATIONS, handler_of
 from mesh.storage.home import Home
@@ -56,8 +57,7 @@ def _bound(path: Path, *, outlasts_errors: bool = False) -> Iterator[socket.sock
     stat = None
     try:
         # Nobody can connect before `listen`. A umask would also apply to the program's threads.
-        listener.bind(str(path))
-        path.chmod(0o600)
+        _bind(listener, path)
         listener.listen(_BACKLOG)
         stat = path.lstat()
         yield listener
@@ -70,6 +70,19 @@ def _bound(path: Path, *, outlasts_errors: bool = False) -> Iterator[socket.sock
         with suppress(OSError):
             if stat is not None and os.path.samestat(path.lstat(), stat):
                 path.unlink()
+
+
+def _bind(listener: socket.socket, path: Path) -> None:
+    try:
+        listener.bind(str(path))
+    except OSError as error:
+        raise StorageError(
+            f"cannot create the socket {path}: {error.strerror or error}",
+            hint="put the home on a local disk that has space: --home or MESH_HOME",
+        ) from error
+    # A Mac's virtiofs refuses this. The socket's folder is private anyway.
+    with suppress(OSError):
+        path.chmod(0o600)
 
 
 async def serve(

@@ -30,6 +30,7 @@ from mesh.features.query.export import ExportedView, exported_view
 from mesh.features.query.listing import each_view
 from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
+from mesh.storage.mounts import temporary_folder
 from mesh.worknode.inputs import joined_text
 from mesh.worknode.redaction import redacted
 from mesh.worknode.text import Json, id_bytes
@@ -107,7 +108,8 @@ async def sql(context: Context, args: SqlArgs) -> SqlResult | SavedDatabase:
             hint='use --save FILE, or pass one: mesh sql "SELECT * FROM tasks"',
         )
     async with context.services.get(_Queries).limiter:
-        with tempfile.TemporaryDirectory(prefix="mesh-sql-") as folder:
+        parent = temporary_folder(context.node.home.path)
+        with tempfile.TemporaryDirectory(prefix="mesh-sql-", dir=parent) as folder:
             path = Path(folder) / "mesh.db"
             await _copy(context, path)
             return await _query(path, query)

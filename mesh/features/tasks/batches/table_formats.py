@@ -14,6 +14,7 @@ from mesh.core.errors import StorageError
 from mesh.features.query.export import cell, json_line
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
+from mesh.storage.mounts import has_temporary_folder, temporary_folder
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json
 
@@ -81,7 +82,8 @@ async def csv_lines(context: Context, rows: AsyncIterator[Row]) -> AsyncGenerato
     results = _Columns("result")
     slices = query_slices(context.node)
     try:
-        with tempfile.TemporaryFile("w+", encoding="ascii") as spool:
+        folder = temporary_folder(context.node.home.path)
+        with tempfile.TemporaryFile("w+", encoding="ascii", dir=folder) as spool:
             async for row in rows:
                 inputs.note(row["input"])
                 results.note(row["result"])
@@ -100,9 +102,11 @@ async def csv_lines(context: Context, rows: AsyncIterator[Row]) -> AsyncGenerato
                 yield _line([*before, *after])
                 await slices.next()
     except OSError as error:
+        # `gettempdir` would raise again if every temporary folder is full.
+        place = (tempfile.tempdir or "TMPDIR") if has_temporary_folder() else "the home"
         raise StorageError(
             f"cannot keep the rows in a temporary file: {error.strerror}",
-            hint=f"free some space in {tempfile.gettempdir()}, or use --format jsonl",
+            hint=f"free some space in {place}, or use --format jsonl",
         ) from error
 
 
