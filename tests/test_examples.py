@@ -47,6 +47,13 @@ def test_batch_pays_only_for_an_edited_row(python, tmp_path):
     assert label() == (1, ["good", "bad", "bad", "good", "good", "bad"])
 
 
+def test_batch_refuses_another_separator_at_once(python, tmp_path):
+    (tmp_path / "reviews.csv").write_text("id;text\n1;Fast delivery\n")
+    with pytest.raises(AssertionError, match="no column named text"):
+        python("-c", ON_LOOPBACK, "label_reviews.py", "reviews.csv", "labels.csv")
+    assert not (tmp_path / "home").exists()
+
+
 def test_refund_waits_for_a_yes_and_pays_once(python):
     asked = python("-c", ON_LOOPBACK, "refunds.py")
     assert "assessing" in asked

@@ -28,7 +28,7 @@ from cli.output.cluster import join_progress
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType, read_text
 from mesh.api import joining
-from mesh.api.joining import existing_files, raise_refusal, split_tickets
+from mesh.api.joining import copy_remedy, existing_files, raise_refusal, split_tickets
 from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
 from mesh.core.errors import (
     Denied,
@@ -341,9 +341,10 @@ def _timeout_error(status: dict[str, Any], timeout_s: float, *, has_answer: bool
         if not (why and peer["address"].startswith(WEB))
     ]
     causes = "; ".join([*tried[:3], *(why[:1] if why else ())])
+    remedy = copy_remedy(status) or (why[1] if why else reach.GENERAL_REMEDY)
     return Unavailable(
         f"no member could be reached within {timeout_s:g} s{causes and ': '}{causes}",
-        hint=f"{why[1] if why else reach.GENERAL_REMEDY}. Until then {hint}",
+        hint=f"{remedy}. Until then {hint}",
     )
 
 

@@ -44,6 +44,8 @@ def main(source: Path, target: Path) -> None:
         reader = csv.DictReader(file)
         rows = list(reader)
         columns = [*(reader.fieldnames or ()), "mood"]
+    if "text" not in columns:
+        sys.exit(f"{source} has no column named text; separate its columns with commas")
     results = asyncio.run(labelled(rows))
     with target.open("w", newline="", encoding="utf-8") as file:
         writer = csv.DictWriter(file, columns)

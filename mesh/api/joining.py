@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import random
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from mesh.core.errors import Denied
+from mesh.core.status_texts import COPY_RUNS_THERE
 from mesh.storage import fscrypt
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import OPTIONS_FILE, Home
@@ -94,3 +96,13 @@ def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> Non
         # Ignore a folder that is missing or contains other files.
         with suppress(OSError):
             folder.rmdir()
+
+
+def copy_remedy(status: Mapping[str, Any]) -> str | None:
+    """Return the next step if a node that this node has dialled runs on a copy of its home."""
+    if not any(dial["last_error"] == COPY_RUNS_THERE for dial in status.get("dials") or ()):
+        return None
+    return (
+        "each machine needs a home of its own, so stop this node, and join in a new home with a "
+        "new ticket"
+    )

@@ -380,9 +380,10 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
             dials = sorted(status["dials"], key=lambda one: not one["address"].startswith(WEB))
             tried = (f"; {one['address']}: {one['last_error']}" for one in dials[:3])
             has_answer = any(view.last_seen_ms for view in node.known_peers())
+            hint = joining.copy_remedy(status) or next(relay_problems(node), _NO_MEMBER)
             raise Unavailable(
                 f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
-                hint=_BUSY_MEMBER if has_answer else next(relay_problems(node), _NO_MEMBER),
+                hint=_BUSY_MEMBER if has_answer else hint,
             )
         # The status is costly, and many nodes that join at once may share the member's machine.
         await trio.sleep(min(max(_POLL_S, waited_s / 5), _SLOW_POLL_S))

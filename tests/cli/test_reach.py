@@ -131,3 +131,9 @@ def test_join_uses_a_tickets_host_only_if_confirmed(
     options = join._with_confirmed_relay(app, "ticket", Options(str(tmp_path)))
     relays = ("ssh://u@host",) if is_used else None
     assert options.relays == (options.unsaved_settings or {}).get("relays") == relays
+
+
+def test_a_copied_home_is_not_told_to_start_a_member():
+    dials = [{"address": "10.0.0.1:7340", "last_error": "a copy of this home runs there"}]
+    error = join._timeout_error({"peers": [], "dials": dials}, 4, has_answer=False)
+    assert "join in a new home" in error.hint and "start a member" not in error.hint

@@ -38,10 +38,13 @@ from tests.released.waiting_agents import (
 pytestmark = pytest.mark.full
 
 
-#: The released wording, and today's.
+#: The released wordings, and today's.
 PAUSED_WORKER_HINTS = (
-    "or quota; it resumes by itself",
-    "or quota, and it resumes by itself; after a fix to a Python handler, start its program again",
+    r"its command, login or quota(; it resumes by itself|, and it resumes .*? program again)",
+    (
+        "what that error names, and the worker resumes by itself; after a fix to a Python handler, "
+        "start its program again"
+    ),
 )
 
 
@@ -83,7 +86,7 @@ def corrected(release, results):
     results = json.loads(
         re.sub(hint, r"see mesh show \1; then mesh reopen \1", json.dumps(results))
     )
-    results = json.loads(json.dumps(results).replace(*PAUSED_WORKER_HINTS))
+    results = json.loads(re.sub(*PAUSED_WORKER_HINTS, json.dumps(results)))
     if release in SINCE_0_6:
         return results
     # Workers are named by machine, and those of one machine share a cause.

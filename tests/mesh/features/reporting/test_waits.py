@@ -123,7 +123,7 @@ async def test_a_paused_worker_is_seen_elsewhere_at_one_entry_per_change(tmp_pat
             return anna.node.replica.table.last - before
 
         assert [await entries_after(text) for text in ("", "no quota 1", "no quota 2")] == [0, 1, 0]
-        await assert_said(ben, task, "on anna has paused: no quota 1", "login or quota")
+        await assert_said(ben, task, "on anna has paused: no quota 1", "what that error names")
         assert await entries_after("") == 1
         assert await problems(ben, "workers") == []
 
