@@ -280,7 +280,7 @@ class _Waiter:
                     raise
             else:
                 is_refused = view is None and bool(self._selected)
-                if is_refused and self.loop is not None and node.replica.recovery.is_active:
+                if is_refused and node.replica.recovery.is_active:
                     # The search takes a restored node's refusal for a lost race. Say the cause.
                     node.replica.writer.may_write(LANE_DATA)
                 # After a race, claims of a ready task are refused until the reconciler has set its
