@@ -75,6 +75,8 @@ class Escalations:
     _agenda: Agenda = field(factory=Agenda)
     #: Subject → its escalations.
     _by_subject: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
+    #: When this node first saw that an open alert's problem is over. Its turn counts from then.
+    _resolved_ms: dict[WorknodeId, int] = field(factory=dict)
     _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -111,6 +113,7 @@ class Escalations:
     def _evaluate(self, evaluator: ConditionEvaluator, alert: WorknodeId) -> Iterator[Action]:
         replica = evaluator.view.replica
         subject = _subject_of(replica, alert)
+        resolved_ms = self._resolved_ms.pop(alert, evaluator.wall_ms - 1)
         if read_fields(replica, alert).register(NS_WORK, "status") == "over" or is_archived(
             self.store, alert
         ):
@@ -121,7 +124,8 @@ class Escalations:
         scope = self.store.parent(alert)
         assert scope is not None, "it is not archived"
         if self._is_resolved(evaluator, alert, subject, scope):
-            if self._is_turn(evaluator, alert, alert, evaluator.wall_ms - 1):
+            self._resolved_ms[alert] = resolved_ms
+            if self._is_turn(evaluator, alert, alert, resolved_ms):
                 yield Action(alert, scope, (SetRegister(alert, NS_WORK, "status", "over"),))
             return
         at_ms = self._created_ms(alert)

@@ -9,6 +9,7 @@ import pytest
 
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.automation.runner import Runner
+from mesh.triggers import escalations
 from tests.mesh.features.automation.running import (
     HOUR_S,
     Clock,
@@ -161,3 +162,19 @@ async def test_escalation_stops_when_work_resumes(tmp_path: Path, clock: Clock) 
         assert alert["id"] not in {
             escalation["id"] for escalation in (await mesh.do("escalation_show"))["open"]
         }
+
+
+async def test_a_later_node_ends_an_alert_if_the_first_does_not(tmp_path, clock, monkeypatch):
+    """The first node in turn may be unable to write."""
+    monkeypatch.setattr(escalations, "stagger_ms", lambda *_: 5_000)
+    async with single_node(tmp_path) as mesh:
+        await mesh.do("escalation_set", whom=["@anna"])
+        runner = Runner(mesh.context.node)
+        task = await mesh.new("launch")
+        await mesh.do("escalate", node=task)
+        await mesh.do("update", node=task, set=[["status", "cancelled"]])
+        await run_until_idle(runner)
+        assert len((await mesh.do("escalation_show"))["open"]) == 1
+        clock.ahead_s = 60
+        await run_until_idle(runner)
+        assert (await mesh.do("escalation_show"))["open"] == []
