@@ -54,11 +54,8 @@ class Allowance(Enum):
         "with `Denied` if its member has been revoked",
     )
     HOME_RESTORED = (
-        "reference/operations/troubleshooting.md",
-        (
-            "A node stops writing (`home.restored`, `blocked` in the status, exit code 5) when a "
-            "peer has entries from its key that it does not know."
-        ),
+        "reference/python/failures.md",
+        "It ends with `Precondition` if its node has stopped writing until a person repairs",
     )
 
     def __init__(self, page: str, words: str) -> None:

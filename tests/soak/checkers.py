@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import itertools
+import math
+import statistics
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
@@ -40,6 +42,9 @@ LAST_WORDS = {
 }
 ENDED_STAGES = {"done", "cancelled", "Pruned", "pruned_task"}
 GROWTH_MAX = {"mib": 100, "threads": 30, "files": 60}
+#: A process that lives this long has filled its caches in its first half, and then grows little.
+LONG_LIFE_S = 50 * 60
+LATE_GROWTH_MAX = 0.1
 
 
 @frozen
@@ -333,9 +338,10 @@ def schedule(history: History) -> Findings:
             yield Finding(f"{title} has made {len(ids)} tasks")
     if len(history["schedule"]) == 2:
         created_s, archived_s = (line["wall"] for line in history["schedule"])
+        tick_s = history["schedule"][0]["tick_s"]
         # A firing may still be on its way when the schedule is archived.
-        for minute in range(int(created_s // 60) + 1, int((archived_s - 20) // 60) + 1):
-            title = time.strftime("tick %H:%M", time.localtime(minute * 60))
+        for tick in range(int(created_s // tick_s) + 1, int((archived_s - 20) // tick_s) + 1):
+            title = time.strftime("tick %Y-%m-%d %H:%M", time.localtime(tick * tick_s))
             if title not in tasks:
                 yield Finding(f"{title} has made no task that ran")
 
@@ -387,6 +393,23 @@ def resources(history: History) -> Findings:
             late = min(sample[resource] for sample in samples[-4:])
             if late > early + growth_max:
                 yield Finding(f"{life}: {resource} grew from {early} to {late}")
+        if samples[-1]["t"] - samples[0]["t"] >= LONG_LIFE_S:
+            for resource, (middle, last) in second_half(samples).items():
+                if last > middle * (1 + LATE_GROWTH_MAX):
+                    yield Finding(
+                        f"{life}: {resource} grew from {middle} to {last} in its second half"
+                    )
+
+
+def second_half(samples: list[Line]) -> dict[str, tuple[float, float]]:
+    """Return each resource's median in the last tenth of a life's first half, and of its second."""
+    half = len(samples) // 2
+    count = max(1, half // 10)
+    ends = (samples[half - count : half], samples[-count:])
+    return {
+        resource: tuple(statistics.median(sample[resource] for sample in end) for end in ends)
+        for resource in GROWTH_MAX
+    }
 
 
 # What the mesh tells a person.
@@ -436,7 +459,7 @@ def peer_health(history: History) -> Findings:
             is_long_dead = any(
                 fault.kind == "kill"
                 and peer in fault.hosts
-                and fault.start + 90 < now < fault.end - 10
+                and fault.start + 90 < now < min(fault.end - 10, _next_birth(history, peer, fault))
                 and ready[health["life"]] < fault.start - 30
                 for fault in faults
             )
@@ -444,3 +467,9 @@ def peer_health(history: History) -> Findings:
                 yield Finding(f"{host} at {history.at(now)}, without a cause: {said}")
             elif is_long_dead and peer not in said:
                 yield Finding(f"{host} at {history.at(now)} does not say that {peer} is down")
+
+
+def _next_birth(history: History, host: str, fault: Fault) -> float:
+    """A node is heard from its start on, which can be long before its program is ready."""
+    births = (line["t"] for line in history["born"] if line.get("host") == host)
+    return min((t for t in births if t > fault.start), default=math.inf)

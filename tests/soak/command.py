@@ -15,7 +15,7 @@ from tests.soak.ledger import Ledger, digest
 def main(folder: str, host: str, life: str) -> None:
     job = json.loads(Path(os.environ["MESH_INPUT_FILE"]).read_text())
     run = f"{life}/{os.getpid()}"
-    ledger = Ledger(Path(folder), host=host, life=life, run=run, key=job["key"])
+    ledger = Ledger(Path(folder)).stamped(host=host, life=life, run=run, key=job["key"])
 
     def stop(*_: object) -> None:
         ledger.note("end", outcome="Stopped", message="SIGTERM")

@@ -8,18 +8,15 @@ import shutil
 import signal
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
-from pathlib import Path
+from contextlib import asynccontextmanager
 from random import Random
 
-from tests.acceptance.netns import run
 from tests.soak.history import History
-from tests.soak.host import DISK_SIZE, SCRATCH, WORKER_HOSTS, Host
-from tests.soak.lab import RELAY, Lab
+from tests.soak.lab import RELAY, Host, Lab
 from tests.soak.ledger import read_ledger
 from tests.soak.network import Loss, both_ways, one_way
 from tests.soak.operator import Operator
-from tests.soak.service import CORE, FOUNDER, REGIONS, CallFailed
+from tests.soak.service import CORE, FOUNDER, REGIONS
 from tests.soak.workload import Users
 
 #: A fault that is listed twice is drawn twice as often.
@@ -29,7 +26,6 @@ DECK = (
     *("split", "one_way", "bridge", "loss", "latency", "address", "kill_relay"),
     *("restore", "restore_founder", "clone"),
 )
-SIGNALS = (signal.SIGKILL, signal.SIGTERM)
 
 
 class Nemesis:
@@ -88,7 +84,7 @@ class Nemesis:
             runs = History(read_ledger(self.lab.out)).runs[key]
             if runs and runs[0].host in CORE:
                 async with self._victim(dice, [runs[0].host]) as host:
-                    await self._restart(host, dice.choice(SIGNALS), after_s=1)
+                    await self._restart(host, dice.choice(self.lab.signals), after_s=1)
                 return
 
     async def _restart(self, host: Host, number: int, *, after_s: float) -> None:
@@ -99,9 +95,9 @@ class Nemesis:
 
     async def end_worker(self, dice: Random) -> None:
         """End a worker, while the node that it shares goes on."""
-        number = dice.choice(SIGNALS)
+        number = dice.choice(self.lab.signals)
         kind = "kill_worker" if number == signal.SIGKILL else "terminate"
-        async with self._victim(dice, WORKER_HOSTS) as host:
+        async with self._victim(dice, self.lab.worker_hosts) as host:
             with self.lab.fault(kind, [host.name], process=host.worker.name):
                 await host.worker.stop(number)
                 await self.lab.pause(dice.choice([1, 10]))
@@ -120,26 +116,21 @@ class Nemesis:
     async def clock(self, dice: Random) -> None:
         offset_s = dice.choice([-3600, -150, -40, 40, 150])
         # Only the node's program can shift its clock, so a host must have no other process.
-        names = [name for name in CORE if name not in WORKER_HOSTS]
+        names = [name for name in CORE if name not in self.lab.worker_hosts]
         async with self._victim(dice, names) as host:
             with self.lab.fault("clock", [host.name], offset_s=offset_s):
-                await _shift_clock(host, offset_s)
+                await host.shift_clock(offset_s)
                 await self.lab.pause(dice.uniform(20, 60))
-                await _shift_clock(host, 0)
+                await host.shift_clock(0)
 
     async def disk(self, dice: Random) -> None:
         async with self._victim(dice) as host:
             with self.lab.fault("disk", [host.name]):
-                host.resize_disk(shutil.disk_usage(host.disk).used + (8 << 20))
-                filler = host.disk / "filler"
                 deadline_s = time.monotonic() + dice.uniform(15, 70)
                 while time.monotonic() < deadline_s and self.lab.is_loaded:
-                    # This also takes the space that the node has freed meanwhile.
-                    with suppress(OSError), filler.open("ab", buffering=0) as file:
-                        file.write(bytes(16 << 20))
+                    host.fill_disk()
                     await asyncio.sleep(1)
-                filler.unlink(missing_ok=True)
-                host.resize_disk(DISK_SIZE)
+                host.free_disk()
 
     # The network.
 
@@ -214,12 +205,12 @@ class Nemesis:
         """Take a host back to a backup or a snapshot, which is some seconds old by then."""
         if name in self.lab.voters:
             self._spare_voters -= 1
-        copy = SCRATCH / f"copy{next(self._numbers)}"
+        copy = self.lab.scratch / f"copy{next(self._numbers)}"
         async with self._victim(dice, [name]) as host:
             if is_backup:
                 await host.mesh("backup", copy)
             else:
-                await _take_snapshot(host, copy)
+                await host.take_snapshot(copy)
             await self.lab.pause(dice.uniform(10, 40))
             with self.lab.fault("restore", [name], is_backup=is_backup):
                 await host.stop()
@@ -227,7 +218,7 @@ class Nemesis:
                 if is_backup:
                     await host.mesh("restore", copy)
                 else:
-                    run("mv", str(copy), str(host.home))
+                    shutil.move(copy, host.home)
                 await host.start(wait_s=30)
                 await self.lab.pause(15)
                 await self.operator.mend(host)
@@ -245,7 +236,7 @@ class Nemesis:
             with lab.fault("clone", [host.name, twin.name], losses):
                 with lab.network.dropping(losses):
                     await asyncio.sleep(2)
-                    await _take_snapshot(host, twin.home)
+                    await host.take_snapshot(twin.home)
                     twin.node_name = host.node_name
                     twin.node_id = host.node_id
                     await twin.start()
@@ -276,18 +267,3 @@ class Nemesis:
                 else:
                     await self.operator.retire(guest)
             guest.remove_home()
-
-
-async def _shift_clock(host: Host, offset_s: int) -> None:
-    host.clock_offset_s = offset_s
-    with suppress(CallFailed):
-        await host.call("shift_clock", offset_s)
-
-
-async def _take_snapshot(host: Host, target: Path) -> None:
-    """Copy a home at one instant, as the snapshot of a virtual machine does."""
-    host.freeze()
-    await asyncio.sleep(0.2)
-    shutil.rmtree(target, ignore_errors=True)
-    run("cp", "-a", str(host.home), str(target))
-    host.thaw()

@@ -7,14 +7,16 @@ import itertools
 import random
 import tempfile
 import time
+import traceback
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from mesh import MeshError
 from tests.soak.ledger import Ledger, digest
-from tests.soak.service import ASYNC, CALL_USD, JOBS, MESSAGES, THREADS
+from tests.soak.service import ASYNC, CALL_USD, COMMANDS, JOBS, MESSAGES, THREADS, WORK
 
 #: Longer than any one step, and shorter than some runs.
 GRACE_S = 5
@@ -27,11 +29,27 @@ def content(name: str, size: int) -> bytes:
     return random.Random(name).randbytes(size)
 
 
+async def reply(call: dict[str, Any], *owners: Any) -> dict[str, Any]:
+    """Call the method of the first of *owners* that has it, and return the value or the error."""
+    try:
+        owner = next(owner for owner in owners if hasattr(owner, call["method"]))
+        return {"value": await getattr(owner, call["method"])(*call["args"], **call["options"])}
+    except MeshError as error:
+        return {"error": type(error).__name__, "message": f"{error.message} | {error.hint}"}
+    except Exception:  # noqa: BLE001 - a checker reports it
+        return {"error": "Unexpected", "message": traceback.format_exc()}
+
+
 class Client:
     """The calls that need more than one method of the *session*."""
 
     def __init__(self, session: Any) -> None:
         self.session = session
+
+    async def create_folders(self) -> None:
+        for path in (WORK, ASYNC, THREADS, COMMANDS):
+            parent, _, name = path.rpartition("/")
+            await self.session.create(name, kind="folder", under=parent or None, key=name)
 
     async def map(self, inputs: list[Result], **options: Any) -> dict[str, tuple[str, Any]]:
         outcomes = self.session.map(inputs, **options)

@@ -1,25 +1,33 @@
-"""The service on real processes: its hosts, their network, and how they become members."""
+"""What the faults and the operator need of the machines, on real processes or in virtual time."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
-from asyncio.subprocess import DEVNULL, PIPE, Process
-from collections.abc import Iterator, Sequence
+import shutil
+import signal
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
-from tests.acceptance.netns import run
-from tests.soak.host import SCRATCH, Host, start_module
 from tests.soak.ledger import Ledger
-from tests.soak.network import Loss, Network
-from tests.soak.service import CORE, FOUNDER, REGIONS, CallFailed, Service
+from tests.soak.network import Loss
+from tests.soak.service import FOUNDER, CallFailed, Service
 
 RELAY = "relay"
-#: The command that gives the lab namespaces of its own. All that it has made ends with them.
-OWN_NAMESPACES = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+RESTART_DELAY_S = 10
+#: The events and errors in a node's log that only a bug can cause.
+INTERNAL_ERRORS = (
+    "driver.effect_failed",
+    "api.failed",
+    "beside.failed",
+    "node.failed",
+    "link.failed",
+    "MeshError: internal error",
+)
 
 
 class Shape(StrEnum):
@@ -30,64 +38,125 @@ class Shape(StrEnum):
     RELAY = "relay"
 
 
-class Lab(Service):
-    """It mounts over `/run`, so it must be made inside `OWN_NAMESPACES`."""
+class Host(ABC):
+    """A machine with a node, and with a program that serves tasks and takes the users' calls."""
 
-    hosts: dict[str, Host]
+    def __init__(self, name: str, home: Path, ledger: Ledger) -> None:
+        self.name = name
+        self.home = home
+        self.out = ledger.folder
+        self.note = ledger.stamped(host=name).note
+        self.node_id = ""
+        self.is_client = False
+        #: Is held by the fault or the operator that is handling this host's processes or home.
+        self.lock = asyncio.Lock()
+
+    @property
+    @abstractmethod
+    def life(self) -> str:
+        """The ledger's name for the program's latest start."""
+
+    @property
+    @abstractmethod
+    def is_wanted(self) -> bool:
+        """Whether the program is started again when it ends."""
+
+    @property
+    @abstractmethod
+    def is_up(self) -> bool: ...
+
+    @abstractmethod
+    async def start(self, wait_s: float = 90) -> None: ...
+
+    @abstractmethod
+    async def stop(self, number: int = signal.SIGKILL) -> None: ...
+
+    @abstractmethod
+    async def shift_clock(self, offset_s: int) -> None: ...
+
+    @abstractmethod
+    def fill_disk(self) -> None:
+        """Leave no free space, also if the node has freed some since the last call."""
+
+    @abstractmethod
+    def free_disk(self) -> None: ...
+
+    @abstractmethod
+    async def take_snapshot(self, target: Path) -> None:
+        """Copy the home at one instant, as the snapshot of a virtual machine does."""
+
+    @abstractmethod
+    def resources(self) -> dict[str, dict[str, float]]:
+        """Return what each of the host's processes uses, by its life."""
+
+    @abstractmethod
+    async def request(self, call: dict[str, Any], wait_s: float) -> dict[str, Any]:
+        """Return the program's `handlers.reply` to a call, or the error `Lost`."""
+
+    @abstractmethod
+    async def run_command(self, words: Sequence[str]) -> tuple[int, dict[str, Any]]:
+        """Return the exit code and the JSON envelope of a `mesh` command."""
+
+    async def call(self, method: str, *args: Any, wait_s: float = 60, **options: Any) -> Any:
+        reply = await self.request({"method": method, "args": args, "options": options}, wait_s)
+        if "error" in reply:
+            subject = str(args[0])[:80] if args else ""
+            error, message = reply["error"], reply["message"]
+            self.note("error", method=method, subject=subject, error=error, message=message)
+            raise CallFailed(error, message)
+        return reply["value"]
+
+    async def mesh(self, *words: Any) -> dict[str, Any]:
+        """Run a command on this host, and return its JSON envelope."""
+        code, envelope = await self.run_command([*map(str, words), "--json"])
+        self.note("command", words=[str(word)[:30] for word in words], code=code, said=envelope)
+        return envelope
+
+    def save_log(self) -> None:
+        """Keep the node's log, and note the internal errors in it."""
+        with suppress(FileNotFoundError):
+            text = (self.home / "node.log").read_text(errors="replace")
+            name = f"node-{self.life}.jsonl"
+            (self.out / name).write_text(text)
+            for error in INTERNAL_ERRORS:
+                if count := text.count(f'"{error}'):
+                    self.note("internal_error", log=name, error=error, count=count)
+
+    def remove_home(self) -> None:
+        self.save_log()
+        shutil.rmtree(self.home, ignore_errors=True)
+
+
+class Lab(Service, ABC):
+    """The hosts, and their *network*, which has `machines`, `dropping` and `delaying`."""
+
+    hosts: Mapping[str, Host]
     founder: Host
+    network: Any
+    #: A folder for backups and snapshots.
+    scratch: Path
+    #: The signals that can end a host.
+    signals: tuple[int, ...]
+    #: The hosts with a second process that works, whose clock cannot be shifted.
+    worker_hosts: tuple[str, ...]
 
-    def __init__(self, out: Path, seed: int, shape: Shape) -> None:
-        run("mount", "-t", "tmpfs", "tmpfs", str(SCRATCH.parent))
-        self.out = out
+    def __init__(self, hosts: Mapping[str, Host], ledger: Ledger, seed: int, shape: Shape) -> None:
+        super().__init__(hosts, ledger, seed)
+        self.out = ledger.folder
         self.shape = shape
         #: The machine through which all others are connected, if there is one.
         self.middle = {Shape.HUB: FOUNDER, Shape.RELAY: RELAY}.get(shape)
         # The manual asks for voters that the others can dial.
         self.voters = (FOUNDER,) if shape is Shape.HUB else (FOUNDER, "h2", "h4")
-        names = [*REGIONS, RELAY] if shape is Shape.RELAY else list(REGIONS)
-        self.network = Network(SCRATCH, names)
-        self.relay: Process | None = None
         self._fault_numbers = itertools.count(1)
-        hosts = {name: Host(name, self.network.machines[name].prefix, out) for name in REGIONS}
-        super().__init__(hosts, Ledger(out), seed)
 
+    @abstractmethod
     async def form_mesh(self) -> None:
-        if self.middle:
-            for name in sorted(set(self.hosts) - {self.middle}):
-                self.network.refuse_incoming(name)
-        if self.shape is Shape.RELAY:
-            self.founder.node_options["relay"] = await self.start_relay()
-        core = [self.hosts[name] for name in CORE]
-        for host in core:
-            host.is_client = True
-            await host.program.prepare()
-        await self.founder.start(wait_s=300)
-        await self.enrol(self.founder)
-        await asyncio.gather(*(self.admit(host) for host in core if host is not self.founder))
-        envelope = await self.founder.mesh("voters", "add", *self.voters)
-        assert "data" in envelope, envelope
+        """Start the permanent members, and `enrol` each."""
 
+    @abstractmethod
     async def close(self) -> None:
-        """End the processes that no supervisor has."""
-        for process in (self.relay, *(host.program.standby for host in self.hosts.values())):
-            if process and process.returncode is None:
-                process.kill()
-                await process.wait()
-
-    async def start_relay(self) -> str:
-        """Start the relay, and return its URL."""
-        machine = self.network.machines[RELAY]
-        words = ("cli", "relay", "--listen", ":443", "--url", f"http://{machine.address}:443")
-        with (self.out / "relay.log").open("a") as log:
-            self.relay = await start_module(
-                machine.prefix, SCRATCH / RELAY, *words, stdin=DEVNULL, stdout=PIPE, stderr=log
-            )
-        return (await self.relay.stdout.readline()).decode().strip()
-
-    async def admit(self, host: Host) -> None:
-        host.ticket = await self.ask_founder("invite")
-        await host.start(wait_s=200)
-        await self.enrol(host)
+        """End what is left once the hosts have stopped."""
 
     async def enrol(self, host: Host) -> None:
         """Learn a node's id, and have it write its alerts to a file."""

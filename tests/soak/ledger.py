@@ -4,27 +4,41 @@ from __future__ import annotations
 
 import hashlib
 import json
+import threading
 import time
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
+
+from attrs import evolve, field, frozen
 
 #: A line has the time `t`, the `event`, and that event's facts.
 Line = dict[str, Any]
 FILE_NAME = "ledger.jsonl"
 
 
+@frozen
 class Ledger:
     """Appends to the file that all processes share. Each line also gets the facts in *stamp*."""
 
-    def __init__(self, folder: Path, **stamp: Any) -> None:
-        self._path = folder / FILE_NAME
-        self._stamp = stamp
+    folder: Path
+    #: The monotonic clock is the same for all processes, and no fault shifts it.
+    clock: Callable[[], float] = time.monotonic
+    stamp: Mapping[str, Any] = field(factory=dict)
+    _closed: threading.Event = field(factory=threading.Event)
+
+    def stamped(self, **facts: Any) -> Ledger:
+        return evolve(self, stamp={**self.stamp, **facts})
 
     def note(self, event: str, **facts: Any) -> None:
-        # The monotonic clock is the same for all processes, and no fault shifts it.
-        line = {"t": round(time.monotonic(), 3), "event": event, **self._stamp, **facts}
-        with self._path.open("ab", buffering=0) as file:
-            file.write(json.dumps(line, default=str).encode() + b"\n")
+        if not self._closed.is_set():
+            line = {"t": round(self.clock(), 3), "event": event, **self.stamp, **facts}
+            with (self.folder / FILE_NAME).open("ab", buffering=0) as file:
+                file.write(json.dumps(line, default=str).encode() + b"\n")
+
+    def close(self) -> None:
+        """Drop all later lines, also those of the stamped copies."""
+        self._closed.set()
 
 
 def read_ledger(folder: Path) -> list[Line]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import time
 from collections import Counter
 from contextlib import suppress
@@ -27,29 +26,14 @@ async def sample(lab: Lab) -> None:
     alerts_seen: Counter[Path] = Counter()
     while True:
         for host in lab.running_hosts():
-            for supervised in host.processes:
-                if supervised.process and supervised.process.returncode is None:
-                    # The process may end meanwhile.
-                    with suppress(OSError, KeyError):
-                        resources = _resources(supervised.process.pid)
-                        host.note("sample", life=supervised.life, **resources)
-        for path in lab.out.glob("alerts-*"):
+            for life, resources in host.resources().items():
+                host.note("sample", life=life, **resources)
+        for path in sorted(lab.out.glob("alerts-*")):
             *lines, _unfinished = path.read_text().split("\n")
             for line in lines[alerts_seen[path] :]:
                 lab.note("alert", host=path.stem.removeprefix("alerts-"), alert=json.loads(line))
             alerts_seen[path] = len(lines)
         await asyncio.sleep(5)
-
-
-def _resources(pid: int) -> dict[str, float]:
-    folder = Path(f"/proc/{pid}")
-    status = dict(line.split(":", 1) for line in (folder / "status").read_text().splitlines())
-    return {
-        "mib": int(status["VmRSS"].split()[0]) // 1024,
-        "threads": int(status["Threads"]),
-        "files": len(list((folder / "fd").iterdir())),
-        "load": os.getloadavg()[0],
-    }
 
 
 async def settle(lab: Lab, users: Users, operator: Operator, within_s: float) -> None:

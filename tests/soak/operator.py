@@ -8,8 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from tests.soak.history import History
-from tests.soak.host import Host
-from tests.soak.lab import Lab
+from tests.soak.lab import Host, Lab
 from tests.soak.ledger import read_ledger
 from tests.soak.service import CORE, VAULT, CallFailed
 
@@ -38,12 +37,12 @@ class Operator:
         problems = [
             (check["check"], problem["found"]) for check in checks for problem in check["problems"]
         ]
-        host.note(event, life=host.program.life, problems=problems)
+        host.note(event, life=host.life, problems=problems)
 
     async def status(self, host: Host) -> dict[str, Any]:
         with suppress(CallFailed):
             return await host.call("ask", "status")
-        if not host.program.is_wanted:
+        if not host.is_wanted:
             return {}
         return (await host.mesh("status")).get("data", {})
 
@@ -92,7 +91,7 @@ class Operator:
         return bool(reason) and WAITS_FOR_PEERS not in reason
 
     async def _is_forked(self, host: Host) -> bool:
-        statuses = await asyncio.gather(*map(self.status, {host, *self.lab.running_hosts()}))
+        statuses = await asyncio.gather(*map(self.status, [host, *self.lab.running_hosts()]))
         forks = [fork for status in statuses for fork in status.get("forks", [])]
         return any(fork["node_id"] == host.node_id for fork in forks)
 

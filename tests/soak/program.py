@@ -13,14 +13,13 @@ import json
 import logging
 import sys
 import time
-import traceback
 from pathlib import Path
 from typing import Any
 
-from mesh import MeshError, connect, init, join
-from tests.soak.handlers import Client, Worker
+from mesh import connect, init, join
+from tests.soak.handlers import Client, Worker, reply
 from tests.soak.ledger import Ledger
-from tests.soak.service import ASYNC, COMMANDS, FOUNDER, THREADS, WORK
+from tests.soak.service import FOUNDER
 
 LINE_BYTES_MAX = 1 << 26
 #: The `id` of the line that says that the session is open.
@@ -31,7 +30,9 @@ STALL_S_MIN = 1.5
 class Program:
     def __init__(self, settings: dict[str, Any]) -> None:
         self.settings = settings
-        self.ledger = Ledger(Path(settings["out"]), host=settings["host"], life=settings["life"])
+        self.ledger = Ledger(Path(settings["out"])).stamped(
+            host=settings["host"], life=settings["life"]
+        )
         self.clock_offset_s = settings["clock_offset_s"]
         self._activities: set[asyncio.Task[None]] = set()
         real_time_ns = time.time_ns
@@ -40,9 +41,9 @@ class Program:
 
     async def run(self) -> None:
         async with self._open_session() as session:
-            if self.settings["life"] == f"{FOUNDER}.1":
-                await _create_folders(session)
             client = Client(session)
+            if self.settings["life"] == f"{FOUNDER}.1":
+                await client.create_folders()
             self._spawn(self._note_stalls())
             self._spawn(self._take_calls(client))
             print(json.dumps({"id": READY}), flush=True)
@@ -77,25 +78,11 @@ class Program:
             self._spawn(self._reply(client, json.loads(line)))
 
     async def _reply(self, client: Client, call: dict[str, Any]) -> None:
-        try:
-            owners = (self, client, client.session)
-            owner = next(owner for owner in owners if hasattr(owner, call["method"]))
-            method = getattr(owner, call["method"])
-            reply = {"value": await method(*call["args"], **call["options"])}
-        except MeshError as error:
-            reply = {"error": type(error).__name__, "message": f"{error.message} | {error.hint}"}
-        except Exception:  # noqa: BLE001 - a checker reports it
-            reply = {"error": "Unexpected", "message": traceback.format_exc()}
-        print(json.dumps({"id": call["id"], **reply}, default=str), flush=True)
+        answer = await reply(call, self, client, client.session)
+        print(json.dumps({"id": call["id"], **answer}, default=str), flush=True)
 
     async def shift_clock(self, offset_s: float) -> None:
         self.clock_offset_s = offset_s
-
-
-async def _create_folders(session: Any) -> None:
-    for path in (WORK, ASYNC, THREADS, COMMANDS):
-        parent, _, name = path.rpartition("/")
-        await session.create(name, kind="folder", under=parent or None, key=name)
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ import random
 import time
 import traceback
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from typing import Any, Protocol
 
 from tests.soak.ledger import Ledger
@@ -64,9 +65,14 @@ class Service:
         self.founder = hosts[FOUNDER]
         self.note = ledger.note
         self.seed = seed
-        #: Whether new work and new faults still arrive.
-        self.is_loaded = True
-        self.activities: set[asyncio.Task[None]] = set()
+        #: Is set while no new work and no new fault arrives.
+        self.calm = asyncio.Event()
+        #: In the order of their starts, so that a virtual run repeats.
+        self.activities: dict[asyncio.Task[None], None] = {}
+
+    @property
+    def is_loaded(self) -> bool:
+        return not self.calm.is_set()
 
     def dice(self, purpose: str) -> random.Random:
         """Return a generator whose draws do not depend on the timing of other activities."""
@@ -80,13 +86,16 @@ class Service:
                 self.note("harness_error", trace=traceback.format_exc())
 
         task = asyncio.create_task(guarded())
-        self.activities.add(task)
-        task.add_done_callback(self.activities.discard)
+        self.activities[task] = None
+        task.add_done_callback(self.activities.pop)
         return task
 
     async def pause(self, seconds: float) -> bool:
         """Sleep, but not beyond the end of the load. Return whether the load goes on."""
-        return not await becomes_true(lambda: not self.is_loaded, seconds)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.calm.wait()
+        return self.is_loaded
 
     def running_hosts(self) -> list[Member]:
         return [host for host in self.hosts.values() if host.is_up]

@@ -61,9 +61,9 @@ def rated(*times):
     return [event for t in times for event in run(f"rated{t}", "h1", t, t + 0.1, kind="rated")]
 
 
-def samples(life, files):
+def samples(life, files, *, apart_s=1):
     return [
-        line(100 + number, "sample", life=life, mib=90, threads=9, files=count, load=1)
+        line(100 + number * apart_s, "sample", life=life, mib=90, threads=9, files=count, load=1)
         for number, count in enumerate(files)
     ]
 
@@ -87,7 +87,7 @@ def error(method, kind, message):
 
 
 def tick(minute):
-    return time.strftime("tick %H:%M", time.localtime(minute * 60))
+    return time.strftime("tick %Y-%m-%d %H:%M", time.localtime(minute * 60))
 
 
 #: Every checker has something to read here. The times from 100 to 500 are left to the cases.
@@ -95,7 +95,7 @@ SOUND = [
     line(0, "begin"),
     line(0, "ready", life="h1.1"),
     line(0, "limit", usd=0.02),
-    line(0, "schedule", wall=30),
+    line(0, "schedule", wall=30, tick_s=60),
     *created("order", "done", t=1),
     *run("order", "h1", 2, 4, outcome="Halted"),
     *step("order", "h1", 2, "before"),
@@ -196,7 +196,10 @@ VIOLATIONS = {
         "in a handler": run("x", "h1", 100, 110, outcome="Unavailable"),
         "in a log": [line(900, "internal_error", log="node", error="api.failed", count=1)],
     },
-    "resources": {"leak": samples("h2.1", [30, 30, 30, 30, 91, 91, 91, 91])},
+    "resources": {
+        "leak": samples("h2.1", [30, 30, 30, 30, 91, 91, 91, 91]),
+        "slow leak": samples("h2.1", [20, 30, 30, 30, 31, 32, 33, 34], apart_s=450),
+    },
     "final_health": {
         "problem": health(901, ("disk", "full"), event="final_health"),
         "alert": [line(901, "open_alert", title="disk")],
@@ -297,7 +300,7 @@ def test_the_report_gives_the_verdict_and_its_reason(lines, code, words, capsys)
 
 
 def test_a_reader_of_the_ledger_skips_a_line_that_is_being_written(tmp_path):
-    Ledger(tmp_path, host="h1").note("born", life="h1.1")
+    Ledger(tmp_path).stamped(host="h1").note("born", life="h1.1")
     with (tmp_path / FILE_NAME).open("a") as file:
         file.write('{"t": 1')
     [born] = read_ledger(tmp_path)

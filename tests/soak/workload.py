@@ -58,14 +58,22 @@ PARENT_OF_TYPE = {
 }
 BOARD = "/Board"
 FOLDERS = ("folder0", "folder1", "folder2")
+#: The schedule, by the seconds between its firings.
+CRON_OF_TICK = {60: "* * * * *", 21_600: "0 */6 * * *"}
+#: It is longer than a run, since the checker adds up all calls.
+BUDGET_PERIOD = "90d"
 RAISE_USD = 0.15
 RAISE_PERIOD_S = 120
 PRUNE_PERIOD_S = 60
 
 
 class Users:
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: Service, *, has_commands: bool, tick_s: int) -> None:
         self.service = service
+        self._mix = {**MIX, "command": MIX["command"] if has_commands else 0}
+        self._tick_s = tick_s
+        self._arrivals = service.dice("arrivals")
+        self._numbers = itertools.count()
         self.note = service.note
         #: The ids of the board's items, by name, since those items move.
         self.ids: dict[str, str] = {}
@@ -85,16 +93,19 @@ class Users:
             self.ids[name] = await self._create(f"{BOARD}/{name}", "folder")
         for name in CARDS:
             self.ids[name] = await self._create(f"{BOARD}/{name}", "task")
-        await self._raise_budget(RAISE_USD)
         call = self.service.founder.call
         await call("set_rate", RATED, f"{RATE_STARTS}/{RATE_PERIOD_S}s")
-        trigger = await call("schedule", "* * * * *", "tick {time}", under=CRON, key="tick")
+        cron = CRON_OF_TICK[self._tick_s]
+        trigger = await call("schedule", cron, "tick {date} {time}", under=CRON, key="tick")
         self._schedule = trigger["id"]
-        self.note("schedule", wall=time.time())
+        self.note("schedule", wall=time.time(), tick_s=self._tick_s)
         await self.service.ask_founder("wait_synced")
+        self.service.spawn(self._approve())
 
-    def start(self, *, actions_per_s: float) -> None:
-        for activity in (self._arrive(actions_per_s), self._approve(), self._pay(), self._prune()):
+    async def start(self, *, actions_per_s: float) -> None:
+        """Act for as long as the service `is_loaded`."""
+        await self._raise_budget(RAISE_USD)
+        for activity in (self._arrive(actions_per_s), self._pay(), self._prune()):
             self.service.spawn(activity)
 
     async def wind_down(self) -> None:
@@ -111,11 +122,10 @@ class Users:
         return item["id"]
 
     async def _arrive(self, actions_per_s: float) -> None:
-        dice = self.service.dice("arrivals")
-        numbers = itertools.count()
+        dice = self._arrivals
         while await self.service.pause(dice.expovariate(actions_per_s)):
-            [action] = dice.choices(list(MIX), list(MIX.values()))
-            key = f"{action}{next(numbers)}"
+            [action] = dice.choices(list(self._mix), list(self._mix.values()))
+            key = f"{action}{next(self._numbers)}"
             if action == "edit":
                 self.service.spawn(self._edit(key))
             elif action == "batch":
@@ -275,7 +285,7 @@ class Users:
         self._limit_usd = round(self._limit_usd + by_usd, 2)
         self.note("limit", usd=self._limit_usd)
         await self.service.ask_founder(
-            "set_budget", PAID, cost=self._limit_usd, per="1d", hard=True
+            "set_budget", PAID, cost=self._limit_usd, per=BUDGET_PERIOD, hard=True
         )
 
     async def _prune(self) -> None:

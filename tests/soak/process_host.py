@@ -17,6 +17,7 @@ from typing import Any
 
 from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import run
+from tests.soak.lab import RESTART_DELAY_S, Host
 from tests.soak.ledger import Ledger
 from tests.soak.program import LINE_BYTES_MAX, READY
 from tests.soak.service import COMMANDS, JOBS, REGIONS, CallFailed, becomes_true
@@ -24,21 +25,11 @@ from tests.soak.service import COMMANDS, JOBS, REGIONS, CallFailed, becomes_true
 #: It is in memory, and only the soak's own mount namespace has it.
 SCRATCH = Path("/run/soak")
 DISK_SIZE = "1g"
-RESTART_DELAY_S = 10
 STOP_S_MAX = 90
 #: The host with a Python worker that shares its node, and the host with `mesh work`.
 PYTHON_WORKER_HOST = "h2"
 COMMAND_WORKER_HOST = "h5"
 WORKER_HOSTS = (PYTHON_WORKER_HOST, COMMAND_WORKER_HOST)
-#: The events and errors in a node's log that only a bug can cause.
-INTERNAL_ERRORS = (
-    "driver.effect_failed",
-    "api.failed",
-    "beside.failed",
-    "node.failed",
-    "link.failed",
-    "MeshError: internal error",
-)
 
 
 async def start_module(prefix: Sequence[str], home: Path, *words: Any, **streams: Any) -> Process:
@@ -59,7 +50,7 @@ async def start_module(prefix: Sequence[str], home: Path, *words: Any, **streams
 class Supervised:
     """A process that is started again whenever it ends. Each start is a new *life*."""
 
-    def __init__(self, host: Host, name: str) -> None:
+    def __init__(self, host: ProcessHost, name: str) -> None:
         self.host = host
         self.name = name
         self.lives = 0
@@ -122,7 +113,7 @@ class Supervised:
 class NodeProgram(Supervised):
     """The program that has the host's node, and takes the users' calls."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: ProcessHost) -> None:
         super().__init__(host, host.name)
         self.is_ready = False
         self.standby: Process | None = None
@@ -216,23 +207,17 @@ def _write_line(process: Process, value: dict[str, Any]) -> None:
     process.stdin.write(json.dumps(value).encode() + b"\n")
 
 
-class Host:
-    def __init__(self, name: str, prefix: Sequence[str], out: Path) -> None:
-        self.name = name
-        self.out = out
-        self.note = Ledger(out, host=name).note
-        self._prefix = prefix
+class ProcessHost(Host):
+    def __init__(self, name: str, prefix: Sequence[str], ledger: Ledger) -> None:
         self.disk = SCRATCH / name
-        self.home = self.disk / "home"
+        super().__init__(name, self.disk / "home", ledger)
+        self._prefix = prefix
+        self._filler = self.disk / "filler"
         self.node_name = name
-        self.node_id = ""
         self.node_options: dict[str, Any] = {}
         self.ticket: str | None = None
         self.clock_offset_s = 0
-        self.is_client = False
         self.is_frozen = False
-        #: Is held by the fault or the operator that is handling this host's processes or home.
-        self.lock = asyncio.Lock()
         self.program = NodeProgram(self)
         self.worker: Supervised | None = None
         if name == PYTHON_WORKER_HOST:
@@ -241,6 +226,14 @@ class Host:
             self.worker = CommandWorker(self, f"{name}-work")
         self.disk.mkdir(parents=True)
         run("mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE}", "tmpfs", str(self.disk))
+
+    @property
+    def life(self) -> str:
+        return self.program.life
+
+    @property
+    def is_wanted(self) -> bool:
+        return self.program.is_wanted
 
     @property
     def is_up(self) -> bool:
@@ -279,42 +272,57 @@ class Host:
             process.send_signal(signal.SIGCONT)
         self.is_frozen = False
 
-    def resize_disk(self, size: int | str) -> None:
+    async def shift_clock(self, offset_s: int) -> None:
+        self.clock_offset_s = offset_s
+        with suppress(CallFailed):
+            await self.call("shift_clock", offset_s)
+
+    def fill_disk(self) -> None:
+        if not self._filler.exists():
+            self._resize_disk(shutil.disk_usage(self.disk).used + (8 << 20))
+        with suppress(OSError), self._filler.open("ab", buffering=0) as file:
+            file.write(bytes(16 << 20))
+
+    def free_disk(self) -> None:
+        self._filler.unlink(missing_ok=True)
+        self._resize_disk(DISK_SIZE)
+
+    def _resize_disk(self, size: int | str) -> None:
         run("mount", "-o", f"remount,size={size}", str(self.disk))
 
-    async def call(self, method: str, *args: Any, wait_s: float = 60, **options: Any) -> Any:
+    async def take_snapshot(self, target: Path) -> None:
+        self.freeze()
+        await asyncio.sleep(0.2)
+        shutil.rmtree(target, ignore_errors=True)
+        run("cp", "-a", str(self.home), str(target))
+        self.thaw()
+
+    def resources(self) -> dict[str, dict[str, float]]:
+        found = {}
+        for supervised in self.processes:
+            if supervised.process and supervised.process.returncode is None:
+                # The process may end meanwhile.
+                with suppress(OSError, KeyError):
+                    found[supervised.life] = _resources(supervised.process.pid)
+        return found
+
+    async def request(self, call: dict[str, Any], wait_s: float) -> dict[str, Any]:
         if not self.program.is_ready:
-            raise CallFailed("Lost", "the program is not running")
-        call = {"method": method, "args": args, "options": options}
-        reply = await self.program.request(call, wait_s)
-        if "error" in reply:
-            subject = str(args[0])[:80] if args else ""
-            error, message = reply["error"], reply["message"]
-            self.note("error", method=method, subject=subject, error=error, message=message)
-            raise CallFailed(error, message)
-        return reply["value"]
+            return {"error": "Lost", "message": "the program is not running"}
+        return await self.program.request(call, wait_s)
 
-    async def mesh(self, *words: Any) -> dict[str, Any]:
-        """Run a command on this host, and return its JSON envelope."""
-        process = await self.start_module(
-            "cli", *words, "--json", stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL
-        )
+    async def run_command(self, words: Sequence[str]) -> tuple[int, dict[str, Any]]:
+        process = await self.start_module("cli", *words, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
         output, _ = await process.communicate()
-        envelope = json.loads(output) if output.strip() else {}
-        shown = [str(word)[:30] for word in words]
-        self.note("command", words=shown, code=process.returncode, said=envelope)
-        return envelope
+        return process.returncode, json.loads(output) if output.strip() else {}
 
-    def save_log(self) -> None:
-        """Keep the node's log, and note the internal errors in it."""
-        with suppress(FileNotFoundError):
-            text = (self.home / "node.log").read_text(errors="replace")
-            name = f"node-{self.program.life}.jsonl"
-            (self.out / name).write_text(text)
-            for error in INTERNAL_ERRORS:
-                if count := text.count(f'"{error}'):
-                    self.note("internal_error", log=name, error=error, count=count)
 
-    def remove_home(self) -> None:
-        self.save_log()
-        shutil.rmtree(self.home, ignore_errors=True)
+def _resources(pid: int) -> dict[str, float]:
+    folder = Path(f"/proc/{pid}")
+    status = dict(line.split(":", 1) for line in (folder / "status").read_text().splitlines())
+    return {
+        "mib": int(status["VmRSS"].split()[0]) // 1024,
+        "threads": int(status["Threads"]),
+        "files": len(list((folder / "fd").iterdir())),
+        "load": os.getloadavg()[0],
+    }
