@@ -17,7 +17,6 @@ from trio._core import _run as trio_run
 
 from capability import keys
 from mesh.api import calls, embedded, own_node
-from mesh.api.sdk import serving
 from mesh.features.monitoring import peer_down
 from mesh.node import inbox, sliced_work
 from mesh.node.commit_thread import Disk
@@ -84,7 +83,6 @@ def _savings():
     return [
         (embedded, "services", services),
         (peer_down, "PRUNE_S", 10),
-        (serving, "_SIGNAL_POLL_S", 60),
         (keys, "crypto_sign_open", functools.lru_cache(20_000)(keys.crypto_sign_open)),
     ]
 

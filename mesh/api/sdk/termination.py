@@ -173,7 +173,7 @@ class _Termination:
                 self._restore()
 
     @contextmanager
-    def serving(self, grace_s: float, wake: Callable[[], object] = bool) -> Iterator[None]:
+    def serving(self, grace_s: float, wake: Callable[[], object]) -> Iterator[None]:
         """
         Keep the process from exiting at SIGTERM until the block has ended, on any thread.
 

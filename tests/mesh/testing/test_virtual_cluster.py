@@ -304,6 +304,31 @@ def test_a_skewed_clock_and_an_unlinked_pair_work_in_virtual_time():
             assert b.show(task).title == "From the future"
 
 
+def test_a_production_program_with_a_grace_gets_no_warning(caplog):
+    with Cluster(1, virtual=True) as cluster:
+        cluster.start("node-1", lambda m: m.serve(print, grace=30))
+        cluster.sleep(15)
+    assert not caplog.records
+
+
+def test_an_idle_serve_has_no_timer():
+    with Cluster(1, virtual=True) as cluster:
+        wakes = []
+
+        async def program(m):
+            loop = asyncio.get_running_loop()
+            call_at = loop.call_at
+            loop.call_at = lambda *it, **more: wakes.append(time.time()) or call_at(*it, **more)
+            await m.serve(print)
+
+        cluster.start("node-1", program)
+        cluster.sleep(5)
+        wakes.clear()
+        cluster.sleep(30)
+        # Only the loop's signs of life remain.
+        assert len(wakes) <= 10
+
+
 def test_mistakes_get_clear_errors():
     async def program(m):
         pass
