@@ -6,7 +6,9 @@ import selectors
 import socket
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
+from multiprocessing.process import BaseProcess
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
@@ -57,6 +59,9 @@ class Outside:
     def __init__(self) -> None:
         self.peers: WeakKeyDictionary[socket.socket, Peer] = WeakKeyDictionary()
         self.children: WeakSet[subprocess.Popen[Any]] = WeakSet()
+        self.processes: WeakSet[BaseProcess] = WeakSet()
+        #: The calls that a `ProcessPoolExecutor` has yet to finish.
+        self.futures: set[Future[Any]] = set()
         self.selectors: WeakSet[selectors.BaseSelector] = WeakSet()
         #: The ports and paths at which members listen.
         self._own: set[object] = set()
@@ -75,6 +80,8 @@ class Outside:
             for child in list(self.children):
                 if child.returncode is None:
                     return f"the subprocess {child.args!r:.80}"
+        if self.futures or (self.processes and any(map(_is_running, list(self.processes)))):
+            return "a process of multiprocessing"
         if self.peers:
             for connection, peer in list(self.peers.items()):
                 if self._is_awaited(connection, peer):
@@ -91,6 +98,13 @@ class Outside:
             return False
         watched = (selector.get_map() or () for selector in list(self.selectors))
         return peer.is_read_by_trio or any(descriptor in it for it in watched)
+
+
+def _is_running(process: BaseProcess) -> bool:
+    try:
+        return process.exitcode is None
+    except ValueError:  # It has been closed.
+        return False
 
 
 def _place(address: Any) -> object:

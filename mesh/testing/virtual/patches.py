@@ -24,10 +24,11 @@ import threading
 import time
 from _thread import get_ident
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import cache, partial
 from importlib import metadata
+from multiprocessing.process import BaseProcess
 from operator import attrgetter
 from types import MethodType, ModuleType
 from typing import Any, Final, NamedTuple
@@ -64,7 +65,17 @@ PRIVATE_NAMES: Final = {
 }
 
 _one_at_a_time: Final = REAL.lock()
-os.register_at_fork(after_in_child=MEMBERS.clear)
+#: Holds what has changed the wall clock, while a block runs.
+_wall_clock: Final = ExitStack()
+
+
+def _return_to_real_time() -> None:
+    """In a forked child, nothing would move the clock."""
+    MEMBERS.clear()
+    _wall_clock.close()
+
+
+os.register_at_fork(after_in_child=_return_to_real_time)
 
 
 class _Patch(NamedTuple):
@@ -457,13 +468,31 @@ def _await_ready(me: Member, end: socket.socket, event: int) -> None:
 
 def _subprocesses(outside: Outside) -> list[_Patch]:
     real = subprocess.Popen.__init__
+    real_start = BaseProcess.start
+    real_submit = ProcessPoolExecutor.submit
 
     def spawn(child: Any, *arguments: Any, **more: Any) -> None:
         real(child, *arguments, **more)
         if get_ident() in MEMBERS:
             outside.children.add(child)
 
-    return [_Patch(subprocess.Popen, "__init__", spawn)]
+    def start(process: BaseProcess) -> None:
+        real_start(process)
+        if get_ident() in MEMBERS:
+            outside.processes.add(process)
+
+    def submit(pool: ProcessPoolExecutor, /, *arguments: Any, **more: Any) -> Any:
+        future = real_submit(pool, *arguments, **more)
+        if get_ident() in MEMBERS:
+            outside.futures.add(future)
+            future.add_done_callback(outside.futures.discard)
+        return future
+
+    return [
+        _Patch(subprocess.Popen, "__init__", spawn),
+        _Patch(BaseProcess, "start", start),
+        _Patch(ProcessPoolExecutor, "submit", submit),
+    ]
 
 
 # -- the block ----------------------------------------------------------------------------------
@@ -503,7 +532,9 @@ def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
         turns = Turns(seed, outside.awaited, is_from_now=is_from_now)
         stack.callback(turns.close)
         # This changes the functions in C, so it also reaches `datetime.now` and imported names.
-        traveller = stack.enter_context(time_machine.travel(0, tick=False))
+        traveller = stack.enter_context(_wall_clock).enter_context(
+            time_machine.travel(0, tick=False)
+        )
         traveller.time_ns = turns.wall_ns
         if time.time_ns() != turns.wall_ns():
             raise _too_new("time_machine", "Traveller.time_ns")

@@ -45,11 +45,22 @@ def watch(turns: Turns) -> None:
                 continue
             frame = sys._current_frames().get(holder.ident)  # noqa: SLF001 - it is documented
             if frame is not None and (is_blocked or not _is_importing(frame)):
-                place = f"{frame.f_code.co_filename}:{frame.f_lineno}"
-                turns.take_turn(waits, f"a thread that computed or blocked at {place}")
+                turns.take_turn(waits, f"a thread that computed or blocked at {_place_of(frame)}")
         waits = turns.waits
         held_s = 0.0
         cpu_before_s = cpu_s
+
+
+def _place_of(innermost: FrameType) -> str:
+    """Return the innermost line that is neither the standard library's nor this package's."""
+    chosen = innermost
+    for frame, _ in traceback.walk_stack(innermost):
+        module = frame.f_globals.get("__name__", "")
+        is_ours = module.rpartition(".")[0] == __package__
+        if not (is_ours or module.partition(".")[0] in sys.stdlib_module_names):
+            chosen = frame
+            break
+    return f"{chosen.f_code.co_filename}:{chosen.f_lineno}"
 
 
 def _is_importing(frame: FrameType) -> bool:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import http.server
 import importlib.util
+import multiprocessing
 import os
 import queue
 import random
 import secrets
 import select
 import socket
+import socketserver
 import subprocess
 import sys
 import threading
@@ -106,6 +109,18 @@ def wait_for_a_lock(lock):
         started(lambda: lock.acquire(timeout=3_600)).join()
 
 
+def wait_for_a_timer():
+    timer = threading.Timer(3_600, int)
+    timer.start()
+    timer.join()
+
+
+def wait_for_a_request():
+    with socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler) as server:
+        server.timeout = 3_600
+        server.handle_request()
+
+
 HOURS = {
     "sleep": lambda: time.sleep(3_600),
     "imported sleep": lambda: sleep(3_600),
@@ -114,6 +129,9 @@ HOURS = {
     "simple queue": lambda: wait_for_a_queue(queue.SimpleQueue),
     "lock": lambda: wait_for_a_lock(threading.Lock()),
     "rlock": lambda: wait_for_a_lock(threading.RLock()),
+    "timer": wait_for_a_timer,
+    "future": lambda: concurrent.futures.wait([concurrent.futures.Future()], 3_600),
+    "socket server": wait_for_a_request,
     "select": lambda: select.select([], [], [], 3_600),
     "asyncio": lambda: asyncio.run(asyncio.sleep(3_600)),
     "asyncio's thread": lambda: asyncio.run(asyncio.to_thread(time.sleep, 3_600)),
@@ -284,6 +302,30 @@ def test_a_subprocess_does_not_time_out_falsely():
     with virtual_time(1):
         command = [sys.executable, "-c", "import time; time.sleep(0.2); print('done')"]
         assert subprocess.run(command, capture_output=True, timeout=60, check=True).stdout
+
+
+@pytest.mark.full
+@pytest.mark.filterwarnings("ignore:This process.*is multi-threaded")
+def test_forked_processes_have_the_real_clock_and_do_not_time_out_falsely():
+    context = multiprocessing.get_context("fork")
+    began_s = time.time()
+    with concurrent.futures.ProcessPoolExecutor(1, context) as older:
+        older.submit(int).result()
+        with virtual_time(1):
+            assert older.submit(os.system, "sleep 0.2").result(60) == 0
+            with context.Pool(1) as pool:
+                assert pool.apply_async(time.time).get(60) >= began_s
+
+
+def test_a_uuid_has_the_time_of_its_clock_in_a_block_and_after():
+    def year():
+        return datetime.fromtimestamp(uuid.uuid1().time / 1e7 - 12_219_292_800, UTC).year
+
+    before = year()
+    with virtual_time(1) as turns:
+        turns.leap(50 * 366 * 86_400)
+        assert year() == 2075
+    assert year() - before in {0, 1}
 
 
 @pytest.mark.full
