@@ -92,7 +92,7 @@ class Users:
         for name in FOLDERS:
             self.ids[name] = await self._create(f"{BOARD}/{name}", "folder")
         for name in CARDS:
-            self.ids[name] = await self._create(f"{BOARD}/{name}", "task")
+            self.ids[name] = await self._create(f"{BOARD}/{name}", "project")
         call = self.service.founder.call
         await call("set_rate", RATED, f"{RATE_STARTS}/{RATE_PERIOD_S}s")
         cron = CRON_OF_TICK[self._tick_s]
