@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cli.output.policy import usd
 from cli.output.render import one_line, short, truncate
+from cli.output.workers import in_step
 from mesh.core.durations import span
 
 if TYPE_CHECKING:
@@ -67,7 +68,8 @@ def _overdue(overdue: Overdue) -> list[str]:
     ids = " ".join(map(short, tasks))
     age = span(overdue["seconds"])
     if count == 1:
-        return [f"  {ids} has run for {age}; to run it again: mesh release --force {ids}"]
+        step = in_step(overdue)
+        return [f"  {ids} has run for {age}{step}; to run it again: mesh release --force {ids}"]
     which = "them" if count == len(tasks) else f"the first {len(tasks)}"
     return [
         f"  {count:,} tasks have run far longer than the others, for up to {age}",

@@ -304,6 +304,9 @@ def _attempt_lines(attempt: Attempt) -> list[str]:
     lines = [f"    {head}  {one_line(attempt['by'])}{amounts}"]
     if attempt["reason"] and attempt["outcome"] not in {"done", "duplicate"}:
         lines.append(f"       {truncate(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
+    # Older nodes do not send `explanation`.
+    if explanation := attempt.get("explanation"):
+        lines.append(f"       {one_line(explanation)}")
     if run != attempt["attempt"]:
         lines[0] += f"  (logs: --attempt {attempt['attempt']})"
     session = attempt["agent_session"] and f" session {attempt['agent_session']}"

@@ -21,6 +21,7 @@ from cli.output.reporting import (
     task_lines,
 )
 from cli.output.tree import list_
+from cli.output.workers import trouble_lines
 from mesh.core.durations import span
 from mesh.core.report_texts import counted, model_name, model_outcomes, progress
 
@@ -74,6 +75,7 @@ def report(data: Report | QueueReport) -> str:
         lines += _causes(causes, _behind(work), is_stale=bool(warning))
     else:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
+    lines += trouble_lines(data)
     lines += _finished(data, when)
     lines += _flagged(data.get("flagged", []), when)
     lines += _listed(f"reverted{when}", data.get("reverted", []), _revert)

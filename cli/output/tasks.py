@@ -18,6 +18,7 @@ from cli.output.render import (
     truncate,
 )
 from cli.output.reporting import stale_lines, takeover_lines, wait_lines
+from cli.output.workers import unserved_lines
 from mesh.core.report_texts import by_machine, counted
 
 if TYPE_CHECKING:
@@ -435,6 +436,7 @@ def why(causes: list[Explanation]) -> str:
         )
         # Older nodes do not send `wait`.
         lines += [f"{indent}    {line}" for line in wait_lines(item.get("wait"), item["why"])]
+        lines += [f"{indent}    {line}" for line in unserved_lines(item)]
         lines += [f"{indent}    {line}" for line in takeover_lines(item)]
     return "\n".join(lines)
 

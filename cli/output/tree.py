@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cli.output.policy import history_lines
 from cli.output.render import done, fits, one_line, or_dash, short, table, truncate
 from cli.output.reporting import outcome_lines, wait_lines
+from cli.output.workers import unserved_lines
 from mesh.core.durations import span
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.report_texts import by_machine
@@ -202,7 +203,9 @@ def _wait(task: FullWorknodeDetails | FullTaskDetails) -> list[str]:
         return []
     wait = task["wait"]
     # A question has lines of its own, and so has the reason of a failure.
-    if wait is None or wait["code"] == "question":
+    if wait is None:
+        return [f"  {'waits':<9} {line}" for line in unserved_lines(task)]
+    if wait["code"] == "question":
         return []
     if wait["code"] == "failed":
         return [f"  next      mesh redrive {short(task)}"]

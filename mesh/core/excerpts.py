@@ -1,4 +1,4 @@
-"""The end of a command's output, as the reason for a failure."""
+"""The reason for a failure: the end of a command's output, and what similar reasons share."""
 
 import re
 from typing import Final
@@ -14,6 +14,9 @@ _ERROR_LINES_MAX: Final = 6
 _ASSERTION: Final = re.compile(
     r"E {3,}\S|FAILED \S+ - |AssertionError\b|expect\(.*\)\.|\w+_test\.go:\d+: |assertion .*failed"
 )
+#: What differs between failures of one cause: quoted text, and words with digits other than a
+#: status code.
+_DETAILS: Final = re.compile(r"""'[^']*'|"[^"]*"|\b(?![45]\d\d\b)\w*\d\w*""")
 
 
 def telling_line(text: str) -> str:
@@ -62,3 +65,8 @@ def without_first_word(text: str) -> str:
     """Drop the first word of text whose beginning was cut off."""
     word = _FIRST_WORD.match(text)
     return text[word.end() :] if word else text
+
+
+def without_details(message: str) -> str:
+    """Return what all the messages with the same cause as *message* have in common."""
+    return _DETAILS.sub("", message)

@@ -971,6 +971,14 @@ class OrderArgs(TypedDict):
     second: str
 
 
+class PageContextArgs(TypedDict):
+    pass
+
+
+class PageRightsArgs(TypedDict):
+    items: tuple[str, ...]
+
+
 class PauseArgs(TypedDict):
     node: str
     now: bool
@@ -1360,6 +1368,11 @@ class StopArgs(TypedDict):
     name: str
 
 
+class SwarmSummaryArgs(TypedDict):
+    under: str | None
+    since: str
+
+
 class SyncArgs(TypedDict):
     wait: bool
     timeout: float
@@ -1700,7 +1713,7 @@ class WorkerMeterArgs(TypedDict):
 class WorkerNoteArgs(TypedDict):
     node: str
     attempt: int
-    kind: Literal["summary", "message", "check"]
+    kind: Literal["summary", "message", "check", "error"]
     text: str
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from attrs import define, evolve
 
 from mesh.core.errors import Conflict, MeshError, Precondition
+from mesh.core.excerpts import failure_line
 from mesh.core.transient import is_transient
 from mesh.core.workers import ClaimState
 from mesh.runs.attempt import final_call
@@ -88,8 +89,10 @@ class OutcomeSender:
         return final_call(task, self.report, folder=folder, has_run=self.has_run)
 
     def _notes(self) -> tuple[Call, ...]:
-        """Return the call that keeps the run's final message, unless its outcome has all of it."""
+        """Return the call that keeps the run's error or final message, if its outcome lacks it."""
         report = self.report
+        if report.outcome is Outcome.WORKER_FAILED and (error := failure_line(report.text)):
+            return (note_call(self.assignment, "error", error),)
         message = self.report.message
         is_open = report.outcome in {Outcome.TASK_FAILED, Outcome.NEEDS_ANSWER}
         if message is None or not is_open or message.text.strip() in {"", report.text}:

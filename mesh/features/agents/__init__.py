@@ -19,7 +19,7 @@ Identity:
 What agents have done on a task:
 
 - `claim_views` shows who holds a task, its results, and what became of the caller's claim.
-- `attempts` lists a task's attempts with their outcomes.
+- `attempts` lists a task's attempts with their outcomes. `run_ends` records why one was released.
 - `attempt_notes` stores what each attempt has reported, and derives the task's summary.
 - `questions` stores questions and answers, and decides to which questions an answer applies.
 - `usage` stores the tokens, cost and time of each attempt, and decides whose reports count.

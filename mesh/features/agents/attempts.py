@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, Literal, TypedDict
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_WORK, OP_RESULT
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.questions import Question
+from mesh.features.agents.run_ends import EndCause, RunEnd, recorded_ends
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
+from mesh.replica.replica import Replica
 from mesh.worknode import task_state
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import log
@@ -55,7 +58,10 @@ class Attempt(TypedDict):
             of those failed; `duplicate` finished after another attempt's result; `lost` was taken
             over or lost a race for the claim; `released`, `asked` (stopped to ask a question) and
             `returned` (by a lander, as after a conflict) used none of the task's retries.
-        reason: The failure reason, the question, or the first line of the result.
+        reason: The failure reason, the question, or the first line of the result; also the error of
+            a run that was released.
+        cause: Why a `released` run has ended, if that is recorded.
+        explanation: That cause in words, or who or what has ended the run.
         agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
         no_verdict: The agent's answer was taken as done although it had no verdict.
         usage_is_partial: The agent did not report all of its requests, so `usage` is a lower bound.
@@ -69,6 +75,8 @@ class Attempt(TypedDict):
     ended: str | None
     outcome: AttemptOutcome
     reason: str | None
+    cause: EndCause | Literal["stopped"] | None
+    explanation: str | None
     usage: Usage
     agent: str | None
     agent_session: str | None
@@ -91,6 +99,7 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
         for _, _, value in log(replica, task_id, NS_WORK, RETURNS)
         if isinstance(stored := to_json(value), dict) and type(stored.get("attempt")) is int
     }
+    ends = recorded_ends(replica, task_id)
     attempts: list[Attempt] = []
     for number, run in list(enumerate(runs_of(replica, task_id), 1))[-ATTEMPTS_LISTED_MAX:]:
         claim = run.claim
@@ -110,6 +119,7 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
         elif outcome == "delivered" and claim.attempt in returns:
             outcome = "returned"
             reason = returns[claim.attempt]
+        end = ends.get((author, claim.attempt)) if outcome == "released" else None
         attempts.append(
             {
                 "attempt": claim.attempt,
@@ -119,7 +129,9 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
                 "started": iso(milliseconds(claim.hlc)),
                 "ended": None if run.end is None else iso(milliseconds(run.end.hlc)),
                 "outcome": outcome,
-                "reason": reason,
+                "reason": end.detail if end and end.cause == "error" else reason,
+                "explanation": end.explanation if end else _ended_by(context, state, run),
+                "cause": "stopped" if run.reported.stopped else end.cause if end else None,
                 "usage": total_usage([run]),
                 "agent": run.reported.agent,
                 "agent_session": run.reported.agent_session,
@@ -129,6 +141,30 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
             }
         )
     return attempts
+
+
+def _ended_by(context: Context, state: TaskState, run: Run) -> str | None:
+    """Say who or what has ended a run that did not end by itself."""
+    outcome = state.outcomes[run.claim.at]
+    if outcome == task_state.TAKEN_OVER:
+        return "its machine stopped responding, so the task was taken over"
+    if outcome != task_state.RELEASED or run.end is None:
+        return None
+    author_of = context.node.replica.author_of
+    ender = author_of(run.end.at), run.end.session
+    is_own = ender == (author_of(run.claim.at), run.claim.session)
+    return None if is_own else f"released by {holder_name(context, run.end)}"
+
+
+def error_of(
+    replica: Replica, task_id: WorknodeId, run: Run, ends: Mapping[tuple[NodeKey, int], RunEnd]
+) -> str | None:
+    """Return the error that has ended *run*, also if it used no attempt; *ends* are the task's."""
+    outcome = _outcome(replica.store.task_state(task_id), run)
+    if outcome == "failed" and run.end is not None and run.end.code == OP_RESULT:
+        return result_summary(replica, run.end) or ""
+    end = ends.get((replica.author_of(run.claim.at), run.claim.attempt))
+    return end.detail if end and end.cause == "error" else None
 
 
 def _outcome(state: TaskState, run: Run) -> AttemptOutcome:

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from crdt.classes import define, field, frozen
+from mesh.core.excerpts import without_details
 
 if TYPE_CHECKING:
     from mesh.features.monitoring.checks import Check
+
+#: After this many alerts for one subject, each with another cause, the subject counts as flapping
+#: until its cool-down has passed. A guess.
+CAUSES_MAX: Final = 4
 
 
 @frozen
@@ -18,12 +23,16 @@ class Problem:
 
     `subject` distinguishes several problems found by one check; for example, it names a process.
     With `has_notice`, channels that are told what needs a person get no alert about it.
+    `topic` is that of `senders`. `cause` stands for `found` when a problem that has returned is
+    compared with its earlier occurrences.
     """
 
     subject: str
     found: str
     remedy: str
     has_notice: bool = False
+    topic: str = ""
+    cause: str = ""
 
 
 @frozen
@@ -44,6 +53,18 @@ class _Cause:
     alerted_s: float | None = None
     is_alerted: bool = False
     is_present: bool = True
+    #: The causes that have been announced since a cool-down last passed, without their details.
+    announced: set[str] = field(factory=set)
+
+    def may_alert(self, check: Check, now_s: float) -> bool:
+        """Whether the problem is no repetition, or the last alert is long enough ago."""
+        if self.alerted_s is None or now_s - self.alerted_s >= check.cool_down_s:
+            self.announced.clear()
+        return len(self.announced) < CAUSES_MAX and _gist(self.problem) not in self.announced
+
+
+def _gist(problem: Problem) -> str:
+    return without_details(problem.cause or problem.found)
 
 
 @define
@@ -71,10 +92,9 @@ class Alerts:
                 cause.since_s = now_s
                 cause.is_present = True
             cause.problem = problem
-            has_cooled_down = (
-                cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s
-            )
-            if not cause.is_alerted and has_cooled_down and now_s - cause.since_s >= check.after_s:
+            is_due = not cause.is_alerted and now_s - cause.since_s >= check.after_s
+            if is_due and cause.may_alert(check, now_s):
+                cause.announced.add(_gist(problem))
                 cause.is_alerted = True
                 cause.alerted_s = now_s
                 alerts.append(Alert(check.name, check.severity, problem))

@@ -34,6 +34,7 @@ from mesh.features.monitoring.peer_down import (
 )
 from mesh.features.monitoring.senders import is_sender, publish_channels
 from mesh.features.reporting import setup_needed
+from mesh.features.reporting.mesh_problems import MESH_PROBLEMS
 from mesh.features.runs import paused_workers, takers
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -50,6 +51,7 @@ PUBLISH_S: Final = 5.0
 _LATE_S: Final = 1.0
 _PEERS: Final = "peers"
 _SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
+_TOPICS: Final = frozenset(kind.topic for kind in MESH_PROBLEMS)
 
 
 @define(eq=False)
@@ -84,9 +86,8 @@ class Monitor:
             await paused_workers.publish(self.node)
             await setup_needed.publish(self.node)
             await takers.publish(self.node)
-            await publish_channels(
-                self.node, settings.get("alerts", ()), settings.get("notify", ())
-            )
+            topics = (*settings.get("notify", ()), *_TOPICS)
+            await publish_channels(self.node, settings.get("alerts", ()), topics)
 
     async def _repeat(self, check: Check) -> None:
         async def step() -> None:
@@ -120,7 +121,7 @@ class Monitor:
         nursery = self._nursery
         assert nursery is not None, "it runs"
         for channel in settings.get("alerts", ()):
-            if alert.check in _SHARED and not is_sender(node, channel):
+            if alert.check in _SHARED and not is_sender(node, channel, problem.topic):
                 continue
             if problem.has_notice and has_notices(node, settings, channel):
                 continue

@@ -2,8 +2,9 @@
 Which node sends to a webhook or mailbox that several have.
 
 Each node lists digests of its own in its profile, since an address may be a secret. The responsive
-nodes with the same digest are ranked by their keys. A topic of notices has a digest of its own, so
-a node that has the channel but does not send that topic, such as an older one, has no rank in it.
+nodes with the same digest are ranked by their keys. A topic of notices, or of alerts that older
+nodes cannot raise, has a digest of its own. So a node that has the channel but does not send that
+topic has no rank in it.
 """
 
 from __future__ import annotations
@@ -61,6 +62,6 @@ def sender_rank(node: Node, channel: str, topic: str = "") -> int:
     return sum(has_channel(key) for key in others if key < node.node_key or not is_listed)
 
 
-def is_sender(node: Node, channel: str) -> bool:
+def is_sender(node: Node, channel: str, topic: str = "") -> bool:
     """Return whether this node is the one to send *channel* an alert that every node raises."""
-    return sender_rank(node, channel) == 0
+    return sender_rank(node, channel, topic) == 0

@@ -10,6 +10,7 @@ Why tasks wait:
 
 - `waits` explains one task, and gives the next step.
 - `untaken` says why no running worker takes a ready task.
+- `unserved_swarms` finds the swarms without a worker and the frozen workers, and their alerts.
 - `takeovers` says when another machine may take over the task of a silent one.
 - `survey` finds which tasks hold up which.
 - `causes` groups the waits, and decides which causes raise an alert.
@@ -20,6 +21,8 @@ How far the work is:
 - `work` counts the tasks that are done, wait for a person, or are unfinished.
 - `queues` shows each merge queue and the state of its target.
 - `batches` shows each batch's counts, pace, cost and failures.
+- `swarm_summary` shows a swarm's workers, queue, errors and run times.
+- `failure_groups` groups the failures of both by cause, and `overdue_runs` finds runs that hang.
 - `step_views` lists a task's steps and the children of its maps.
 
 Finished work:
@@ -44,6 +47,8 @@ Problems of machines and of the mesh:
 - `late_machines` finds the machines that have joined with a reusable ticket after its revocation.
 - `revoked_members` finds the revoked members that still have access, or still count as voters.
 - `foreign_links` names the author of a `blocks` link who may not write what it blocks.
+
+`page_context` tells the web UI which controls and views apply.
 
 A report also says what it may lack: other machines' latest writes (`staleness`), and work that has
 been pruned (`pruned_work`).

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_right
 from collections import Counter
 from typing import Any, Final, TypedDict
@@ -16,6 +15,8 @@ from mesh.features.index.items import FINISHED_STAGES, State
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import Where
 from mesh.features.index.tallies import Tally, cost_micros, scan_tallied
+from mesh.features.reporting.failure_groups import FailureGroups, Failures
+from mesh.features.runs.worker_list import running_steps
 from mesh.features.tasks.batches.batches import latest_size
 from mesh.operations.args import BatchListArgs
 from mesh.operations.context import Context
@@ -26,40 +27,28 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.text import iso
 
 BATCHES_MAX: Final = 10
-_CAUSES_MAX: Final = 5
-_OVERDUE_NAMED_MAX: Final = 20
+OVERDUE_NAMED_MAX: Final = 20
 #: The failures whose reasons are read.
 _READ_MAX: Final = 1_000
-_REASON_CHARACTERS_MAX: Final = 200
 #: The pace is that of the last minutes.
 _PACE_MS: Final = 5 * 60_000
 _POINTS: Final = 30
 #: A run is overdue after this many times the longest that has succeeded. Guesses.
 _OVERDUE_FACTOR: Final = 3
 _OVERDUE_MS_MIN: Final = 10_000
-#: What differs between failures of one cause: quoted text, and words with digits other than a
-#: status code.
-_DETAILS: Final = re.compile(r"""'[^']*'|"[^"]*"|\b(?![45]\d\d\b)\w*\d\w*""")
-_STATUS: Final = re.compile(r"\b[45]\d\d\b")
-
-
-class Failures(TypedDict):
-    """The failed and retried tasks with one cause; `reason` is that of `task`."""
-
-    count: int
-    reason: str
-    task: WorknodeRef
 
 
 class Overdue(TypedDict):
     """
     The running tasks that have run far longer than the done ones took.
 
-    `task` has run longest, for `seconds`. `tasks` has the first of all `count`, in the same order.
+    `task` has run longest, for `seconds`, and is in `step` if that is known. `tasks` has the first
+    of all `count`, in the same order.
     """
 
     task: WorknodeRef
     seconds: int
+    step: str | None
     count: int
     tasks: list[WorknodeRef]
 
@@ -272,31 +261,33 @@ async def _view(context: Context, batch: _Batch) -> BatchView:
     }
 
 
+def overdue_after_ms(longest_done_ms: int) -> int:
+    return max(_OVERDUE_MS_MIN, _OVERDUE_FACTOR * longest_done_ms)
+
+
 def _overdue(context: Context, batch: _Batch) -> Overdue | None:
     now_ms = context.node.now().wall_ms
-    limit_ms = max(_OVERDUE_MS_MIN, _OVERDUE_FACTOR * batch.longest_done_ms)
+    limit_ms = overdue_after_ms(batch.longest_done_ms)
     claims = sorted(claim for claim in batch.running if now_ms - claim[0] >= limit_ms)
     if not claims or not batch.stages[Stage.DONE]:
         return None
-    tasks = [reference(context.node.replica, task) for _, task in claims[:_OVERDUE_NAMED_MAX]]
+    tasks = [reference(context.node.replica, task) for _, task in claims[:OVERDUE_NAMED_MAX]]
     seconds = (now_ms - claims[0][0]) // 1_000
-    return {"task": tasks[0], "seconds": seconds, "count": len(claims), "tasks": tasks}
+    step = running_steps(context).get(tasks[0]["id"])
+    return {
+        "task": tasks[0],
+        "seconds": seconds,
+        "step": step,
+        "count": len(claims),
+        "tasks": tasks,
+    }
 
 
 async def _failures(context: Context, tasks: list[WorknodeId]) -> list[Failures]:
     replica = context.node.replica
     slices = query_slices(context.node)
-    groups = dict[str, Failures]()
+    groups = FailureGroups(replica)
     for task in tasks[:_READ_MAX]:
-        first_line = (standing_failure(replica, task) or "no reason was given").partition("\n")[0]
-        reason = first_line[:_REASON_CHARACTERS_MAX]
-        if (cause := _DETAILS.sub("", reason)) not in groups:
-            groups[cause] = {"count": 0, "reason": reason, "task": reference(replica, task)}
-        groups[cause]["count"] += 1
+        groups.add(task, standing_failure(replica, task))
         await slices.next()
-    for cause in list(groups):
-        # The 404 of "row 404 is empty" is no status code if row 7 is empty too.
-        general = _STATUS.sub("", cause)
-        if general != cause and general in groups:
-            groups[general]["count"] += groups.pop(cause)["count"]
-    return sorted(groups.values(), key=lambda group: -group["count"])[:_CAUSES_MAX]
+    return groups.largest()

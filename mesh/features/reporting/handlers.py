@@ -33,14 +33,23 @@ from mesh.features.reporting.commits import (
 )
 from mesh.features.reporting.late_writes import late_results
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
+from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
 from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.staleness import Staleness, staleness
 from mesh.features.reporting.step_views import StepDetails, step_details
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.takeovers import Takeover, takeover_of
+from mesh.features.reporting.unserved_swarms import (
+    SwarmRef,
+    UnservedSwarm,
+    frozen_workers,
+    swarm_ref,
+    unserved_swarms,
+)
 from mesh.features.reporting.waits import Waits
 from mesh.features.reporting.work import Work, work
+from mesh.features.runs.worker_list import WorkerView
 from mesh.features.tasks.managing import shortcuts
 from mesh.features.tree import handlers as items
 from mesh.features.tree.work_log import LogEntry, work_log
@@ -72,6 +81,8 @@ class TaskDetails(items.TaskDetails, DeliveryOutcome, StepDetails, _OnRequest):
     """A task in `mesh show`. `summary` describes its whole change, with any repairs."""
 
     wait: Wait | None
+    #: Its swarm, if the task is ready and no worker is running there.
+    unserved: SwarmRef | None
     summary: str | None
     corrections: list[CorrectionView]
     #: The id of the task whose landing this one takes back.
@@ -89,6 +100,8 @@ class Explanation(shortcuts.Cause):
     """A line of `mesh why`."""
 
     wait: Wait | None
+    #: Its swarm, if the task is ready and no worker is running there.
+    unserved: SwarmRef | None
     takeover: Takeover | None
     stale: Staleness | None
 
@@ -114,6 +127,10 @@ class Report(reports.Report[FinishedTask], Account):
     batch_count: int
     #: Older nodes omit it.
     causes: NotRequired[list[Cause]]
+    unserved: list[UnservedSwarm]
+    frozen: list[WorkerView]
+    #: The overdue runs outside batches.
+    overdue: list[OverdueRun]
     stale: Staleness | None
 
 
@@ -160,6 +177,11 @@ def _wait(waits: Waits, task: WorknodeId) -> Wait | None:
     return None if found is None else found.wait
 
 
+def _unserved(context: Context, waits: Waits, task: WorknodeId) -> SwarmRef | None:
+    swarm = waits.unserved_swarm(task)
+    return None if swarm is None else swarm_ref(context, swarm)
+
+
 async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | TaskDetails:
     replica = context.node.replica
     item = resolve(replica, args["node"])
@@ -172,12 +194,14 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
         return await items.show(context, args)
     details = cast("items.TaskDetails", await items.show(context, args))
     more: _OnRequest = {"work_log": await work_log(context, item)} if args["work_log"] else {}
+    waits = Waits(context)
     return {
         **details,
         **more,
         **outcome_of(replica, item),
         **step_details(context, item),
-        "wait": _wait(Waits(context), item),
+        "wait": _wait(waits, item),
+        "unserved": _unserved(context, waits, item),
         "summary": summary_of(replica, item),
         "reverts": original["task"] if (original := original_of(replica, item)) else None,
         "corrections": correction_views(context, item),
@@ -191,6 +215,7 @@ async def why(context: Context, args: WhyArgs) -> list[Explanation]:
         {
             **line,
             "wait": _wait(waits, _id(line)),
+            "unserved": _unserved(context, waits, _id(line)),
             "takeover": takeover_of(context, _id(line)),
             "stale": stale,
         }
@@ -240,6 +265,9 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
         "batches": latest_batches,
         "batch_count": batch_count,
         "causes": await causes(context, root, survey),
+        "unserved": await unserved_swarms(context, survey.waits, survey.tasks),
+        "frozen": frozen_workers(context, root),
+        "overdue": await overdue_runs(context, root),
         **await account(context, root, _ms(counts["since"]), _ms(counts["until"]), outcomes),
     }
 

@@ -22,6 +22,7 @@ from mesh.features.reporting.setup_needed import (
     setup_needed,
 )
 from mesh.features.reporting.slowed_workers import slowed_workers
+from mesh.features.reporting.unserved_swarms import frozen_alerts, outage_alerts
 from mesh.features.reporting.waits import Found, Waits
 from mesh.operations.context import Context
 
@@ -38,11 +39,16 @@ class MeshProblem:
         check: The health check that raises an alert for those that need a person; None for none.
         is_warning: Whether `mesh health` and `mesh doctor` only warn of it. Its check then has no
             line in `mesh health`.
+        is_timed: Whether it lasts for a time that the user has chosen before it is found. Each
+            occurrence then raises an alert, however soon after the last.
+        topic: If older nodes cannot find it, a name by which the others choose their sender.
     """
 
     find: Callable[[Context], Iterable[Found]]
     check: CheckName | None = field(kw_only=True)
     is_warning: bool = field(default=False, kw_only=True)
+    is_timed: bool = field(default=False, kw_only=True)
+    topic: str = field(default="", kw_only=True)
 
 
 def _paused_workers(context: Context) -> list[Found]:
@@ -51,6 +57,8 @@ def _paused_workers(context: Context) -> list[Found]:
 
 MESH_PROBLEMS: Final = (
     MeshProblem(_paused_workers, check="workers"),
+    MeshProblem(frozen_alerts, check="workers", topic="swarms"),
+    MeshProblem(outage_alerts, check="workers", topic="swarms", is_timed=True),
     MeshProblem(slowed_workers, check=None),
     MeshProblem(partial(setup_needed, code=SETUP_NEEDED), check="landing"),
     MeshProblem(partial(setup_needed, code=SERVICE_FAILING), check="services", is_warning=True),

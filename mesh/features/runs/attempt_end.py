@@ -11,6 +11,7 @@ from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.core.workers import ClaimState
 from mesh.features.agents.attempt_notes import note_writes, notes_of
 from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.run_ends import end_writes, recorded_ends
 from mesh.features.runs import worker_queue
 from mesh.features.runs.claim_status import finished_state
 from mesh.features.runs.worker_queue import WorkerClaim
@@ -74,7 +75,7 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
 
 
 async def note(context: Context, args: WorkerNoteArgs) -> None:
-    """Add a text to the work log. A repetition writes nothing."""
+    """Add a text to the work log, or record a run's error. A repetition writes nothing."""
     replica = context.node.replica
     attempt = args["attempt"]
     kind = args["kind"]
@@ -84,12 +85,17 @@ async def note(context: Context, args: WorkerNoteArgs) -> None:
         raise Conflict(
             f"attempt {attempt} at task {short} is not this node's", hint=f"see: mesh show {short}"
         )
+    if kind == "error":
+        writes = end_writes(context, task, kind, attempt, args["text"].strip())
+        if writes and (replica.author, attempt) not in recorded_ends(replica, task):
+            await context.submit(writes)
+        return
     known = {(other.signer, other.attempt, other.kind) for other in notes_of(replica, task)}
-    writes = note_writes(task, attempt, kind, args["text"].strip())
+    notes = note_writes(task, attempt, kind, args["text"].strip())
     # A validator may lack WRITE, and its findings are stored with its verdict.
     may_write = permission_filter(context, WRITE)(task)
-    if writes and may_write and (replica.author, attempt, kind) not in known:
-        await context.submit(writes)
+    if notes and may_write and (replica.author, attempt, kind) not in known:
+        await context.submit(notes)
 
 
 async def _begin(context: Context, claim: WorkerClaim, pairs: Sequence[tuple[str, Any]]) -> None:

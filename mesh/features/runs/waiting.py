@@ -9,6 +9,7 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
 from mesh.core.workers import ClaimState
 from mesh.core.writes import ReleaseTask, Write
+from mesh.features.agents.run_ends import end_writes
 from mesh.features.runs.messages import lock_of
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.features.tasks.steering.step_questions import confirmation_steps
@@ -97,7 +98,11 @@ async def _suspend(context: Context, task: WorknodeId, args: StepsSuspendArgs) -
         wanted = Suspension(until_ms, args["receiving"]) if must_wait else None
         writes += _writes_for(context, task, wanted)
     if claim is ClaimState.HELD:
-        writes.append(ReleaseTask(task))
+        awaited = "a message" if args["receiving"] else "a time"
+        writes += [
+            ReleaseTask(task),
+            *end_writes(context, task, "waiting", args["attempt"], awaited),
+        ]
     if writes:
         await context.submit(writes)
     return {"is_suspended": True}

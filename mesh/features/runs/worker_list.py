@@ -87,6 +87,12 @@ def workers_for(context: Context, root: WorknodeId) -> Iterator[tuple[Machine, L
                 yield machine, worker
 
 
+def running_steps(context: Context) -> dict[str, str]:
+    """Return the names of all running steps that this node knows of, by the ids of their tasks."""
+    workers = (worker for machine in _machines(context) for worker in machine.workers())
+    return {step.task: step.name for worker in workers for step in worker.status.steps}
+
+
 def _machines(context: Context) -> Iterator[Machine]:
     node = context.node
     now = node.now()

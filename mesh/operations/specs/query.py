@@ -155,12 +155,16 @@ _BOARD: Final = Operation(
     may="read",
 )
 
+_SINCE: Final = Argument(
+    "since", default="1d", help="The start of the period: 'this week', 7d, a date."
+)
+
 _SUMMARY: Final = Operation(
     "period_summary",
     "mesh.features.reporting.handlers:period_summary",
     (
         _UNDER,
-        Argument("since", default="1d", help="The start of the period: 'this week', 7d, a date."),
+        _SINCE,
         Argument(
             "steps",
             "int",
@@ -176,6 +180,41 @@ _SUMMARY: Final = Operation(
     answer="`since, until, done, failed, duplicated, usage, workers, machines, series, "
     "landings, flagged, returned, outcomes`",
     errors=(MISSING, (2, "the period is not valid")),
+    may="read",
+)
+
+_SWARM_SUMMARY: Final = Operation(
+    "swarm_summary",
+    "mesh.features.reporting.swarm_summary:swarm_summary",
+    (_UNDER, _SINCE),
+    effect="read",
+    is_command=False,
+    help="Show a swarm's workers, the age of its queue, and a period's errors and run times.",
+    answer="`workers, ready, ready_since, unserved, overdue, errors, failures, run_times, "
+    "is_partial`",
+    errors=(MISSING, (2, "the period is not valid")),
+    may="read",
+)
+
+_PAGE_RIGHTS: Final = Operation(
+    "page_rights",
+    "mesh.features.reporting.page_context:rights",
+    (Argument("items", "texts", default=(), help="The ids of the items to ask about."),),
+    effect="read",
+    acts=True,
+    is_command=False,
+    help="List the caller's permissions that the controls of the web UI need.",
+    answer="those on the `root`, those held `anywhere`, and those on the `items`, by id",
+    may="read",
+)
+
+_PAGE_CONTEXT: Final = Operation(
+    "page_context",
+    "mesh.features.reporting.page_context:page_context",
+    effect="read",
+    is_command=False,
+    help="Say which views of the web UI apply to this mesh.",
+    answer="`has_repositories`",
     may="read",
 )
 
@@ -244,4 +283,18 @@ _HEARTBEATS: Final = Operation(
     may="read",
 )
 
-WEB: Final = Family("query", "Work", (_BOARD, _SUMMARY, _CAUSES, _WARNINGS, _GRAPH, _HEARTBEATS))
+WEB: Final = Family(
+    "query",
+    "Work",
+    (
+        _BOARD,
+        _SUMMARY,
+        _SWARM_SUMMARY,
+        _PAGE_RIGHTS,
+        _PAGE_CONTEXT,
+        _CAUSES,
+        _WARNINGS,
+        _GRAPH,
+        _HEARTBEATS,
+    ),
+)

@@ -182,8 +182,9 @@ FAMILY: Final = Family(
                 Argument(
                     "kind",
                     required=True,
-                    choices=("summary", "message", "check"),
-                    help="The message of a finished run, of another, or a check's outcome.",
+                    choices=("summary", "message", "check", "error"),
+                    help="The message of a finished run or of another, a check's outcome, or the "
+                    "error of a run that is released without using an attempt.",
                 ),
                 Argument("text", required=True, bytes_max=32_000, help="With secrets masked."),
             ),

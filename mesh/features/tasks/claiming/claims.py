@@ -21,6 +21,7 @@ from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM
 from crdt.classes import frozen
 from mesh.consensus.errors import HeldByAnother
+from mesh.core.durations import span
 from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
 from mesh.core.inputs import Confirm, SeekWork
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
@@ -48,6 +49,7 @@ from mesh.features.agents.registry import (
     region_of,
     register_locally,
 )
+from mesh.features.agents.run_ends import end_writes
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.spending import hard_budgets
 from mesh.features.query.listing import Brief, brief
@@ -678,7 +680,10 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
         writes = [ReleaseTask(task_id, by_right=args["force"])]
     writes += note_writes(context, task_id, args["note"])
     if args["later"]:
-        until_ms = context.node.now().wall_ms + 1_000 * parse_duration(args["later"])
+        later_s = parse_duration(args["later"])
+        until_ms = context.node.now().wall_ms + 1_000 * later_s
         writes.append(SetRegister(task_id, NS_PLAIN, "not_before", instant_value(until_ms)))
+        if holder is not None:
+            writes += end_writes(context, task_id, "deferred", holder.attempt, span(later_s))
     await context.submit(writes)
     return work_view(context, task_id)

@@ -12,16 +12,14 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
-from capability.permissions import WRITE
 from crdt.codec import encode
-from mesh.core.writes import Append, Write
-from mesh.features.agents.authority import permission_filter
+from mesh.core.writes import Write
+from mesh.features.agents.run_ends import LOG, end_writes
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.reading import log, register
 from mesh.worknode.task_state import FREE, is_status_change
 
-_LOG: Final = "_reruns"
 SUBTASKS: Final = "subtasks"
 INTERRUPTED: Final = "interrupted"
 CRASHED: Final = "crashed"
@@ -51,7 +49,7 @@ def rerun_writes(
     steps = replica.store.worknodes[task_id].steps
     since = max((s.hlc for s in steps if is_status_change(s) and s.value in FREE), default=0)
     earlier: dict[str, list[str]] = {}
-    for hlc, _, value in log(replica, task_id, NS_WORK, _LOG):
+    for hlc, _, value in log(replica, task_id, NS_WORK, LOG):
         match str(value).split():
             case [name, number, *added] if hlc > since and name == cause and number != str(attempt):
                 earlier[number] = added
@@ -59,30 +57,23 @@ def rerun_writes(
     repeats = list(earlier.values()).count(own) if own else 0
     if len(earlier) >= RERUNS_MAX[cause] or repeats >= REPEATS_MAX:
         return None
-    return _record(context, task_id, " ".join((cause, str(attempt), *own)))
+    return end_writes(context, task_id, cause, attempt, *own)
 
 
 def cut_off_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Write]:
     """Return the writes that record that *attempt* gets no further run after its subtasks."""
-    return _record(context, task_id, f"{_CUT_OFF} {attempt}")
+    return end_writes(context, task_id, _CUT_OFF, attempt)
 
 
 def has_crashed_often(replica: Replica, task_id: WorknodeId) -> bool:
     """Whether so many workers have died on a task that a further death may use an attempt."""
-    records = log(replica, task_id, NS_WORK, _LOG)
+    records = log(replica, task_id, NS_WORK, LOG)
     return sum(str(value).startswith(CRASHED) for _, _, value in records) >= RERUNS_MAX[CRASHED]
 
 
 def was_cut_off(replica: Replica, task_id: WorknodeId, attempt: int) -> bool:
-    records = log(replica, task_id, NS_WORK, _LOG)
+    records = log(replica, task_id, NS_WORK, LOG)
     return any(value == f"{_CUT_OFF} {attempt}" for _, _, value in records)
-
-
-def _record(context: Context, task_id: WorknodeId, text: str) -> list[Write]:
-    # The record needs WRITE. A member that may only claim must still be able to release the task,
-    # so its reruns are not counted.
-    may_count = permission_filter(context, WRITE)(task_id)
-    return [Append(task_id, NS_WORK, _LOG, text)] if may_count else []
 
 
 def _digest(replica: Replica, subtasks: Collection[WorknodeId]) -> str:

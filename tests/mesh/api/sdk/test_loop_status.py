@@ -6,6 +6,7 @@ import anyio
 import pytest
 import trio
 
+from mesh import connect
 from mesh.api.sdk.loop_status import LoopStatus
 from mesh.storage.registry_file import RegistryFile
 from mesh.storage.worker_status import BEAT_S, WorkerStatus, parse_status
@@ -93,3 +94,36 @@ async def test_only_beats_and_lasting_changes_are_written(autojump_clock):
         await trio.sleep(2 * BEAT_S)
         nursery.cancel_scope.cancel()
     assert file.writes == [(0, 0), (10, 0), (13.5, 1), (15.5, 0), (25.5, 0)]
+
+
+@pytest.mark.integration
+def test_a_run_that_raised_on_a_paused_worker_shows_its_error(m, jobs):
+    def handler(task):
+        if len(raised) < 7:
+            raised.append(task.id)
+            raise FileNotFoundError("the model file is missing")
+
+    def runs():
+        return [run for task in set(raised) for run in m.show(task)["attempts"] if run["ended"]]
+
+    raised = []
+    for number in range(25):
+        m.create(str(number), under=jobs)
+    with connect(home=m.session.state.link.home) as worker:
+        thread = threading.Thread(target=worker.serve, args=[handler], kwargs={"under": jobs})
+        thread.start()
+        spared = wait_until(lambda: [run for run in runs() if run["outcome"] == "released"])
+    thread.join()
+    assert spared[0]["cause"] == "error" and "model file is missing" in spared[0]["reason"]
+
+
+@pytest.mark.integration
+def test_a_run_that_ended_in_a_wait_says_so(m, jobs):
+    task = m.create("one", under=jobs)
+    for claimed in m.work(under=jobs):
+        with claimed:
+            claimed.receive()
+        break
+    (run,) = m.show(task)["attempts"]
+    assert (run["outcome"], run["cause"]) == ("released", "waiting")
+    assert run["explanation"] == "its handler began to wait for a message"

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.features.monitoring.alerts import Alerts, Problem
+from mesh.features.monitoring.alerts import CAUSES_MAX, Alerts, Problem
 from mesh.features.monitoring.channels import deliver, is_channel
 from mesh.features.monitoring.checks import CHECKS, Check
 from tests.mesh.features.monitoring.receivers import receivers, serving
@@ -167,3 +167,20 @@ def test_password_is_sent_only_to_a_trusted_mail_server(
 def test_invalid_channel_is_refused() -> None:
     assert all(map(is_channel, ("console", "file:/x", "https://a.example/x", "mailto:a@b")))
     assert not any(map(is_channel, ("", "x", "file:x", "http://", "mailto:x", "ftp://a.example")))
+
+
+def test_a_problem_that_returns_with_another_cause_is_announced_at_once() -> None:
+    alerts = Alerts()
+    (check,) = (check for check in CHECKS if check.name == "workers")
+
+    def is_announced(found: str) -> bool:
+        raised = alerts.update(check, [Problem("machine", found, "")], 0)
+        assert len(alerts.update(check, [], 0)) == len(raised), "each alert has its end"
+        return bool(raised)
+
+    assert is_announced("request 17a3 got HTTP 503")
+    assert not is_announced("request 99b1 got HTTP 503"), "only a detail differs"
+    assert is_announced("the model file is missing")
+    assert not is_announced("request 5 got HTTP 503"), "it flaps between two causes"
+    others = [is_announced(f"error {letter}") for letter in "abcde"]
+    assert others.count(True) == CAUSES_MAX - 2, "it words its error differently each time"
