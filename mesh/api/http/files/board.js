@@ -1,7 +1,7 @@
 // The board: tasks as cards in columns, moved by dragging or with a menu.
 
 import { alertLine } from './alerts.js';
-import { COLUMNS, dueDate, fetchColumns, hasFailed, noMatches, noTasks, owner, reason, showMore } from './cards.js';
+import { COLUMNS, dueDate, fetchColumns, hasFailed, noMatches, noTasks, owner, reason, showMore, shownColumns } from './cards.js';
 import { button, closeMenu, focusOn, h, openMenu } from './dom.js';
 import { isFiltered, toolbar } from './filters.js';
 import { time } from './format.js';
@@ -27,10 +27,10 @@ export async function board(address) {
     toolbar('Board', address, data),
     alertLine(),
     !data.total ? (isFiltered(address) ? noMatches() : noTasks()) : [
-      h('div.column-tabs', { 'data-key': 'tabs' }, Object.entries(COLUMNS).map(([name, [title]]) =>
+      h('div.column-tabs', { 'data-key': 'tabs' }, shownColumns(columns).map((name) =>
         h('a', { href: to({ see: name }), 'aria-current': shown === name && 'true' },
-          h('b', {}, columns[name].count.toLocaleString()), title))),
-      h('div.board', { 'data-key': 'board' }, Object.keys(COLUMNS).map((name) => column(name, columns[name], name === shown))),
+          h('b', {}, columns[name].count.toLocaleString()), COLUMNS[name][0]))),
+      h('div.board', { 'data-key': 'board' }, shownColumns(columns).map((name) => column(name, columns[name], name === shown))),
     ],
     bulkBar(),
   ];

@@ -5,6 +5,7 @@ import { button, h } from './dom.js';
 import { filterArguments } from './filters.js';
 import { duration, lastLine, sentence } from './format.js';
 import { excerpt } from './markdown.js';
+import { hasRepositories } from './features.js';
 import { empty } from './parts.js';
 import { to } from './router.js';
 
@@ -18,6 +19,9 @@ export const COLUMNS = {
   // It also has the cancelled tasks, and is not limited to the overview's period.
   ended: ['Ended', 'done'],
 };
+/** The names of the columns to show. Without repositories, work is in review only if it has a gate. */
+export const shownColumns = (columns) => Object.keys(COLUMNS).filter((name) => name !== 'review' || columns.review.count > 0 || hasRepositories());
+
 const FIRST_CARDS = 30;
 /** The most cards that the node returns for one column. */
 const CARDS_MAX = 2000;

@@ -4,6 +4,7 @@ import { call } from './api.js';
 import { button, h } from './dom.js';
 import { clearNotes, withNotes } from './notes.js';
 import { composer } from './parts.js';
+import { needsOfYes } from './rights.js';
 import { perform } from './router.js';
 
 /** The approvals after which an agent runs. */
@@ -17,7 +18,7 @@ export function answerForm(node, { id: question, confirmation, deadline, approve
   const due = deadline && h('span.meta.due', {}, `Open until ${new Date(deadline).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`);
   if (!confirmation) return composer('answer', [node, question].filter(Boolean).join(' '), 'Your answer', [due, h('button.primary', {}, 'Answer')], { node, ...(question && { question }) });
   return h('div.actions', { 'data-key': `confirm ${question}` },
-    button('.primary', 'confirm', 'Yes', { node, question, word: 'yes' }), button('', 'confirm', 'No', { node, question, word: 'no' }), due,
+    button('.primary', 'confirm', 'Yes', { node, question, word: 'yes', needs: needsOfYes(approvers) }), button('', 'confirm', 'No', { node, question, word: 'no' }), due,
     h('span.meta.due', {}, whoMayConfirm(approvers, moved)));
 }
 

@@ -71,8 +71,8 @@ export function focusOn(key, act) {
   (card?.querySelector(act ? `[data-act="${act}"]` : 'a') ?? card?.querySelector('a'))?.focus();
 }
 
-/** Attributes that the user changes, not the data. */
-const USER_STATE = new Set(['open', 'data-over']);
+/** Attributes that depend on the user, not on the data. */
+const USER_STATE = new Set(['open', 'data-over', 'data-denied']);
 
 function morph(old, fresh) {
   if (old.nodeType !== Node.ELEMENT_NODE) {

@@ -2,6 +2,7 @@
 
 import { latestBatches, toBatch } from './batches.js';
 import { button, h } from './dom.js';
+import { hasRepositories } from './features.js';
 import { PRIORITIES, STAGES, select, viewHeading } from './parts.js';
 import { to } from './router.js';
 
@@ -30,7 +31,7 @@ export function toolbar(title, address, { under, paused, columns }) {
       button('', paused ? 'resume' : 'pause', paused ? 'Resume' : address.under ? 'Pause' : 'Pause all', { node: under.id })),
     h('div.filters', { 'data-key': 'filters', role: 'group', 'aria-label': 'Filters' },
       h('input', { id: 'filter', type: 'search', value: address.text ?? '', placeholder: 'Filter by title', 'aria-label': 'Filter by title', maxlength: 200 }),
-      filter('stage', 'Stage', Object.entries(STAGES).map(([stage, [name]]) => [stage, name])),
+      filter('stage', 'Stage', Object.entries(STAGES).filter(([stage]) => stage !== 'landing' || hasRepositories()).map(([stage, [name]]) => [stage, name])),
       filter('priority', 'Priority', [...PRIORITIES.entries()]),
       filter('label', 'Label', known('label')),
       filter('assignee', 'Assignee', known('assignee')),

@@ -3,7 +3,7 @@
 import { h, openMenu } from './dom.js';
 import { route, to } from './router.js';
 import { clear, toggle } from './selection.js';
-import { NAVIGATION } from './sidebar.js';
+import { NAVIGATION, views } from './sidebar.js';
 
 const HELP = [
   ['j k', 'Next or previous task'],
@@ -15,7 +15,6 @@ const HELP = [
   ['/', 'Search'],
   ['Ctrl Enter', 'Send the text'],
   ['Esc', 'Close, or clear the selection'],
-  ...Object.values(NAVIGATION).map(([name, key]) => [`g ${key}`, `Go to ${name}`]),
 ];
 
 const links = (container) => [...container.querySelectorAll('[data-nav]')].filter((link) => link.checkVisibility());
@@ -35,7 +34,7 @@ function stepColumn(offset) {
 }
 
 const showHelp = () => openMenu(document.querySelector('.shortcuts'), 'Keyboard shortcuts', h('dl.keys', {},
-  HELP.map(([keys, text]) => [h('dt', {}, keys.split(' ').map((key) => h('kbd', {}, key))), h('dd', {}, text)])));
+  [...HELP, ...views().map(([, [name, key]]) => [`g ${key}`, `Go to ${name}`])].map(([keys, text]) => [h('dt', {}, keys.split(' ').map((key) => h('kbd', {}, key))), h('dd', {}, text)])));
 
 const KEYS = {
   j: () => step(1),

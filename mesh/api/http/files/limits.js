@@ -15,7 +15,7 @@ export function drawLimits() {
   draw(document.getElementById('limits'), [
     button('', 'openBudget', 'Budget'),
     // After a plain pause, runs are still there to be stopped.
-    button('', 'askToStop', 'Stop all'),
+    button('', 'askToStop', 'Stop all', { node: '/' }),
     isPaused && button('.warn', 'resume', 'Paused: resume', { node: '/' }),
   ]);
 }

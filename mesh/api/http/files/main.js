@@ -22,7 +22,8 @@ import * as notes from './notes.js';
 import * as overview from './overview.js';
 import { empty } from './parts.js';
 import { queue } from './queue.js';
-import { changed, route, start } from './router.js';
+import { followRights, loadRights, restrict } from './rights.js';
+import { changed, refresh, route, start } from './router.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
 import * as sidebar from './sidebar.js';
@@ -56,7 +57,7 @@ async function render(address) {
   if (key !== drawnKey) selection.clear();
   let content;
   try {
-    [content] = await Promise.all([view(address), task.showTask(address)]);
+    [content] = await Promise.all([view(address), task.showTask(address), loadRights()]);
   } catch (error) {
     if (error.status === 401) {
       task.closeSheet();
@@ -75,12 +76,13 @@ async function render(address) {
   sidebar.drawSidebar(address);
   limits.drawLimits();
   selection.sync();
+  restrict();
   return true;
 }
 
 /** Run an action. A form stays disabled meanwhile, so that a double click does not submit it twice. */
 async function run(name, element) {
-  if (element.isRunning) return;
+  if (element.isRunning || 'denied' in element.dataset) return;
   element.isRunning = true;
   try {
     await ACTIONS[name](element);
@@ -106,5 +108,6 @@ document.addEventListener('submit', (event) => {
 
 // A used code fails, for example after going back. The token from its first use is then still valid.
 await signIn().catch(() => {});
+followRights(refresh);
 start(render);
 follow(changed);

@@ -5,13 +5,13 @@ import { call } from './api.js';
 import { charts } from './charts.js';
 import { h } from './dom.js';
 import { ago, compact, costOf, duration, money, time } from './format.js';
-import { panel, segments, taskLink, viewHeading } from './parts.js';
+import { panel, segments, table, taskLink, viewHeading } from './parts.js';
 import { background } from './router.js';
+import { workerTable } from './service.js';
 import { fleetSummary, linkState, machineName, otherMachines, topology } from './topology.js';
 
 const PERIODS = { '1h': '1 hour', '1d': '24 hours', '7d': '7 days', '30d': '30 days' };
 const STEPS = { '1h': 30, '1d': 24, '7d': 28, '30d': 30 };
-const ROWS_MAX = 100;
 const TOTALS = ['Attempts', 'Done', 'Failed', 'Time', 'Tokens', 'Cost'];
 
 export async function mesh(address) {
@@ -19,6 +19,7 @@ export async function mesh(address) {
   const summary = background('charts', 'period_summary', { since, steps: STEPS[since] });
   const regions = background('regions', 'regions') ?? [];
   const budgets = background('budgets', 'budget_show') ?? [];
+  const workers = background('workers', 'worker_list') ?? [];
   const [agents, own, heartbeats] = await Promise.all([call('agents'), call('status'), call('heartbeats')]);
   const status = { ...own, peers: otherMachines(own.peers, heartbeats) };
   const totalsOf = (machine) => totals(summary?.machines.find((row) => row.machine === machineName(machine)));
@@ -30,6 +31,7 @@ export async function mesh(address) {
       topology(status, regions, agents),
       summary ? charts(summary) : h('p.none', {}, 'Loading the charts…'),
       budgets.length > 0 && panel('Budgets', budgets.length, h('ul.rows.budgets', {}, budgets.map(budget))),
+      workers.length > 0 && workerTable(workers, 'Running workers'),
       table('Running now', ['Task', 'Agent', 'Progress', 'Started'], agents.map((row) => [
         taskLink(row.task),
         [row.name, row.state !== 'working' && h('span.warn', {}, row.state === 'silent' ? ' (unresponsive)' : ' (offline)')],
@@ -68,10 +70,3 @@ export function budget({ of, limits, used: reported, percent, state, period_s: p
     h('span.meta', {}, `${amounts.join(', ')} ${period ? `in the last ${duration(period)}` : 'in total'} (${percent}%${notes})`,
       resumesAt && h('div.warn', {}, `Work resumes ${new Date(resumesAt).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`)));
 }
-
-const table = (title, names, rows, none) => panel(title, rows.length,
-  rows.length === 0 ? h('p.none', {}, none) : h('table', {},
-    h('thead', {}, h('tr', {}, names.map((name) => h('th', { scope: 'col' }, name)))),
-    h('tbody', {}, rows.slice(0, ROWS_MAX).map((cells) => h('tr', {},
-      cells.map((cell, index) => (index ? h('td', { 'data-name': names[index] }, cell) : h('th', { scope: 'row' }, cell))))))),
-  rows.length > ROWS_MAX && h('p.none', {}, `and ${(rows.length - ROWS_MAX).toLocaleString()} more`));

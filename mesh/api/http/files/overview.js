@@ -3,20 +3,23 @@
 import { alertLine, staleLine } from './alerts.js';
 import { call } from './api.js';
 import { batches, batchesLast } from './batches.js';
-import { hasFailed, noTasks } from './cards.js';
+import { hasFailed, noTasks, shownColumns } from './cards.js';
 import { conflicted } from './conflicts.js';
 import { answerForm, questionText } from './decisions.js';
 import { button, h } from './dom.js';
+import { hasRepositories } from './features.js';
 import { doneCount, finishedWork, goalState } from './finished.js';
 import { compact, costOf, duration, lastLine, plural, sentence, time } from './format.js';
 import { excerpt, markdown } from './markdown.js';
 import { budget } from './mesh.js';
 import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.js';
-import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
+import { composer, count, figure, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { costliest, models, progress } from './progress.js';
 import { stacked } from './pulls.js';
 import { pullRow } from './queue.js';
+import { may } from './rights.js';
 import { background, perform, refresh, to, toTask } from './router.js';
+import { service, trouble } from './service.js';
 
 /** Items of one sort in the inbox. The rest appear as these are dealt with. */
 const SHOWN_MAX = 10;
@@ -66,11 +69,14 @@ export async function overview({ under, since }) {
   ]);
   const summary = background('summary', 'period_summary', { under, since: start, steps: 1 });
   const report = background('report', 'report', { node: under, since: start });
+  const isSwarm = under && background('scope', 'show', { node: under, answer: 'short' })?.kind === 'swarm';
+  const swarm = isSwarm && background('swarm', 'swarm_summary', { under, since: start });
   const { queues } = causes.some(isPull) ? await call('report', { node: under, queue: true }) : { queues: [] };
   const { columns } = board;
   // Only the report looks at ready tasks.
   const untaken = report?.causes.filter(({ code }) => UNTAKEN.has(code)) ?? [];
-  const items = inbox([...causes, ...untaken], outsideBatchesFirst(questions, report), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
+  const others = causes.filter((cause) => !untaken.some(({ key }) => key === cause.key));
+  const items = inbox([...others, ...untaken], outsideBatchesFirst(questions, report), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
   const slowed = causes.filter(({ code }) => code === 'worker_slowed');
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
@@ -78,10 +84,14 @@ export async function overview({ under, since }) {
     staleLine(summary?.stale),
     alertLine(),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
-      h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', 'for you']]
+      h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', hasRepositories() ? 'in review or landing' : 'in review'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', may('retry', under ?? '/') ? 'for you' : 'for a person']]
+        .filter(([name]) => shownColumns(columns).includes(name))
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
-      report && progress(report),
+      swarm && service(swarm),
+      // A service's tasks never run out, so their share says nothing.
+      report && !(isSwarm && !report.batches.length) && progress(report),
+      !isSwarm && report && trouble(report),
       h('div.split', {},
         h('div.stack', {}, summary && [
           slowed.length > 0 && panel('Rate limits', null, h('ul.inbox', {}, slowed.map(causeItem))),
@@ -139,15 +149,14 @@ function pullStacks(queues) {
 }
 
 function metrics(summary) {
-  const figure = (name, value, note, tone) => h('div.figure', { 'data-tone': tone },
-    h('dt', {}, name), h('dd', {}, h('b', {}, summary ? value(summary) : '…'), h('span', {}, summary ? note(summary) : '\u00a0')));
+  const metric = (name, value, note, tone) => figure(name, summary ? value(summary) : '…', summary ? note(summary) : '\u00a0', tone);
   const failures = (data) => data.series.failures[0];
   return h('dl.figures', {},
-    figure('Done', (data) => doneCount(data).toLocaleString(), ({ usage, ...data }) => [
+    metric('Done', (data) => doneCount(data).toLocaleString(), ({ usage, ...data }) => [
       `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(data) && `; ${landingCounts(data)}`]),
-    figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
-    figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
-    figure('Cost', ({ usage }) => costOf(usage) ?? '–', ({ usage, pruned }) => [
+    metric('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
+    metric('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
+    metric('Cost', ({ usage }) => costOf(usage) ?? '–', ({ usage, pruned }) => [
       usage.tokens == null ? 'no tokens reported' : `${compact(usage.tokens)} tokens`,
       usage.estimated_cost_usd == null ? usage.unpriced_runs > 0 && `, ${usage.unpriced_runs} unpriced` : ', estimated',
       pruned && `; without ${plural(pruned.runs, 'pruned run')}${pruned.cost_usd > 0 ? ` for ${costOf(pruned)}` : ''}`,

@@ -61,6 +61,19 @@ export function panel(title, number, ...content) {
     h('h3', {}, title, ' ', number != null && count(number)), content);
 }
 
+const ROWS_MAX = 100;
+
+/** A panel with a table, or with the text `none` if there are no rows. */
+export const table = (title, names, rows, none) => panel(title, rows.length,
+  rows.length === 0 ? h('p.none', {}, none) : h('table', {},
+    h('thead', {}, h('tr', {}, names.map((name) => h('th', { scope: 'col' }, name)))),
+    h('tbody', {}, rows.slice(0, ROWS_MAX).map((cells) => h('tr', {},
+      cells.map((cell, index) => (index ? h('td', { 'data-name': names[index] }, cell) : h('th', { scope: 'row' }, cell))))))),
+  rows.length > ROWS_MAX && h('p.none', {}, `and ${(rows.length - ROWS_MAX).toLocaleString()} more`));
+
+export const figure = (name, value, note, tone) => h('div.figure', { 'data-tone': tone },
+  h('dt', {}, name), h('dd', {}, h('b', {}, value), h('span', {}, note)));
+
 export const empty = (title, ...lines) =>
   h('div.empty', {}, h('h3', {}, title), lines.map((line) => h('p', {}, line)));
 

@@ -1,6 +1,7 @@
 // The totals of `mesh report`: how far the tasks are, which have cost most, and how each model has done.
 
 import { h } from './dom.js';
+import { hasRepositories } from './features.js';
 import { costOf, money, plural } from './format.js';
 import { panel, taskLink } from './parts.js';
 
@@ -34,8 +35,10 @@ export const costliest = (report) => report.costliest.length > 0 && panel('Costl
   report.costliest.map((task) => h('li', { 'data-key': task.id }, taskLink(task),
     h('span.meta', {}, `${money(task.estimated_cost_usd)} in ${plural(task.runs, 'run')}`)))));
 
+const modelColumns = () => Object.entries(COLUMNS).filter(([name]) => name !== 'Landed' || hasRepositories());
+
 export const models = (report) => report.models.length > 0 && panel('Models', null, h('table', {},
-  h('thead', {}, h('tr', {}, ['Model', ...Object.keys(COLUMNS)].map((name) => h('th', { scope: 'col' }, name)))),
+  h('thead', {}, h('tr', {}, ['Model', ...modelColumns().map(([name]) => name)].map((name) => h('th', { scope: 'col' }, name)))),
   h('tbody', {}, report.models.map((row) => h('tr', {},
     h('th', { scope: 'row' }, [row.agent, row.model].filter(Boolean).join(' · ')),
-    Object.entries(COLUMNS).map(([name, value]) => h('td', { 'data-name': name }, value(row))))))));
+    modelColumns().map(([name, value]) => h('td', { 'data-name': name }, value(row))))))));

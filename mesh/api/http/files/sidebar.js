@@ -2,8 +2,10 @@
 
 import { latestBatches, toBatch } from './batches.js';
 import { button, closeMenu, draw, h, notify, openPrompt } from './dom.js';
+import { hasRepositories } from './features.js';
 import { isObstacle } from './outcomes.js';
 import { icon } from './parts.js';
+import { may, mayAnswer } from './rights.js';
 import { background, refresh, to } from './router.js';
 
 /** Each view with its name, its key after `g`, and its icon. */
@@ -20,6 +22,9 @@ const SAVED_KEY = 'mesh-views';
 const SAVED_MAX = 30;
 const PROJECTS_MAX = 20;
 
+/** The entries of `NAVIGATION` that apply to this mesh, and that of the `current` view. */
+export const views = (current) => Object.entries(NAVIGATION).filter(([name]) => name !== 'queue' || name === current || hasRepositories());
+
 const savedViews = () => JSON.parse(localStorage.getItem(SAVED_KEY) ?? '[]');
 const currentView = () => to({ task: null, tab: null, attempt: null, log: null, more: null, limit: null });
 
@@ -35,7 +40,7 @@ export function drawSidebar({ view, under, key }) {
   if (root) document.getElementById('name').textContent = root.title;
   document.title = `${decisions ? `(${decisions}) ` : ''}${NAVIGATION[view]?.[0] ?? (view === 'batch' ? key : 'Search')} · ${root?.title ?? 'Mesh'}`;
   draw(document.getElementById('sidebar'), [
-    h('ul', {}, Object.entries(NAVIGATION).map(([name, [title, , path]]) => h('li', {},
+    h('ul', {}, views(view).map(([name, [title, , path]]) => h('li', {},
       h('a', { href: to({ view: name, under }, {}), 'aria-current': name === view && 'page' },
         icon(path), title, name === 'overview' && decisions > 0 && h('span.count', {}, `${decisions.toLocaleString()} to decide`))))),
     group('Projects', projects.map(scope)),
@@ -51,11 +56,12 @@ export function drawSidebar({ view, under, key }) {
 
 const group = (title, items) => items.length > 0 && h('div.group', { 'data-key': title }, h('h2', {}, title), h('ul', {}, items));
 
-/** The number of questions, reviews and obstacles that wait for a person. */
+/** The number of questions, reviews and obstacles that wait for a person, and that the caller may settle. */
 function waitingDecisions() {
-  const questions = background('questions', 'questions') ?? [];
-  const reviews = background('reviews', 'review') ?? [];
-  const obstacles = (background('obstacles', 'causes') ?? []).filter(isObstacle);
+  const questions = (background('questions', 'questions') ?? []).filter(mayAnswer);
+  const reviews = (background('reviews', 'review') ?? []).filter(({ id }) => may('approve', id));
+  const obstacles = (background('obstacles', 'causes') ?? []).filter(isObstacle)
+    .filter(({ tasks }) => (tasks.length ? tasks.some(({ id }) => may('retry', id)) : may('retry', '/')));
   // A request for files is also a question.
   return obstacles.length + questions.length + reviews.filter(({ awaits, about }) => awaits.includes('person') && about !== 'files').length;
 }

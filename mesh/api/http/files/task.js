@@ -68,6 +68,7 @@ export async function showTask({ task: node, tab, attempt, log }) {
   const isNew = shownId !== task.id;
   if (isNew) sheetContent.replaceChildren();
   shownId = task.id;
+  sheet.dataset.item = task.id;
   draw(sheetContent, h('article', {},
     topBar(task),
     h('div.main', {},
@@ -149,7 +150,10 @@ function decision(task, review) {
 const verdict = (task, review) => task.judgement && !review && judgement(task.judgement);
 
 /** Why a task waits, unless `decision` or the properties say it. */
-function waiting({ wait, stage, pull_request: pull }) {
+function waiting({ wait, unserved, stage, pull_request: pull }) {
+  if (!wait && unserved) {
+    return h('section.callout', { 'data-key': 'wait', 'data-tone': 'plain' }, h('h3', {}, 'Waiting'), h('p.wait', {}, `No worker is running for its swarm, ${unserved.path}.`));
+  }
   const isSaid = !wait || ['question', 'review', 'failed', 'files', 'follow_up', 'not_met', 'judge'].includes(wait.code) || (['waiting', 'paused'].includes(stage) && !wait.needs_person);
   return !isSaid && h('section.callout', { 'data-key': 'wait', 'data-tone': wait.needs_person ? 'warn' : 'plain' },
     h('h3', {}, wait.needs_person ? 'Needs a person' : wait.code === 'checking' ? 'Landing' : 'Waiting', wait.since && h('span.meta', {}, 'began ', time(wait.since))),

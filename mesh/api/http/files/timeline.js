@@ -25,6 +25,12 @@ const OUTCOMES = {
   lost: ['lost its claim', 'cancelled'],
   cancelled: ['was cancelled', 'cancelled'],
 };
+/** Likewise for the causes of a release. */
+const CAUSES = {
+  error: ['ended with an error', 'failed'],
+  waiting: ['ended in a wait', 'paused'],
+  deferred: ['was deferred', 'paused'],
+};
 
 export function timeline({ created, attempts = [], corrections = [], fields }) {
   // A rejection is also stored as a comment, for older versions.
@@ -43,9 +49,9 @@ export function timeline({ created, attempts = [], corrections = [], fields }) {
 const entry = (key, symbol, title, at, ...body) => h('li', { 'data-key': key }, symbol,
   h('div.body', {}, h('p.line', {}, h('span', {}, title), at && time(at)), body));
 
-function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, reason, usage, agent, model, usage_is_partial: isPartial }) {
-  const [text, stage] = OUTCOMES[outcome] ?? [outcome, 'cancelled'];
-  const facts = [by, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
+function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, cause, reason, explanation, usage, agent, model, usage_is_partial: isPartial }) {
+  const [text, stage] = CAUSES[cause] ?? OUTCOMES[outcome] ?? [outcome, 'cancelled'];
+  const facts = [explanation, by, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
     costOf(usage) && `${isPartial ? 'at least ' : ''}${costOf(usage)}`].filter(Boolean);
   return entry(`attempt ${machine} ${number}`, stageIcon(stage, { 'aria-hidden': 'true' }),
     [h('b', {}, `Run ${run}`), ` ${text}`], ended ?? started,

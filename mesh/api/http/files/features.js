@@ -1,0 +1,6 @@
+// Which parts of the product a mesh uses, so that the page leaves out the others.
+
+import { background } from './router.js';
+
+/** Whether work is merged into a repository here. Until the node has answered, it is not. */
+export const hasRepositories = () => background('context', 'page_context')?.has_repositories ?? false;
