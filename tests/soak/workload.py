@@ -180,8 +180,11 @@ class Users:
         return await asyncio.gather(*calls)
 
     async def _collect(self, key: str, task: str, host: Member) -> None:
-        """Wait for the result where the task was created, and on another host if that fails."""
+        """Wait for the result, mostly where the task was created, and elsewhere if that fails."""
         dice = self.service.dice(f"{key} result")
+        if dice.random() < 0.4:
+            # As behind a load balancer. The task may not have arrived there yet.
+            host = await self.service.client(dice)
         while True:
             try:
                 result = await host.call("result", task, 100, wait_s=120)
