@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, Final, Self
+from contextlib import AbstractContextManager, ExitStack
+from typing import Any, Final, Self, TypeVar
 
 import anyio
 from anyio.from_thread import BlockingPortal
@@ -16,6 +18,11 @@ from mesh.observe.prose import masked_arguments
 
 #: The delay before a call is repeated after a temporary failure.
 RETRY_S: Final = 0.5
+_T = TypeVar("_T")
+_shared: Final[dict[tuple[int, object], Any]] = {}
+#: Keeps the blocks of `process_wide` open.
+_never_closed: Final = ExitStack()
+_sharing: Final = threading.Lock()
 
 
 def masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
@@ -23,6 +30,20 @@ def masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
     if "MESH_TASK_ID" in os.environ:
         return masked_arguments(arguments, log_warning)
     return dict(arguments)
+
+
+def process_wide(opening: Callable[[], AbstractContextManager[_T]]) -> _T:
+    """
+    Return what *opening* has yielded in this process. The first call enters it.
+
+    Virtual time replaces this function, since each of its programs stands for a process.
+    """
+    key = (os.getpid(), opening)
+    with _sharing:
+        if key not in _shared:
+            _shared[key] = _never_closed.enter_context(opening())
+        value: _T = _shared[key]
+    return value
 
 
 def require_process(pid: int) -> None:

@@ -8,42 +8,44 @@ would then send its request over another loop's connection, and lose the reply t
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from functools import cache
-from typing import Any, Final, TypeVar
+from contextlib import contextmanager, suppress
+from typing import Any, TypeVar
 
+from mesh.api.sdk.helpers import process_wide
 from mesh.api.sdk.serving import JOBS_MAX
 
 _T = TypeVar("_T")
-_starting: Final = threading.Lock()
 
 
 def run_in_shared_loop(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Run *coroutine* with the caller's context variables, and wait for its result."""
-    with _starting:
-        loop = _loop_of(os.getpid())
-    future = asyncio.run_coroutine_threadsafe(coroutine, loop)
+    future = asyncio.run_coroutine_threadsafe(coroutine, process_wide(_running_loop))
     try:
         return future.result()
     finally:
         future.cancel()
 
 
-@cache
-def _loop_of(_pid: int) -> asyncio.AbstractEventLoop:
+@contextmanager
+def _running_loop() -> Iterator[asyncio.AbstractEventLoop]:
     loop = asyncio.new_event_loop()
     # The synchronous tools of all jobs run there, and the default has only a few threads.
     loop.set_default_executor(ThreadPoolExecutor(JOBS_MAX))
-    threading.Thread(target=_keep_running, args=[loop], name="mesh agents", daemon=True).start()
-    return loop
+    over = loop.create_future()
+    threading.Thread(
+        target=_keep_running, args=[loop, over], name="mesh agents", daemon=True
+    ).start()
+    yield loop
+    loop.call_soon_threadsafe(over.set_result, None)
 
 
-def _keep_running(loop: asyncio.AbstractEventLoop) -> None:
-    while True:
-        # A tool's `sys.exit()` stops the loop, but must fail only its own run.
-        with suppress(SystemExit, KeyboardInterrupt):
-            loop.run_forever()
+def _keep_running(loop: asyncio.AbstractEventLoop, over: asyncio.Future[None]) -> None:
+    # At its end, the runner cancels the remaining tasks and closes the loop.
+    with asyncio.Runner(loop_factory=lambda: loop):
+        while not over.done():
+            # A tool's `sys.exit()` stops the loop, but must fail only its own run.
+            with suppress(SystemExit, KeyboardInterrupt):
+                loop.run_until_complete(over)

@@ -25,18 +25,19 @@ import time
 from _thread import get_ident
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from functools import cache, partial
-from importlib import metadata
+from importlib import import_module, metadata
 from multiprocessing.process import BaseProcess
 from operator import attrgetter
-from types import MethodType, ModuleType
+from types import MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
 import trio
 
+from mesh.api.sdk import helpers
 from mesh.api.socket import server
 from mesh.core.errors import Precondition
 from mesh.testing.virtual.outside import Outside
@@ -118,6 +119,16 @@ def _select(real: Any, read: Any, write: Any, other: Any, timeout: float | None 
     return real(read, write, other, timeout)
 
 
+def _process_wide(real: Any, opening: Callable[[], AbstractContextManager[Any]]) -> Any:
+    """Give each program its own, and close that at the end of the block."""
+    if (me := MEMBERS.get(get_ident())) is None:
+        return real(opening)
+    key = (GROUP.get(), opening)
+    if key not in me.turns.shared:
+        me.turns.shared[key] = me.turns.closing.enter_context(opening())
+    return me.turns.shared[key]
+
+
 class _Lock:
     """A `threading.Lock`, on which conditions, events, queues and futures are built."""
 
@@ -163,6 +174,7 @@ _FUNCTIONS: Final = tuple(
         (time.sleep, _sleep),
         (os.urandom, _urandom),
         (select.select, _select),
+        (helpers.process_wide, _process_wide),
     )
 )
 
@@ -313,6 +325,23 @@ class _Pools:
         for twins in list(self._twins.values()):
             for group, twin in twins.items():
                 self._shutdown(twin, wait=False, cancel_futures=group is not None)
+
+
+def _pool_of_anyio() -> list[_Patch]:
+    """In recent versions of anyio, all event loops share their idle threads."""
+    backend = import_module("anyio._backends._asyncio")
+    if (real := vars(backend).get("_threadpool")) is None:
+        return []
+
+    def new_pool() -> AbstractContextManager[Any]:
+        # Its threads end by themselves, once they have been idle for some seconds.
+        return nullcontext(type(real)())
+
+    def submit(*arguments: Any, **more: Any) -> Any:
+        pool = helpers.process_wide(new_pool) if get_ident() in MEMBERS else real
+        return pool.submit(*arguments, **more)
+
+    return [_Patch(backend, "_threadpool", SimpleNamespace(submit=submit))]
 
 
 # -- event loops, sockets and subprocesses ------------------------------------------------------
@@ -519,7 +548,13 @@ def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
         stack.callback(_one_at_a_time.release)
         outside = Outside()
         pools = _Pools()
-        patches = [*_threads(), *pools.patches(), *_polls(outside), *_chance(seed)]
+        patches = [
+            *_threads(),
+            *pools.patches(),
+            *_pool_of_anyio(),
+            *_polls(outside),
+            *_chance(seed),
+        ]
         patches += [*_Sockets(outside).patches(), *_subprocesses(outside)]
         # A node imports all its code after a minute, lest an upgrade remove it. That takes seconds.
         patches.append(_Patch(server, "LOAD_S", math.inf))
@@ -549,6 +584,7 @@ def _unwind(turns: Turns, pools: _Pools) -> None:
     logging.disable()
     try:
         pools.close()
+        turns.closing.close()
         members = turns.thaw()
         me = MEMBERS.get(get_ident())
         for _ in range(_UNWINDINGS_MAX):

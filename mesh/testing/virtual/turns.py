@@ -13,7 +13,7 @@ import math
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from random import Random
 from types import SimpleNamespace
@@ -104,6 +104,7 @@ class Turns:
     Attributes:
         now_us: The monotonic clock.
         entropy: What `os.urandom` returns.
+        shared: What each program has in place of a process-wide object. `closing` closes those.
         real_s: For how long the clock has run at real speed, by cause.
         waits: How many waits have begun.
         has_bytes_in_flight: A member has sent something over loopback TCP since the last jump.
@@ -114,6 +115,8 @@ class Turns:
         self.now_us = math.ceil(REAL.monotonic() * 1e6) if is_from_now else _START_US
         self.real_s: dict[str, float] = defaultdict(float)
         self.waits = 0
+        self.shared: dict[tuple[Group | None, object], Any] = {}
+        self.closing = ExitStack()
         self.has_bytes_in_flight = False
         self.is_over = False
         self.holder: Member | None = Member(self, None)

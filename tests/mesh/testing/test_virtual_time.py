@@ -25,6 +25,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from time import monotonic, sleep
 
+import anyio
 import pytest
 import trio
 
@@ -264,6 +265,22 @@ def test_a_killed_thread_never_goes_on_and_frees_its_lock_at_the_end_of_the_bloc
         assert lock.locked()
     thread.join(60)
     assert (seen, lock.locked(), thread.is_alive()) == ([], False, False)
+
+
+def test_no_work_goes_to_an_idle_thread_of_a_killed_program():
+    def work(then_s):
+        anyio.run(anyio.to_thread.run_sync, int)
+        pool.submit(int).result()
+        time.sleep(then_s)
+
+    group = Group()
+    with ThreadPoolExecutor(1) as pool, virtual_time(1) as turns:
+        started(work, 60, group=group)
+        time.sleep(1)
+        turns.kill(group)
+        other = started(work, 0, group=Group())
+        other.join(5)
+        assert not other.is_alive()
 
 
 @pytest.mark.parametrize("client", POSTS)
