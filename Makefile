@@ -179,7 +179,7 @@ NEWEST_DIR := $(VENV)/newest
 newest-python: $(READY)
 	@if command -v micromamba >/dev/null; then \
 	  micromamba create -q -y -p $(abspath $(NEWEST_DIR)) -c conda-forge python pip && \
-	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile --editable . gevent google-genai \
+	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile --editable '.[testing]' gevent google-genai \
 	    httpx hypothesis ipykernel langchain-core numpy 'pydantic-ai-slim[anthropic,openai]' \
 	    pytest pytest-timeout pytest-trio ruff uvicorn; fi
 

@@ -1,5 +1,7 @@
 """The guides that need no repository print what they show."""
 
+import re
+
 import pytest
 
 from tests import manual
@@ -28,9 +30,21 @@ def test_the_guide_prints_what_it_shows(name, tmp_path):
 
 
 def test_the_simulations_print_what_their_guide_shows(tmp_path):
-    # The tests that the rest of the page shows run in tests/mesh/api/sdk/test_guide.py.
-    end = "## Test that your agent works offline"
-    follow(manual.page("guides/simulate-partitions.md", end=end), tmp_path)
+    # The page's tests run in tests/mesh/api/sdk/test_guide.py.
+    start = "## Watch a mesh split and agree again"
+    follow(manual.page("guides/simulate-partitions.md", start=start), tmp_path)
+
+
+def test_the_virtual_clusters_print_the_kinds_of_lines_that_their_guide_shows(tmp_path):
+    page = manual.page("guides/simulate-partitions.md", end="## Test that your agent works offline")
+
+    def blurred(block):
+        # A seed repeats a run only of the same code, so which task meets the cut may change.
+        return re.sub(
+            r"(?<![\d:])[1-9][\d:]*(?:m \d+s|[ms])?|\d\d:\d\d|(?:eu|us)-\d", "…", block[0]
+        )
+
+    follow(re.sub(r"(?s)```console.*?```", blurred, page), tmp_path)
 
 
 @pytest.mark.parametrize("block", ["$ echo 2 done\n3 done", "$ false", "$ true  # exits with 1"])
