@@ -6,7 +6,8 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from crdt.classes import frozen
+from capability.ids import WorknodeId
+from crdt.classes import define, field, frozen
 from mesh.api.embedded import Node
 from mesh.features.automation.runner import Runner
 from mesh.features.monitoring.monitor import Monitor
@@ -28,11 +29,45 @@ class Prospect:
 
     Attributes:
         idle_s: The time until something is due; 0 if it is due now, or an alert is pending.
-        has_work: A task is ready or claimed.
+        work: The tasks that are ready or claimed.
     """
 
     idle_s: float
-    has_work: bool
+    work: frozenset[WorknodeId]
+
+
+@define
+class Untaken:
+    """
+    The tasks that no worker takes, which must not hold the clock for ever.
+
+    A task counts as such once no run has begun or ended for *patience_s* while it was on offer.
+    """
+
+    patience_s: float
+    #: Since when each of them has waited.
+    _since_s: dict[WorknodeId, float] = field(factory=dict)
+    #: The other tasks on offer, and since when nothing has changed for them.
+    _fresh: frozenset[WorknodeId] = frozenset()
+    _quiet_since_s: float = 0.0
+
+    def note_change(self, now_s: float) -> None:
+        self._quiet_since_s = now_s
+
+    def leap_s_max(self, work: frozenset[WorknodeId], now_s: float) -> float:
+        """Return how long a leap may be, while the tasks in *work* are ready or claimed."""
+        if not self._since_s.keys() <= work:
+            # One of them was taken after all, so the others may be next.
+            self._since_s = {}
+        fresh = work.difference(self._since_s)
+        if not fresh <= self._fresh:
+            self.note_change(now_s)
+        self._fresh = fresh
+        if fresh and now_s < self._quiet_since_s + self.patience_s:
+            return 0
+        self._since_s |= dict.fromkeys(fresh, self._quiet_since_s)
+        # What a task waits for may come at any time, so a leap is only as long as its wait so far.
+        return now_s - max(self._since_s.values(), default=-math.inf)
 
 
 async def prospect(node: Node) -> Prospect:
@@ -44,8 +79,9 @@ async def prospect(node: Node) -> Prospect:
     for due_ms, acting_ms in _due_times(node):
         if now_ms < due_ms + acting_ms:
             idle_ms = min(idle_ms, max(0, due_ms - now_ms))
-    stages = (node.tasks.stage(task, now_ms) for task in node.tasks.open())
-    return Prospect(idle_ms / 1_000, any(it in {Stage.READY, Stage.RUNNING} for it in stages))
+    busy = {Stage.READY, Stage.RUNNING}
+    work = (task for task in node.tasks.open() if node.tasks.stage(task, now_ms) in busy)
+    return Prospect(idle_ms / 1_000, frozenset(work))
 
 
 def _due_times(node: Node) -> Iterator[tuple[int, int]]:

@@ -355,7 +355,8 @@ def _polls(outside: Outside) -> list[_Patch]:
             if outside.peers:
                 outside.selectors.add(selector)
             me.is_event_loop = True
-            return me.turns.wait(me, partial(real, selector, 0), timeout)
+            descriptor = selector.fileno() if hasattr(selector, "fileno") else None
+            return me.turns.wait(me, partial(real, selector, 0), timeout, descriptor)
 
         return select_in_turn
 
@@ -366,8 +367,11 @@ def _polls(outside: Outside) -> list[_Patch]:
         if (me := MEMBERS.get(get_ident())) is None:
             return real_get_events(self, timeout)
         me.is_event_loop = True
+        # Without these private names, each hand-over merely costs more.
+        events = getattr(self, "_epoll", None) or getattr(self, "_kqueue", None)
+        descriptor = None if events is None else events.fileno()
         try:
-            return me.turns.wait(me, partial(real_get_events, self, 0), timeout)
+            return me.turns.wait(me, partial(real_get_events, self, 0), timeout, descriptor)
         except ProgramEnded:
             # An exception here would abandon trio's tasks, so cancel its main task instead.
             root = trio.lowlevel.current_root_task()

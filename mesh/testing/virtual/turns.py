@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import _thread
 import math
+import select
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -63,6 +64,7 @@ class Member:
         gate: Is released to give the thread its turn.
         lag_us: For how long it was frozen. Its monotonic clock omits that, so that no timer of a
             killed program fires while it is unwound.
+        descriptor: While it waits in an event loop: what is readable if the attempt would succeed.
         is_event_loop: It has waited in `select` or the like.
     """
 
@@ -74,6 +76,7 @@ class Member:
         self.gate = REAL.lock()
         self.gate.acquire()
         self.attempt: Callable[[], Any] = lambda: True
+        self.descriptor: int | None = None
         self.deadline_us: float = math.inf
         self.result: Any = None
         self.error: BaseException | None = None
@@ -127,6 +130,8 @@ class Turns:
         self._mutex = REAL.lock()
         self._waiting: list[Member] = []
         self._frozen: list[Member] = []
+        #: Asks about all event loops in one system call.
+        self._loops = select.poll()
         #: The threads that run without a turn, each with the reason.
         self._away: dict[Member, str] = {}
         self._register(self.holder)
@@ -140,8 +145,18 @@ class Turns:
 
     # -- the members ----------------------------------------------------------------------------
 
-    def wait(self, me: Member, attempt: Callable[[], Any], timeout_s: float | None) -> Any:
-        """Return the first true result of *attempt*, or a false one after *timeout_s*."""
+    def wait(
+        self,
+        me: Member,
+        attempt: Callable[[], Any],
+        timeout_s: float | None,
+        descriptor: int | None = None,
+    ) -> Any:
+        """
+        Return the first true result of *attempt*, or a false one after *timeout_s*.
+
+        With the *descriptor* of an epoll or kqueue, the attempt must return a list.
+        """
         with self._mutex:
             self.waits += 1
             # Each wait takes time, so that a loop around `sleep(0)` cannot stop the clock.
@@ -153,6 +168,10 @@ class Turns:
                     return result
             me.streak = 0
             me.attempt = attempt
+            me.descriptor = descriptor
+            if descriptor is not None:
+                me.result = []
+                self._loops.register(descriptor, select.POLLIN)
             is_endless = timeout_s is None or timeout_s == math.inf
             me.deadline_us = math.inf if is_endless else self.now_us + round((timeout_s or 0) * 1e6)
             if self.is_over:
@@ -244,6 +263,7 @@ class Turns:
                 if member in self._waiting:
                     member.error = ProgramEnded()
                     member.attempt = lambda: True
+                    member.descriptor = None
 
     def have_programs_left(self) -> bool:
         """Whether all threads of programs have ended. It is an attempt, so it takes no lock."""
@@ -291,8 +311,14 @@ class Turns:
         waiting = self._waiting
         now_us = self.now_us
         first = int(self._random.random() * len(waiting))
+        readable = dict(self._loops.poll(0))
+        if readable:
+            # A descriptor stays registered after its wait, and may have been closed since.
+            for descriptor in readable.keys() - {it.descriptor for it in waiting}:
+                self._loops.unregister(descriptor)
         for member in waiting[first:] + waiting[:first]:
-            if member.try_again() or member.deadline_us <= now_us:
+            may_succeed = member.descriptor is None or member.descriptor in readable
+            if (may_succeed and member.try_again()) or member.deadline_us <= now_us:
                 return member
         return None
 

@@ -227,6 +227,19 @@ def test_leaps_stop_at_each_schedule_and_expiry_also_beside_a_task_that_no_worke
     assert [f"{it:%d %H:%M}" for it in fired] == ["06 06:00", "06 12:00", "06 18:00", "07 00:00"]
 
 
+def test_a_task_that_no_worker_takes_holds_the_clock_only_once():
+    with Cluster(1, virtual=True) as cluster, cluster.connect("node-1") as m:
+        m.create("A to-do")
+        swarm = m.create("Orders", kind="swarm")
+        cluster.start("node-1", lambda m: m.serve(lambda _: None, under=swarm))
+        cluster.sleep("6h", leap=True)
+        began_s = time.monotonic()
+        order = m.create("Order", under=swarm)
+        cluster.sleep("6h", leap=True)
+        assert time.monotonic() - began_s < 10
+        assert m.show(order).stage == "done"
+
+
 def now():
     return datetime.now(UTC)
 
