@@ -45,7 +45,7 @@ if TYPE_CHECKING:
         Unknown,
         UsageError,
     )
-    from mesh.testing import Cluster, Rehearsal, RehearsalFailed, rehearsals
+    from mesh.testing import Cluster, Rehearsal, RehearsalFailed, Verdict, rehearsals
 
 __all__ = [
     "FOLDER",
@@ -74,6 +74,7 @@ __all__ = [
     "Unavailable",
     "Unknown",
     "UsageError",
+    "Verdict",
     "Worknode",
     "connect",
     "current_task",
@@ -104,6 +105,7 @@ _SDK = {
     "Pruned": "core.errors",
     "Rehearsal": "testing",
     "RehearsalFailed": "testing",
+    "Verdict": "testing",
     "Session": "api.sdk.session",
     "Snooze": "api.sdk.errors",
     "Stopped": "api.sdk.errors",
