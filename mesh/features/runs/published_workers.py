@@ -26,7 +26,7 @@ FIELD: Final = "_loops"
 SLOW_STEP_MS: Final = 60_000
 _SLOW_STEPS_MAX: Final = 3
 #: A machine publishes as many workers as fit in this many characters: about thirty.
-_CHARACTERS_MAX: Final = 8_000
+CHARACTERS_MAX: Final = 8_000
 
 
 class ListedWorker(NamedTuple):
@@ -54,7 +54,7 @@ def rows_of(node: Node, workers: Sequence[OwnWorker]) -> Json:
         for it in listed(node, workers)
     ]
     rows: list[Json] = []
-    room = _CHARACTERS_MAX
+    room = CHARACTERS_MAX
     for worker in sorted(lasting, key=lambda it: (not it.is_frozen, not it.status.steps)):
         text = json.dumps(_row(worker))
         room -= len(text)
