@@ -68,6 +68,8 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
         values[name] = settings.parse(name, value)
         if name == "backup_folder":
             settings.require_backup_folder(values[name])
+    if name in {"metrics", "metrics_token"}:
+        settings.require_metrics_token(settings.effective_settings(values))
     try:
         settings.change(home, name, values.get(name))
     except OSError as error:
@@ -112,6 +114,8 @@ def check(app: App) -> int:
 
 def _shown(name: str, value: Any) -> Any:
     found = settings.to_file_format(value)
+    if name == "metrics_token" and found:
+        return "(hidden)"
     return [without_tokens(url) for url in found] if name == "relays" else found
 
 

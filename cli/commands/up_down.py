@@ -115,6 +115,7 @@ def options_of(app: App, *, reset: bool, record: Path | None = None, **others: A
         )
     default: dict[str, Any] = {"listen": (LISTEN.convert(LISTEN_DEFAULT, None, None),)}
     effective = default | settings.effective_settings(saved) | flags
+    settings.require_metrics_token(effective)
     for problem in settings.missing_requirements(effective):
         app.note(f"{problem.message}; {problem.hint}")
     if warning := shared_mount_warning(app.home.path):

@@ -59,6 +59,8 @@ class Options(NamedTuple):
     backup_folder: str = ""
     #: The address of the metrics endpoint; None disables it.
     metrics: tuple[str, int] | None = None
+    #: What callers of that endpoint must present; empty if it is for this machine alone.
+    metrics_token: str = ""
     #: Relays through which to dial peers and accept them. None uses those of the ticket.
     relays: Sequence[str] | None = None
     #: The command that reaches those of `peers` that TCP does not.
@@ -181,7 +183,7 @@ async def _run(
 
                     settings.save(node.home.path, options.unsaved_settings)
                 if options.metrics is not None:
-                    nursery.start_soon(_serve_metrics, node, options.metrics)
+                    nursery.start_soon(_serve_metrics, node, options.metrics, options.metrics_token)
                 nursery.start_soon(_ping_watchdog, manager)
                 tunnels = [row["host"] for row in node.tunnel_rows()]
                 ready(
@@ -243,10 +245,10 @@ def _start_services(node: Any, backup_folder: str, nursery: Any) -> None:
     nursery.start_soon(_free_pruned_state, node)
 
 
-async def _serve_metrics(node: Any, address: tuple[str, int]) -> None:
+async def _serve_metrics(node: Any, address: tuple[str, int], token: str) -> None:
     from mesh.api.http.metrics import serve_metrics  # noqa: PLC0415 - only if metrics are enabled
 
-    await serve_metrics(node, address)
+    await serve_metrics(node, address, token)
 
 
 async def watch_home(lock: Path, task_status: Any) -> None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import os
+import re
 import shlex
 import shutil
 import tomllib
@@ -47,6 +48,7 @@ FILE: Final = "config.toml"
 LEGACY_FILE: Final = "up.json"
 #: The size limit of the file; about a thousand times a typical one.
 _CHARACTERS_MAX: Final = 262_144
+_TOKEN: Final = re.compile(r"[!-~]{16,1024}")
 _EMPTY_LIST: Final = "none"
 _HEADER: Final = "This node's settings. `mesh config get` lists them all."
 _OPTIONS_HEADER: Final = "Options that override the linked config.toml, until `mesh up --reset`."
@@ -114,16 +116,17 @@ def _programs(value: Any) -> tuple[str, ...]:
     return tuple(found)
 
 
-def _loopback_address(value: Any) -> Address:
-    """Parse the metrics endpoint's address, which must be loopback as it has no authentication."""
-    host, port = ADDRESS.convert(tuple(value) if isinstance(value, list) else value, None, None)
-    try:
-        is_loopback = host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        is_loopback = False
-    if not is_loopback:
-        raise ValueError(f"{host} is not a loopback address; use 127.0.0.1:{port}")
-    return host, port
+def _address(value: Any) -> Address:
+    return ADDRESS.convert(tuple(value) if isinstance(value, list) else value, None, None)
+
+
+def _token(value: Any) -> str:
+    if not isinstance(value, str) or not _TOKEN.fullmatch(value):
+        raise ValueError(
+            "a token has 16 to 1,024 printable ASCII characters and no space; make one with "
+            "`openssl rand -hex 24`"
+        )
+    return value
 
 
 def _channels(value: Any) -> tuple[str, ...]:
@@ -214,9 +217,15 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         _yes_or_no, False, "Whether to record all calls in access.log.", is_up_option=False
     ),
     "metrics": Setting(
-        _loopback_address,
+        _address,
         None,
         "The Prometheus metrics address: 127.0.0.1:9464.",
+        is_up_option=False,
+    ),
+    "metrics_token": Setting(
+        _token,
+        "",
+        "The bearer token with which other machines may read the metrics.",
         is_up_option=False,
     ),
     "alerts": Setting(
@@ -343,6 +352,20 @@ def missing_requirements(effective: Mapping[str, Any]) -> list[UsageError]:
     return [UsageError("the profile is production, but no backups are configured", hint=hint)]
 
 
+def require_metrics_token(effective: Mapping[str, Any]) -> None:
+    """Raise UsageError if the metrics would be open to other machines without a token."""
+    if effective.get("metrics") is None or effective.get("metrics_token"):
+        return
+    host, port = effective["metrics"]
+    with suppress(ValueError):
+        if host == "localhost" or ipaddress.ip_address(host).is_loopback:
+            return
+    raise UsageError(
+        f"metrics: {text_of((host, port))} is not a loopback address, so it needs a token",
+        hint=f"first run `mesh config set metrics_token TOKEN`, or use 127.0.0.1:{port}",
+    )
+
+
 def _invalid(path: Path, reason: str, hint: str = "") -> UsageError:
     way_out = "remove the link" if path.is_symlink() else "start over: mesh up --reset"
     return UsageError(f"{path} is invalid: {reason}", hint=hint or f"fix it, or {way_out}")
@@ -374,6 +397,7 @@ def check(home: Path) -> list[UsageError]:
     try:
         require_backup_folder(str(values.get("backup_folder", "")))
         environment()
+        require_metrics_token(current(home))
     except UsageError as error:
         found.append(error)
     return found or missing_requirements(current(home))

@@ -17,15 +17,19 @@ class Timing:
     count: int = 0
     failures: int = 0
     total_s: float = 0.0
-    #: The count in each bucket of `BUCKETS_S`; not cumulative.
-    steps: list[int] = field(factory=lambda: [0] * (len(BUCKETS_S) + 1))
+    bounds_s: tuple[float, ...] = BUCKETS_S
+    #: The count in each bucket; not cumulative.
+    steps: list[int] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.steps = [0] * (len(self.bounds_s) + 1)
 
     def add(self, took_s: float, *, failed: bool = False) -> None:
         """Record that one call took *took_s* seconds, and whether it failed."""
         self.count += 1
         self.failures += failed
         self.total_s += took_s
-        self.steps[sum(took_s > bound for bound in BUCKETS_S)] += 1
+        self.steps[sum(took_s > bound for bound in self.bounds_s)] += 1
 
     @property
     def mean_ms(self) -> float | None:

@@ -22,5 +22,5 @@ Further routes:
 - `openapi` generates the OpenAPI documents from the registry, and `result_schemas` their results.
 - `ui` serves the web UI from the folder `files/`, whose entry point is `main.js`.
 
-`metrics` serves `/metrics` and `/health` separately, and only on loopback.
+`metrics` serves `/metrics` and the probes separately, on loopback or with a token.
 """

@@ -1,12 +1,14 @@
 """
-The monitoring endpoints: `/metrics` for Prometheus, and `/health`.
+The monitoring endpoints: `/metrics` for Prometheus, and the probes `/health` and `/health/workers`.
 
-They are served only on loopback and expose metrics and names, never user content. The `Host` header
-must name this machine, which prevents DNS rebinding by web pages.
+Metrics name swarms, agents and functions, and `/health` quotes handlers' errors. So without a token
+they are served only on loopback, and the `Host` header must name this machine, which prevents DNS
+rebinding by web pages. With a token, a caller that lacks it gets only a probe's status code.
 """
 
 from __future__ import annotations
 
+import hmac
 from typing import Final
 
 import trio
@@ -16,13 +18,17 @@ from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
+from crdt.classes import field, frozen
 from mesh.core.effects import Log
+from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.handlers import health
 from mesh.features.monitoring.metric_formats import prometheus
-from mesh.features.monitoring.stats import collect_metrics
+from mesh.features.monitoring.monitor import run_check
+from mesh.features.monitoring.stats import scrape
+from mesh.features.runs.own_workers import OwnWorker, own_workers
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.transport import tcp
@@ -31,31 +37,77 @@ _TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
 _HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 
 
-async def serve_metrics(node: Node, address: tuple[str, int]) -> None:
-    """Serve `/metrics` and `/health` until cancelled; if *address* is in use, only log an error."""
+@frozen
+class _Endpoints:
+    _node: Node
+    _token: str = field(repr=False)
 
-    async def metrics(_: Request) -> Response:
-        stats = await collect_metrics(Context(node, is_running=True))
+    def _may_read(self, request: Request) -> bool:
+        scheme, _, given = request.headers.get("authorization", "").partition(" ")
+        is_token = hmac.compare_digest(given.strip().encode(), self._token.encode())
+        return not self._token or (scheme.lower() == "bearer" and is_token)
+
+    async def metrics(self, request: Request) -> Response:
+        if not self._may_read(request):
+            text = "send the node's setting metrics_token as: Authorization: Bearer TOKEN\n"
+            return PlainTextResponse(text, 401, {"WWW-Authenticate": "Bearer"})
+        figures = await scrape(Context(self._node, is_running=True))
         # Use a thread, because the first call imports a slow library.
-        text = await trio.to_thread.run_sync(prometheus, stats)
-        return Response(text, media_type=_TEXT)
+        return Response(await trio.to_thread.run_sync(prometheus, figures), media_type=_TEXT)
 
-    async def healthy(_: Request) -> Response:
-        checks = await health(Context(node, is_running=True), {})
+    async def health(self, request: Request) -> Response:
+        if not self._may_read(request):
+            # Anybody can call this, so it runs only the cheap checks that decide the status code.
+            problems = [await run_check(self._node, it, "") for it in CHECKS if it.is_critical]
+            return Response(status_code=_status(is_healthy=not any(problems)))
+        checks = await health(Context(self._node, is_running=True), {})
         is_healthy = all(check["ok"] or not check["critical"] for check in checks)
-        return JSONResponse({"healthy": is_healthy, "checks": checks}, 200 if is_healthy else 503)
+        document = {"healthy": is_healthy, "checks": checks}
+        return JSONResponse(document, _status(is_healthy=is_healthy))
 
+    async def workers(self, request: Request) -> Response:
+        problems = list(filter(None, map(_why_restart, own_workers(self._node))))
+        status = _status(is_healthy=not problems)
+        if not self._may_read(request):
+            return Response(status_code=status)
+        return JSONResponse({"healthy": not problems, "problems": problems}, status)
+
+
+def _status(*, is_healthy: bool) -> int:
+    return 200 if is_healthy else 503
+
+
+def _why_restart(worker: OwnWorker) -> str | None:
+    """Say why a worker needs a restart. A paused one needs none, since that cures no outage."""
+    name = f"the worker with process id {worker.registration.process.pid}"
+    if worker.is_frozen:
+        return f"{name} is frozen"
+    if worker.status.held and worker.status.held == worker.status.jobs:
+        return f"all jobs of {name} are held by stopped handlers that have not returned"
+    return None
+
+
+def application(node: Node, token: str = "") -> Starlette:
+    endpoints = _Endpoints(node, token)
+    routes = [
+        Route("/metrics", endpoints.metrics),
+        Route("/health", endpoints.health),
+        Route("/health/workers", endpoints.workers),
+    ]
+    guard = Middleware(TrustedHostMiddleware, allowed_hosts=list(_HOSTS))
+    return Starlette(routes=routes, middleware=[] if token else [guard])
+
+
+async def serve_metrics(node: Node, address: tuple[str, int], token: str = "") -> None:
+    """Serve the endpoints until cancelled; if *address* is in use, only log an error."""
     config = Config()
     config.bind = [tcp.text_of(address)]
     config.accesslog = None
     config.errorlog = None
     config.include_server_header = False
-    routes = [Route("/metrics", metrics), Route("/health", healthy)]
-    guard = Middleware(TrustedHostMiddleware, allowed_hosts=list(_HOSTS))
-    app = Starlette(routes=routes, middleware=[guard])
     try:
         # Starlette's and the server's application types differ only in name.
-        await serve(app, config)  # type: ignore[arg-type]
+        await serve(application(node, token), config)  # type: ignore[arg-type]
     except OSError as error:
         fields = (("address", tcp.text_of(address)), ("error", str(error)))
         node.log(Log("error", "metrics.failed", fields))

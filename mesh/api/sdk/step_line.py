@@ -9,10 +9,12 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
-from typing import Any, NotRequired, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from crdt.classes import frozen
 from mesh.core import step_keys
+
+_FUNCTION_CHARACTERS_MAX: Final = 120
 
 
 class Follower(TypedDict):
@@ -73,6 +75,7 @@ class Record:
     arguments: str = ""
     within: str = ""
     is_doubtful: bool = False
+    function_name: str = ""
 
 
 class Line:
@@ -98,6 +101,7 @@ class Line:
         self.era: str = loaded["era"]
         self.is_from_older_node = "notes" not in loaded
         self.older_members: list[str] = loaded.get("older_members", [])
+        self._is_measured: bool = loaded.get("is_measured", False)
         self.arguments: dict[str, str] = loaded.get("arguments", {})
         self.begun: dict[str, str] = {}
         self.members: dict[str, dict[str, str]] = loaded.get("members", {})
@@ -159,6 +163,8 @@ class Line:
             step["arguments"] = record.arguments or None
             step["within"] = record.within or None
             step["is_doubtful"] = record.is_doubtful or None
+        if self._is_measured:
+            step["function"] = record.function_name[:_FUNCTION_CHARACTERS_MAX] or None
         self._added += 1
         if not step_keys.is_note(record.key):
             self.results[record.key] = record.text

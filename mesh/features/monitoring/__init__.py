@@ -8,6 +8,7 @@ the first in rank reports. In a partition, each side reports.
 Metrics:
 
 - `stats` collects a node's metrics, and `metric_formats` exports them to Prometheus and InfluxDB.
+- `swarm_metrics` has those of each swarm and of this machine's workers.
 - `disk` measures the size and the growth of the home.
 - `node_status` defines the document in which a node reports on itself and its peers.
 

@@ -108,3 +108,8 @@ class Alerts:
             if cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s:
                 del self._causes[key]
         return alerts
+
+    def count_lasting(self, check: Check, now_s: float) -> int:
+        """Count the problems of *check* that are old enough for an alert, sent or held back."""
+        causes = (cause for (name, _), cause in self._causes.items() if name == check.name)
+        return sum(it.is_present and now_s - it.since_s >= check.after_s for it in causes)

@@ -7,10 +7,13 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from mesh.core.timing import BUCKETS_S
+from mesh.core.timing import BUCKETS_S, Timing
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
+
+    from mesh.features.monitoring.stats import Scrape
+    from mesh.features.monitoring.swarm_metrics import SwarmMetrics
 
 #: Each metric's section and key in `stats`, its exported name and its help text.
 _GAUGES: Final = (
@@ -33,28 +36,34 @@ _GAUGES: Final = (
 _TAG: Final = re.compile(r"([,= \\])")
 
 
-def prometheus(metrics: Mapping[str, Any]) -> str:
+def prometheus(scrape: Scrape) -> str:
     """Render the metrics in the Prometheus text format."""
     from prometheus_client import generate_latest  # noqa: PLC0415 - half a second
 
-    text: bytes = generate_latest(_Snapshot(metrics))
+    text: bytes = generate_latest(_Snapshot(scrape))
     return text.decode()
 
 
 class _Snapshot:
     """A stand-in for a Prometheus registry that serves one snapshot."""
 
-    def __init__(self, metrics: Mapping[str, Any]) -> None:
-        self._metrics = metrics
+    def __init__(self, scrape: Scrape) -> None:
+        self._scrape = scrape
 
     def collect(self) -> Iterator[Metric]:
+        yield from self._of_node()
+        help_ = "Problems that a check has found for long enough to raise an alert."
+        yield _gauge("problems", help_, ["check", "severity"], self._scrape.problems)
+        yield from _of_swarms(self._scrape.swarms)
+
+    def _of_node(self) -> Iterator[Metric]:
         from prometheus_client.core import (  # noqa: PLC0415 - as above
             CounterMetricFamily,
             GaugeMetricFamily,
             HistogramMetricFamily,
         )
 
-        metrics = self._metrics
+        metrics: Mapping[str, Any] = self._scrape.stats
         info = GaugeMetricFamily(
             "mesh_node_info", "The node's id and name.", labels=["node", "name"]
         )
@@ -94,9 +103,47 @@ class _Snapshot:
         yield from (done, busy)
 
 
-def _buckets(steps: list[int]) -> list[tuple[str, float]]:
+def _of_swarms(metrics: SwarmMetrics) -> Iterator[Metric]:
+    help_ = "Open tasks below the swarm."
+    yield _gauge("swarm_tasks", help_, ["swarm", "state"], metrics.tasks)
+    help_ = "The longest time for which a task of the swarm has been ready."
+    yield _gauge("swarm_oldest_ready_seconds", help_, ["swarm"], metrics.oldest_ready_s)
+    help_ = "Workers of this machine."
+    yield _gauge("workers", help_, ["swarm", "state", "version"], metrics.workers)
+    help_ = "Jobs of this machine's workers."
+    yield _gauge("worker_jobs", help_, ["swarm", "state"], metrics.jobs)
+    help_ = "The longest time for which a step of this machine has been running."
+    yield _gauge("worker_oldest_step_seconds", help_, ["swarm"], metrics.oldest_step_s)
+    help_ = "Duration of each run that has ended on this machine."
+    yield _histogram("run_seconds", help_, ["swarm", "outcome"], metrics.runs)
+    help_ = "Duration of each step that this machine has stored."
+    yield _histogram("step_seconds", help_, ["swarm", "step"], metrics.steps)
+
+
+def _gauge(name: str, help_: str, labels: list[str], values: Mapping[Any, float]) -> Metric:
+    """Return a gauge. Each key of *values* is a tuple of the labels' values, or the only one."""
+    from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - as above
+
+    family = GaugeMetricFamily(f"mesh_{name}", help_, labels=labels)
+    for key, value in sorted(values.items()):
+        family.add_metric([key] if isinstance(key, str) else key, value)
+    return family
+
+
+def _histogram(
+    name: str, help_: str, labels: list[str], timings: Mapping[tuple[str, str], Timing]
+) -> Metric:
+    from prometheus_client.core import HistogramMetricFamily  # noqa: PLC0415 - as above
+
+    family = HistogramMetricFamily(f"mesh_{name}", help_, labels=labels)
+    for key, timing in sorted(timings.items()):
+        family.add_metric(key, _buckets(timing.steps, timing.bounds_s), timing.total_s)
+    return family
+
+
+def _buckets(steps: list[int], bounds_s: tuple[float, ...] = BUCKETS_S) -> list[tuple[str, float]]:
     """Convert per-bucket counts to the cumulative buckets that Prometheus expects."""
-    ends = [*(str(step) for step in BUCKETS_S), "+Inf"]
+    ends = [*(str(step) for step in bounds_s), "+Inf"]
     return [(end, float(sum(steps[: n + 1]))) for n, end in enumerate(ends)]
 
 

@@ -211,6 +211,15 @@ def notify_people(node: Node, message: str, remedy: str, *, has_notice: bool = F
         monitor.dispatch(Alert("escalation", "high", Problem("", message, remedy, has_notice)))
 
 
+def lasting_problems(node: Node) -> dict[tuple[str, str], int]:
+    """Count the problems that call for an alert, by each check's name and severity."""
+    monitor = node.services.find(Monitor)
+    if monitor is None:
+        return {}
+    now_s = trio.current_time()
+    return {(it.name, it.severity): monitor.alerts.count_lasting(it, now_s) for it in CHECKS}
+
+
 def backup_folder_of(node: Node) -> str:
     """Return the node's backup folder, or "" if it has none or is not monitored."""
     monitor = node.services.find(Monitor)

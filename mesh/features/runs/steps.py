@@ -16,6 +16,7 @@ from mesh.core.errors import Denied, UsageError
 from mesh.core.json_values import checked_input
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import permission_filter
+from mesh.features.runs.run_times import RunTimes
 from mesh.features.tasks.claiming.claims import confirm
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.args import StepsLoadArgs, StepsWaitArgs
@@ -46,6 +47,7 @@ class Loaded(TypedDict):
         doubtful: The steps whose keys another run could have given to other calls.
         recovered: The steps whose result is newer than their error.
         older_members: The connected members whose workers know nothing of notes.
+        is_measured: Whether metrics need the name of each step's function.
     """
 
     results: dict[str, str]
@@ -57,6 +59,7 @@ class Loaded(TypedDict):
     era: str
     fork: Fork | None
     older_members: list[str]
+    is_measured: bool
 
 
 class Room(TypedDict):
@@ -99,6 +102,7 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
         "era": line.era,
         "fork": line.end,
         "older_members": sorted(it.name for it in hellos if it.is_older_than(*_NOTES_VERSION)),
+        "is_measured": context.services.get(RunTimes).wanted.is_set(),
     }
 
 
@@ -120,6 +124,9 @@ async def store(context: Context, task: WorknodeId, attempt: int, given: Mapping
     batches[-1] += clearing_writes(task, replica.store.worknodes[task])
     for batch in batches:
         await context.submit(batch)
+    if args["function"]:
+        times = context.services.get(RunTimes)
+        times.note_step(context.node, task, args["function"], args["duration_ms"])
 
 
 async def wait(context: Context, args: StepsWaitArgs) -> Room:

@@ -23,8 +23,8 @@ FAMILY: Final = Family(
             help="Show metrics for this node, its disk and its agents.",
             text="Gauges are measured now, and counters run from the node's start. Agent metrics "
             "cover the last hour.",
-            answer="`node, mesh, disk, storage, operations, tasks, agents`; with --format also "
-            "`lines`",
+            answer="`node, mesh, disk, storage, operations, tasks, agents, workers`; with --format "
+            "also `lines`",
             errors=((5, "the node is not running"),),
         ),
         Operation(

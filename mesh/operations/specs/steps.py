@@ -29,6 +29,7 @@ STEP: Final = (
     Argument("arguments", default="", bytes_max=64),
     Argument("within", default="", bytes_max=64),
     Argument("is_doubtful", "flag", default=False),
+    Argument("function", default="", bytes_max=512),
     _ERA,
     Argument("after_run", bytes_max=32),
     Argument("after_steps", "int", default=0, least=0),
@@ -48,7 +49,7 @@ FAMILY: Final = Family(
             help="Return the stored steps that a new run of a task continues.",
             answer=(
                 "`results` and `notes`, each as JSON by its key; the `era` and `fork` of that "
-                "line; and `arguments, members, doubtful, recovered, older_members`"
+                "line; and `arguments, members, doubtful, recovered, older_members, is_measured`"
             ),
             needs="WRITE",
             errors=(MISSING,),

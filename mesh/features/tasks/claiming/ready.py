@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from itertools import islice
 from typing import Final, TypedDict
@@ -178,13 +178,25 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
     waits only for a rate, a parked entry or an absent member is counted as `later`.
     """
+    return counts_of(columns(context, task_filter))
+
+
+def counts_of(by_task: Mapping[WorknodeId, Column]) -> BacklogCounts:
+    counts = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
+    for column in by_task.values():
+        counts[column] += 1
+    return counts
+
+
+def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[WorknodeId, Column]:
+    """Return the state in which `count` counts each unfinished task."""
     backlog = context.node.tasks
     now_ms = context.node.now().wall_ms
     eligibility = Eligibility(context, evolve(task_filter or ALL_TASKS, includes_later=True))
     rates = ReachedRates(context)
     away = absences(context.node)
     free = set(backlog.ready(now_ms))
-    counts = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
+    by_task: dict[WorknodeId, Column] = {}
     for task_id in filter(eligibility.selects, backlog.open()):
         row = backlog.row(task_id)
         is_held = row is not None and row.holder is not None
@@ -208,5 +220,5 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
         else:
             # Claims that are being written have taken the last slots of its swarm.
             column = "waiting"
-        counts[column] += 1
-    return counts
+        by_task[task_id] = column
+    return by_task

@@ -1,0 +1,104 @@
+"""The metrics of swarms and of this machine's workers, whose labels are bounded."""
+
+from __future__ import annotations
+
+from collections import Counter
+from copy import deepcopy
+from typing import get_args
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.core.timing import Timing
+from mesh.features.runs.own_workers import OwnWorker, own_workers
+from mesh.features.runs.run_times import RunTimes
+from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
+from mesh.node.node import Node
+from mesh.worknode.obstacles import Column
+
+
+@define
+class SwarmMetrics:
+    """
+    One scrape's figures. Each key begins with the label of a swarm.
+
+    Attributes:
+        tasks: By state.
+        workers: By state and version.
+        jobs: By `busy` or `free`.
+        runs: By outcome.
+        steps: By the name of the function.
+    """
+
+    tasks: Counter[tuple[str, str]] = field(factory=Counter)
+    oldest_ready_s: dict[str, float] = field(factory=dict)
+    workers: Counter[tuple[str, str, str]] = field(factory=Counter)
+    jobs: Counter[tuple[str, str]] = field(factory=Counter)
+    oldest_step_s: dict[str, float] = field(factory=dict)
+    runs: dict[tuple[str, str], Timing] = field(factory=dict)
+    steps: dict[tuple[str, str], Timing] = field(factory=dict)
+
+
+@define
+class _Queue:
+    """The last scrape's time, and since when each task that it found ready had been so."""
+
+    scraped_ms: int = 0
+    ready_ms: dict[WorknodeId, int] = field(factory=dict)
+
+
+def swarm_metrics(node: Node, columns: dict[WorknodeId, Column]) -> SwarmMetrics:
+    """Return the figures for one scrape; *columns* has the state of each open task."""
+    workers = [(it, it.subtree(node)) for it in own_workers(node)]
+    labels = node.services.get(SwarmLabels)
+    labels.update(node, (subtree for _, subtree in workers if subtree is not None))
+    swarms = sorted(set(labels.by_item.values()))
+    times = node.services.get(RunTimes)
+    times.keep_only(swarms)
+    # The figures are rendered in a thread.
+    metrics = SwarmMetrics(runs=deepcopy(dict(times.runs)), steps=deepcopy(dict(times.steps)))
+    for swarm in swarms:
+        metrics.tasks.update({(swarm, state): 0 for state in get_args(Column)})
+        metrics.oldest_ready_s[swarm] = 0.0
+    if swarms:
+        _add_tasks(node, metrics, columns)
+    for worker, subtree in workers:
+        swarm = OTHER if subtree is None else labels.by_item[subtree]
+        _add_worker(metrics, swarm, worker, node.now().wall_ms)
+    return metrics
+
+
+def _add_tasks(node: Node, metrics: SwarmMetrics, columns: dict[WorknodeId, Column]) -> None:
+    labels = node.services.get(SwarmLabels)
+    now_ms = node.now().wall_ms
+    before = node.services.get(_Queue)
+    queue = node.services.add(_Queue(now_ms))
+    by_parent: dict[WorknodeId | None, list[str]] = {}
+    for task, column in columns.items():
+        if (row := node.tasks.row(task)) is None:
+            continue
+        if row.parent not in by_parent:
+            by_parent[row.parent] = labels.above(node, task)
+        swarms = by_parent[row.parent]
+        for swarm in swarms:
+            metrics.tasks[swarm, column] += 1
+        if swarms and column == "ready":
+            # No field says when a message, or the end of a dependency, has made a task ready. But
+            # if the last scrape did not find the task ready, that has happened since.
+            seen_ms = before.ready_ms.get(task, before.scraped_ms)
+            times_ms = (seen_ms, row.since_ms, row.retry_ms, row.ended_ms, row.wakes_ms)
+            since_ms = max((it for it in times_ms if 0 < it <= now_ms), default=now_ms)
+            queue.ready_ms[task] = since_ms
+            for swarm in swarms:
+                oldest_s = max(metrics.oldest_ready_s[swarm], (now_ms - since_ms) / 1_000)
+                metrics.oldest_ready_s[swarm] = oldest_s
+
+
+def _add_worker(metrics: SwarmMetrics, swarm: str, worker: OwnWorker, now_ms: int) -> None:
+    status = worker.status
+    state = worker.state()
+    metrics.workers[swarm, state, status.version or ""] += 1
+    takes_tasks = state in {"idle", "busy"}
+    metrics.jobs[swarm, "busy"] += status.busy
+    metrics.jobs[swarm, "free"] += max(0, (status.jobs or 1) - status.busy) if takes_tasks else 0
+    ages_s = [(now_ms - step.since_ms) / 1_000 for step in status.steps]
+    metrics.oldest_step_s[swarm] = max([metrics.oldest_step_s.get(swarm, 0.0), *ages_s])

@@ -1,0 +1,129 @@
+"""
+Histograms of the durations of this machine's runs and steps.
+
+They begin at the first scrape, so a node that nobody scrapes pays nothing for them. A run may end
+in many ways, of which its worker reports only some, so the ends are read from the replica.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from functools import partial
+from typing import Final, Literal, TypeAlias, get_args
+
+import trio
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from crdt.hlc import milliseconds
+from mesh.core.timing import Timing
+from mesh.features.agents.attempts import attempts_of
+from mesh.features.agents.questions import questions_of
+from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.change_feed import ChangeFeed
+from mesh.worknode.task_state import Step
+
+RunOutcome: TypeAlias = Literal["done", "failed", "waiting", "deferred", "stopped", "lost"]
+BUCKETS_S: Final = (0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3_600.0)
+#: The names of functions that get series of their own. A guess.
+STEPS_MAX: Final = 50
+#: Any other outcome of an attempt that was not released is `done`.
+_BY_OUTCOME: Final[Mapping[str, RunOutcome]] = {
+    "failed": "failed",
+    "asked": "waiting",
+    "lost": "lost",
+    "cancelled": "lost",
+}
+#: Any other cause of a release is `stopped`.
+_BY_CAUSE: Final[Mapping[str | None, RunOutcome]] = {
+    "error": "failed",
+    "crashed": "failed",
+    "waiting": "waiting",
+    "subtasks": "waiting",
+    "deferred": "deferred",
+}
+
+#: By the label of a swarm, and then an outcome or the name of a step's function.
+Histograms: TypeAlias = defaultdict[tuple[str, str], Timing]
+
+
+def _histograms() -> Histograms:
+    return defaultdict(partial(Timing, bounds_s=BUCKETS_S))
+
+
+@define(eq=False)
+class RunTimes:
+    """One node's histograms, and the claims of its runs that are going on."""
+
+    runs: Histograms = field(factory=_histograms)
+    steps: Histograms = field(factory=_histograms)
+    wanted: trio.Event = field(factory=trio.Event)
+    _functions: set[str] = field(factory=set)
+    _claims: dict[WorknodeId, Step] = field(factory=dict)
+
+    def keep_only(self, swarms: Collection[str]) -> None:
+        """Begin to measure, and have histograms for exactly these labels of swarms."""
+        self.wanted.set()
+        for histograms in (self.runs, self.steps):
+            for key in [it for it in histograms if it[0] not in swarms and it[0] != OTHER]:
+                del histograms[key]
+        # Prometheus sees no increase in a series that begins at 1.
+        for swarm in swarms:
+            for outcome in get_args(RunOutcome):
+                self.runs.setdefault((swarm, outcome), Timing(bounds_s=BUCKETS_S))
+
+    def note_step(self, node: Node, task: WorknodeId, function: str, duration_ms: int) -> None:
+        if len(self._functions) < STEPS_MAX:
+            self._functions.add(function)
+        swarm = node.services.get(SwarmLabels).nearest(node, task)
+        label = function if function in self._functions else OTHER
+        self.steps[swarm, label].add(duration_ms / 1_000)
+
+    def note_changes(self, node: Node, items: Collection[WorknodeId] | None) -> None:
+        """Count the runs of the changed *items* that have ended. None stands for all items."""
+        if items is None:
+            items = {*self._claims, *node.tasks.claimed([node.node_key])}
+        for task in items:
+            before = self._claims.pop(task, None)
+            claim = node.tasks.claims.get(node.node_key, task)
+            if claim is not None:
+                self._claims[task] = claim
+            if before is not None and (claim is None or claim.attempt != before.attempt):
+                self._note_end(node, task, before)
+
+    def _note_end(self, node: Node, task: WorknodeId, claim: Step) -> None:
+        if (outcome := _outcome(Context(node, is_running=True), task, claim)) is not None:
+            swarm = node.services.get(SwarmLabels).nearest(node, task)
+            took_ms = max(0, node.now().wall_ms - milliseconds(claim.hlc))
+            self.runs[swarm, outcome].add(took_ms / 1_000)
+
+
+def _outcome(context: Context, task: WorknodeId, claim: Step) -> RunOutcome | None:
+    """Return how the run of *claim* has ended; None for a claim to review or land."""
+    own = (context.node.node_key.hex(), claim.attempt)
+    attempts = attempts_of(context, task, questions_of(context, task))
+    run = next((it for it in attempts if (it["node_id"], it["attempt"]) == own), None)
+    if run is None:
+        return None
+    if run["outcome"] == "released":
+        return _BY_CAUSE.get(run["cause"], "stopped")
+    return _BY_OUTCOME.get(run["outcome"], "done")
+
+
+async def measure_runs(node: Node) -> None:
+    """From the first scrape on, count each run of this machine when its claim ends."""
+    times = node.services.get(RunTimes)
+    await times.wanted.wait()
+    feed = ChangeFeed()
+    while True:
+        change = node.next_change
+        await refresh_backlog(node, TimeSlices(node))
+        is_new_store = feed.attach(node.replica.store)
+        changed = feed.changed.copy()
+        feed.changed.clear()
+        times.note_changes(node, None if is_new_store else changed)
+        await change.wait()
