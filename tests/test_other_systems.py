@@ -85,4 +85,7 @@ def test_the_sdk_works_on_the_newest_python(passes):
     if not NEWEST.exists():
         pytest.skip("needs `make newest-python`")
     # Hypothesis misreads that Python's reference counts, and warns of its own generator.
-    passes((*SDK, "tests/mesh/testing", "-W", "ignore:It looks like `register_random` was passed"), python=NEWEST)
+    passes(
+        (*SDK, "tests/mesh/testing", "-W", "ignore:It looks like `register_random` was passed"),
+        python=NEWEST,
+    )

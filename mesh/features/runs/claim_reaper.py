@@ -23,7 +23,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
-from mesh.core.errors import Conflict, Denied, MeshError, StorageError
+from mesh.core.errors import Conflict, Denied, MeshError, Precondition, StorageError
 from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister
 from mesh.features.agents.agent_sessions import prune_sessions
@@ -194,7 +194,7 @@ async def release_claims_of(node: Node, pid: int) -> None:
     for task, claim in node.tasks.claims_of(node.node_key).items():
         process = local_agent(node, claim.session).process
         if process is not None and process.pid == pid:
-            with suppress(Conflict):
+            with suppress(Conflict, Precondition):  # A restored node may not write yet.
                 await _end_orphaned(node, task, claim)
 
 
