@@ -37,7 +37,9 @@ _SINGLE_VALUES: Final = ("title", "priority", "due", "type")
 #: The length of a timestamp cut to the second: `2026-11-20T13:29:08`.
 _SECONDS_CHARACTERS: Final = 19
 #: Fields that hold a duration in seconds.
-DURATION_FIELDS: Final = frozenset({"actual", "estimate", "expires_after", "max_duration", "span"})
+DURATION_FIELDS: Final = frozenset(
+    {"actual", "alert_after", "estimate", "expires_after", "max_duration", "span"}
+)
 #: Fields that hold a time, which is shown in the local time zone.
 _TIME_FIELDS: Final = frozenset({"due", "not_before"})
 _REVIEW_FIELDS: Final = frozenset({"delivered", "attested", "reviewed", "override"})

@@ -71,7 +71,7 @@ async def test_a_stall_times_out_no_health_check(autojump_clock, stall_s, proble
         await trio.sleep(delay_s)
         return []
 
-    assert len(await run_check(None, evolve(CHECKS[-1], probe=probe), "")) == problems
+    assert len(await run_check(None, evolve(CHECKS[-1], find=probe), "")) == problems
 
 
 async def test_a_stall_restarts_only_the_timers_that_had_not_run_out(mock_clock) -> None:

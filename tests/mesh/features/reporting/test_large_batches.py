@@ -108,7 +108,7 @@ async def test_a_batch_hides_no_incident(anna, monkeypatch):
 
 async def test_a_list_that_is_cut_says_so(anna, short_lists, monkeypatch):
     monkeypatch.setattr(batches, "BATCHES_MAX", 1)
-    monkeypatch.setattr(batches, "_CAUSES_MAX", 1)
+    monkeypatch.setattr("mesh.features.reporting.failure_groups._CAUSES_MAX", 1)
     for number in range(LIMIT + 1):
         await end(anna, await anna.new(f"Task {number}"))
     await run_batch(anna, 1, key="first")
