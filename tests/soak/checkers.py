@@ -212,7 +212,7 @@ def exclusive_tasks(history: History) -> Findings:
             if run.start < earlier.end:
                 at = history.at(run.start)
                 yield Finding(f"{key} is held by {earlier.name} and {run.name} at {at}")
-            elif not any(earlier.start < answer < run.start for answer in answers):
+            elif not any(earlier.start < answer <= run.start for answer in answers):
                 yield Finding(
                     f"{key}: {run.name} follows {earlier.name} ({earlier.outcome}) without a person"
                 )
@@ -274,7 +274,8 @@ def confirmations(history: History) -> Findings:
         question = effect["step"]
         if question.startswith("Pay "):
             answers = [answer for answer in history["answers"] if answer["text"] == question]
-            if not any(answer["word"] == "yes" and answer["t"] < effect["t"] for answer in answers):
+            # In virtual time, the effect can follow at the same instant.
+            if not any(it["word"] == "yes" and it["t"] <= effect["t"] for it in answers):
                 yield Finding(f"{effect['run']} has acted without a yes to {question!r}")
 
 
