@@ -22,6 +22,7 @@ from mesh.operations.context import Context
 from mesh.testing.ledger import Ledger
 from mesh.testing.records import Wait
 from mesh.testing.verdict import FINALLY, Verdict
+from mesh.worknode.mailbox import messages_of
 from mesh.worknode.names import path_of, short_id
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, id_text
@@ -62,6 +63,7 @@ class _Task:
         ends: How it has ended on each node while the mesh was not whole.
         waits: Each wait up to its last sighting, by the number of runs before it.
         over: The keys of the waits that a node has seen end without a run.
+        awaited: While it waits for a message, how many the node of its last run has.
     """
 
     path: str
@@ -70,6 +72,7 @@ class _Task:
     ends: dict[str, str] = field(factory=dict)
     waits: dict[int, Wait] = field(factory=dict)
     over: set[int] = field(factory=set)
+    awaited: int | None = None
 
 
 class Inspector:
@@ -130,14 +133,23 @@ class Inspector:
         runs = self._ledger.runs.get(id_text(task), [])
         # After a run, other nodes may not know what has become of the task.
         if runs and runs[-1].node != name and not self._ledger.was_down_since(runs[-1]):
+            if known.awaited is not None and len(messages_of(node.replica, task)) > known.awaited:
+                reason = f"its message is on {name}, and has not reached {runs[-1].node}"
+                self._note_cut_off_message(known, len(runs), reason)
             return
+        row = node.tasks.row(task)
+        assert row is not None
+        is_receiving = stage not in _REASONS and bool(
+            row.suspension and row.suspension.is_receiving
+        )
+        was_receiving = known.awaited is not None
+        known.awaited = len(messages_of(node.replica, task)) if is_receiving else None
         if stage not in _REASONS or any(run.ended_s == math.inf for run in runs):
-            known.over.add(len(runs))
+            if not (is_receiving and was_receiving):
+                known.over.add(len(runs))
             return
         now_s = self._ledger.clock()
         if len(runs) not in known.waits or len(runs) in known.over:
-            row = node.tasks.row(task)
-            assert row is not None
             now_ms = node.now().wall_ms
             times_ms = (row.since_ms, row.retry_ms, row.wakes_ms, row.not_before_ms)
             age_s = (now_ms - max((it for it in times_ms if it <= now_ms), default=now_ms)) / 1_000
@@ -149,6 +161,13 @@ class Inspector:
         found = waits.of(task)
         reason = wait.reason if found is None else f"{name} said: {found.wait['message']}"
         known.waits[len(runs)] = Wait(wait.began_s, now_s - wait.began_s, reason)
+
+    def _note_cut_off_message(self, known: _Task, runs: int, reason: str) -> None:
+        now_s = self._ledger.clock()
+        is_new = runs not in known.waits or runs in known.over
+        began_s = now_s if is_new else known.waits[runs].began_s
+        known.waits[runs] = Wait(began_s, now_s - began_s, reason)
+        known.over.discard(runs)
 
     async def _note_end(self, name: str, node: Node, task: str) -> None:
         with suppress(MeshError):  # The task has not reached this node, or was pruned.
@@ -166,8 +185,10 @@ class Inspector:
                 with self._lock:
                     known = self._tasks.setdefault(it["id"], _Task(it["path"], it["short"]))
                 known.path = it["path"]
-                end = _end_text(await node.show(it["id"])) if known.ends else ""
-                states[it["id"]] = FinalState(str(it["stage"]), end)
+                stage = str(it["stage"])
+                needs_detail = known.ends or stage == Stage.FAILED
+                end = _end_text(await node.show(it["id"])) if needs_detail else stage
+                states[it["id"]] = FinalState(stage, end)
                 known.is_shared = known.is_shared or _is_shared(node, id_bytes(it["id"]))
         return states
 
@@ -200,9 +221,7 @@ class Inspector:
                 if set(tasks[task].ends.values()) - {state.end}
             },
             waited=dict(sorted(long_waits, key=lambda it: (-it[1].seconds, it[0]))),
-            unfinished={
-                names[it]: state.stage for it, state in states.items() if not state.is_done
-            },
+            unfinished={names[it]: state.end for it, state in states.items() if not state.is_done},
             real_s=now_s if real_causes is None else sum(real_causes.values(), 0.0),
             real_causes={cause: it for cause, it in (real_causes or {}).items() if it},
             calls=sorted((it for calls in by_step for it in calls), key=lambda it: it.at_s),
@@ -238,8 +257,10 @@ def _end_text(shown: Mapping[str, Any]) -> str:
     detail = ""
     if stage == Stage.DONE:
         detail = (shown["result"] or {}).get("text") or ""
-    elif stage == Stage.FAILED and shown.get("attempts"):
-        detail = shown["attempts"][-1]["reason"] or ""
+    elif stage == Stage.FAILED:
+        # After a partition, the last attempt may be one that has lost its claim.
+        reasons = (it["reason"] for it in reversed(shown.get("attempts") or ()))
+        detail = next(filter(None, reasons), "")
     return f"{stage}: {detail}" if detail else stage
 
 

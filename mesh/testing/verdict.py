@@ -45,7 +45,7 @@ class Verdict:
         repeated: By task and step, the calls of each step that ran more than once.
         differed: For each task that a node saw end otherwise than it finally did, the ends by node.
         waited: The longest wait of each task that has waited for two heartbeats, longest first.
-        unfinished: The stage of each task that is not done.
+        unfinished: The stage of each task that is not done, and the error of a failed one.
         real_s: For how long the clock ran at real speed. Unless that is 0, a run may not repeat.
         real_causes: The same by what the clock has waited for; empty in real time.
         calls: All calls, in the order of time.
@@ -75,7 +75,7 @@ class Verdict:
             for task, it in self.waited.items()
         )
         lines += _section("task", "waited long", waits)
-        stages = (f"{task}: {stage}" for task, stage in self.unfinished.items())
+        stages = (f"{task}: {stage:.120}" for task, stage in self.unfinished.items())
         lines += _section("task", "did not get done", stages)
         if self.real_causes:
             cause = max(self.real_causes, key=self.real_causes.__getitem__)
@@ -98,7 +98,10 @@ class Verdict:
         return drawn
 
     def _repeat_lines(self) -> Iterable[str]:
-        for (task, step), calls in self.repeated.items():
+        """Yield the first case of each step first, so that a rare step is shown too."""
+        firsts = {step: task for task, step in reversed(self.repeated)}
+        cases = sorted(self.repeated.items(), key=lambda it: firsts[it[0][1]] != it[0][0])
+        for (task, step), calls in cases:
             places = ", ".join(f"on {it.node} at {time_text(it.at_s)}" for it in calls)
             yield f"{task}, {step}: {places}"
 

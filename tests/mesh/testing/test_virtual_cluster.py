@@ -362,3 +362,42 @@ def test_mistakes_get_clear_errors():
         cluster.start("node-1", lambda m: program(m))  # noqa: PLW0108 - that is the mistake
         with pytest.raises(UsageError, match="coroutine"):
             cluster.sleep(1)
+
+
+def test_a_message_that_a_split_keeps_from_its_task_is_a_wait():
+    def handle(task):
+        task.step("ask", time.sleep, 10)
+        return task.receive()
+
+    with Cluster(REGIONS, virtual=True) as cluster, cluster.connect("paris") as m:
+        task = m.create("Claim")
+        cluster.converge()
+        cluster.start("ohio", lambda m: m.serve(handle, replay=True))
+        cluster.sleep("5s")
+        cluster.partition("eu", "us")
+        cluster.sleep("40s")
+        m.send(task, "paid")
+        cluster.sleep("70s")
+        cluster.heal()
+        cluster.sleep("5s")
+        wait = cluster.verdict().waited["/test/Claim"]
+    assert wait.reason == "its message is on paris, and has not reached ohio"
+    assert 45 <= wait.began_s <= 62 and 50 <= wait.seconds <= 75
+
+
+def test_a_task_that_fails_alike_on_both_sides_has_not_ended_differently():
+    def handle(_):
+        time.sleep(2)
+        raise mesh.Fail("no such customer")
+
+    with Cluster(REGIONS, virtual=True) as cluster, cluster.connect("paris") as m:
+        m.create("Claim")
+        cluster.converge()
+        cluster.partition("eu", "us")
+        cluster.start(["eu", "us"], lambda m: m.serve(handle))
+        cluster.sleep("2m", leap=True)
+        cluster.heal()
+        verdict = cluster.verdict()
+    assert {run.node for run in verdict.runs} == set(REGIONS)
+    assert verdict.differed == {}
+    assert "no such customer" in verdict.unfinished["/test/Claim"]
