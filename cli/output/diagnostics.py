@@ -183,8 +183,12 @@ def _check_keys(status: Mapping[str, Any]) -> Iterator[Finding]:
     """
     ahead_ms = (status["clock"] or {}).get("ahead_ms", 0)
     if ahead_ms > SKEW_MS_MAX and not status.get("revoked"):
-        found = f"this log's timestamps are {ahead_ms // 1000} s in the future: peers defer it"
-        yield Finding("stamps", False, found, f"set the clock and wait; otherwise {REKEY}")
+        found = (
+            f"this log's timestamps are {ahead_ms // 1000} s in the future: this clock is behind, "
+            "or it was ahead and peers defer the log"
+        )
+        remedy = f"set the clock and wait; only if hours remain: {REKEY}"
+        yield Finding("stamps", False, found, remedy)
     stranded = status.get("stranded") or {"entries": 0, "waits_for": []}
     if stranded["entries"]:
         names = ", ".join(stranded["waits_for"][:_NAMED_MAX]) or "a member"

@@ -128,7 +128,9 @@ class Machine:
         status = worker.status
         name = worker_name(worker.process, worker.number)
         claims = self._claims_of(worker)
-        busy = status.busy if self._is_own else min(len(claims), status.jobs or len(claims))
+        # A frozen worker's status lacks the tasks that it was given as it froze.
+        is_current = self._is_own and not worker.is_frozen
+        busy = status.busy if is_current else min(len(claims), status.jobs or len(claims))
         reason = self._pauses.get(name)
         state = state_of(is_frozen=worker.is_frozen, is_paused=bool(reason), busy=busy)
         return {
