@@ -95,7 +95,8 @@ async def test_work_that_a_ticket_used_twice_has_voided_is_reported(tmp_path, mo
         assert "2 entries of east-ci" in cause["message"]
         assert [fork["is_ticket"] for fork in (await east.do("status"))["forks"]] == [True]
         advance(monkeypatch, east.node, 8)
-        assert (await east.do("report"))["causes"] == []
+        # Only this node's clock has moved, which it may notice.
+        assert {cause["code"] for cause in (await east.do("report"))["causes"]} <= {"clock"}
 
 
 async def test_the_agents_of_a_runner_that_has_left_are_archived(tmp_path):
