@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed
     from mesh.api.sdk.log_fields import log_fields
     from mesh.api.sdk.mapping import Outcome
+    from mesh.api.sdk.replay.returns import JsonValue
     from mesh.api.sdk.session import Session
-    from mesh.api.sdk.step_returns import JsonValue
     from mesh.api.sdk.work import BlockingTask, Task
     from mesh.core.errors import (
         BackPressure,
@@ -99,7 +99,7 @@ _SDK = {
     "MeshError": "core.errors",
     "Node": "api.embedded",
     "NotFound": "core.errors",
-    "JsonValue": "api.sdk.step_returns",
+    "JsonValue": "api.sdk.replay.returns",
     "Outcome": "api.sdk.mapping",
     "Precondition": "core.errors",
     "Pruned": "core.errors",

@@ -28,7 +28,7 @@ from crdt.classes import frozen
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import with_causes
-from mesh.api.sdk.step_digests import Uncompared
+from mesh.api.sdk.replay.digests import Uncompared
 from mesh.api.sdk.steps import SIBLINGS_S_MAX, Steps
 from mesh.api.sdk.work import Task
 from mesh.core.errors import UsageError

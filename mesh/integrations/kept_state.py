@@ -25,7 +25,7 @@ from typing import Any, Final, NotRequired, TypedDict
 from pydantic import BaseModel
 
 from mesh.api.sdk.errors import Fail
-from mesh.api.sdk.step_digests import digests_of
+from mesh.api.sdk.replay.digests import digests_of
 from mesh.api.sdk.values import fields_of
 from mesh.core.errors import UsageError
 from mesh.integrations.agent_run import AgentRun, current_steps, setting, warn_once

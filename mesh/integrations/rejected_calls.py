@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any
 
-from mesh.api.sdk.step_scopes import SCOPE, Scope
+from mesh.api.sdk.replay.scopes import SCOPE, Scope
 from mesh.integrations.agent_run import AgentRun, current_steps, request_name, tool_name
 
 

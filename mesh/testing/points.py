@@ -9,9 +9,9 @@ import anyio
 
 from crdt.classes import frozen
 from mesh.api.sdk import failures
+from mesh.api.sdk.replay.scopes import Scope
+from mesh.api.sdk.replay.traffic import Traffic
 from mesh.api.sdk.run import Run
-from mesh.api.sdk.step_scopes import Scope
-from mesh.api.sdk.step_traffic import Traffic
 
 #: How long a stop waits for the other running steps. The wait is limited, since they may be waiting
 #: for the stopped step. A guess.

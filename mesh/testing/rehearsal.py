@@ -20,9 +20,9 @@ from mesh.api.embedded import with_services
 from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.failures import members
+from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.serving import check_handler
 from mesh.api.sdk.session import Session
-from mesh.api.sdk.step_branches import task_or_thread
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.api.sdk.work import Handler
 from mesh.core.errors import UsageError

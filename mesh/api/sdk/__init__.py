@@ -53,15 +53,11 @@ One run:
 Steps:
 
 - `steps` returns a step's stored result, or else computes and stores it.
-- `step_scopes` decides by which name and number a later run knows a step again.
-- `step_line` holds what earlier runs have stored, and what this run adds.
-- `step_returns` converts a result to the class in `returns=`.
-- `step_checks` decides what happens if calls could get each other's results.
-- `step_digests` tells whether two calls are for the same thing, and `step_contents` does so for
-  large values.
-- `step_branches` tells whether two concurrent calls could swap places.
-- `step_coverage` decides what happens if a run with `replay=True` departs from the stored steps.
-- `step_catches` decides which errors later runs get again, and `step_errors` rebuilds those errors.
+- `replay` has the rules by which a later run knows a call again.
+- `step_errors` stores and rebuilds a step's error, and `step_responses` its HTTP response.
+  `classes` finds a class by its stored name.
 - `step_questions` has `task.ask` and `task.confirm`, and `step_maps` has `task.map`.
-- `step_traffic` keeps a question, which ends the run, from cutting off a step that is under way.
+- `step_waits` has `task.sleep` and `task.receive`.
+- `step_points` is where a test may see or interrupt a run.
+- `journal` lets a framework keep its own records among the steps.
 """

@@ -6,7 +6,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from crdt.classes import frozen
-from mesh.api.sdk.step_branches import task_or_thread
+from mesh.api.sdk.replay.branches import task_or_thread
 
 
 @frozen(eq=False)

@@ -15,9 +15,9 @@ import anyio
 from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.helpers import RETRY_S
 from mesh.api.sdk.mapping import Batch, Map
+from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.results import ResultWaits
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
-from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.steps import Steps
 from mesh.core.errors import MeshError
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from mesh.api.sdk.replay.scopes import Scope
+from mesh.api.sdk.replay.traffic import Traffic
 from mesh.api.sdk.run import Run
-from mesh.api.sdk.step_scopes import Scope
-from mesh.api.sdk.step_traffic import Traffic
 
 
 class Points(Protocol):

@@ -19,10 +19,10 @@ from typing import Any, Final, NamedTuple
 
 from mesh.api.sdk.errors import Stopped, Unsupported, log_warning
 from mesh.api.sdk.helpers import masked
+from mesh.api.sdk.replay.checks import Checks
+from mesh.api.sdk.replay.line import Record
+from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.run import CURRENT, Run
-from mesh.api.sdk.step_checks import Checks
-from mesh.api.sdk.step_line import Record
-from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.steps import Steps
 from mesh.core import step_keys
 from mesh.core.errors import Conflict, UsageError

@@ -23,10 +23,10 @@ import anyio
 
 from crdt.classes import define
 from mesh.api.sdk.errors import Unsupported
+from mesh.api.sdk.replay.line import Record
+from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
-from mesh.api.sdk.step_line import Record
 from mesh.api.sdk.step_questions import wait_s_max
-from mesh.api.sdk.step_scopes import Scope
 from mesh.api.sdk.steps import Steps
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core import step_keys

@@ -31,14 +31,14 @@ from mesh.api.sdk.helpers import require_process
 from mesh.api.sdk.loop import Loop
 from mesh.api.sdk.mapping import check_inputs, task_options
 from mesh.api.sdk.queues import Wanted
+from mesh.api.sdk.replay.branches import enter_handler
+from mesh.api.sdk.replay.checks import StepPolicy
+from mesh.api.sdk.replay.returns import NOT_COMPUTED, JsonValue
+from mesh.api.sdk.replay.scopes import SCOPE, Scope
 from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
 from mesh.api.sdk.spans import NO_SPAN
-from mesh.api.sdk.step_branches import enter_handler
-from mesh.api.sdk.step_checks import StepPolicy
 from mesh.api.sdk.step_maps import Maps
 from mesh.api.sdk.step_questions import PendingConfirmation, Questions, Terms
-from mesh.api.sdk.step_returns import NOT_COMPUTED, JsonValue
-from mesh.api.sdk.step_scopes import SCOPE, Scope
 from mesh.api.sdk.step_waits import Waits
 from mesh.api.sdk.steps import Steps, check_name
 from mesh.api.sdk.values import Duration, seconds_of

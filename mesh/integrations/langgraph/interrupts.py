@@ -13,7 +13,7 @@ from langgraph.types import Interrupt
 from crdt.classes import frozen
 from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.journal import Journal
-from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.replay.scopes import Scope
 from mesh.integrations.objects import add_class
 
 _REFUSALS: Final = frozenset({"no", "n", "false"})

@@ -28,9 +28,9 @@ from langgraph.types import Command, Interrupt, Send
 
 from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.journal import Journal
-from mesh.api.sdk.step_digests import Uncompared
-from mesh.api.sdk.step_line import Record
-from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.replay.digests import Uncompared
+from mesh.api.sdk.replay.line import Record
+from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.work import ClaimedTask
 from mesh.integrations.langchain_callbacks import Account
 from mesh.integrations.langgraph.checkpoints import ROOT, Change, Checkpoints, Saver, reading

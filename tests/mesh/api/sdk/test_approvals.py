@@ -9,7 +9,7 @@ import pytest
 
 import mesh
 from mesh.api.offline import perform
-from mesh.api.sdk.step_line import Record
+from mesh.api.sdk.replay.line import Record
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.serving import stages
 from tests.mesh.api.sdk.stepping import serve

@@ -7,9 +7,9 @@ from contextlib import suppress
 import numpy as np
 import pytest
 
-from mesh.api.sdk import step_contents
-from mesh.api.sdk.step_contents import Contents
-from mesh.api.sdk.step_digests import digests_of
+from mesh.api.sdk.replay import contents
+from mesh.api.sdk.replay.contents import Contents
+from mesh.api.sdk.replay.digests import digests_of
 from tests.mesh.api.sdk.stepping import failure, serve
 
 
@@ -64,7 +64,7 @@ def test_the_digest_is_the_one_that_earlier_workers_have_stored():
 @pytest.mark.parametrize(("excess", "is_whole"), [(0, True), (1, False)])
 def test_contents_are_read_whole_up_to_a_limit(monkeypatch, excess, is_whole):
     limit = 100_000
-    monkeypatch.setattr(step_contents, "_READ_BYTES_MAX", limit)
+    monkeypatch.setattr(contents, "_READ_BYTES_MAX", limit)
     blank = bytearray(limit + excess)
     is_noticed = []
     for position in range(0, limit, 1_000):
@@ -158,7 +158,7 @@ def test_a_step_after_a_forgotten_error_gives_its_result_only_to_its_page(
 def test_a_run_without_errors_neither_reads_nor_keeps_its_pages(m, jobs, monkeypatch):
     task = m.create("Contract", under=jobs)
     read = []
-    monkeypatch.setattr(step_contents, "_checksum", lambda value, _: read.append(value))
+    monkeypatch.setattr(contents, "_checksum", lambda value, _: read.append(value))
 
     def handler(task):
         references = []

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 import pytest
 
-from mesh.api.sdk.step_digests import ABRIDGED, digests_of
+from mesh.api.sdk.replay.digests import ABRIDGED, digests_of
 
 SIZE = 8_000_000
 #: Each makes the same large value for the same number.

@@ -9,7 +9,7 @@ import pydantic
 import pytest
 
 import mesh
-from mesh.api.sdk.step_returns import changed_part, restored, text_for
+from mesh.api.sdk.replay.returns import changed_part, restored, text_for
 
 T = TypeVar("T")
 

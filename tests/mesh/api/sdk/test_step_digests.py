@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mesh.api.sdk.step_digests import digests_of
+from mesh.api.sdk.replay.digests import digests_of
 
 
 @dataclass

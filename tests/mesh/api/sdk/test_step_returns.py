@@ -10,7 +10,7 @@ import pydantic
 import pytest
 
 import mesh
-from mesh.api.sdk.step_returns import changed_part, restored, text_for
+from mesh.api.sdk.replay.returns import changed_part, restored, text_for
 from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.stepping import PLAN, Pair, serve
 

@@ -18,7 +18,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from uuid import UUID
 
-from mesh.api.sdk.step_defaults import accept_own_defaults, model_with_own_defaults
+from mesh.api.sdk.replay.defaults import accept_own_defaults, model_with_own_defaults
 from mesh.api.sdk.values import fields_of, result_json, usual_form
 from mesh.core.errors import UsageError
 

@@ -3,7 +3,7 @@ Which step the calling code is in, and how a step is known again in a later run.
 
 A step is known by its name, and by how often that name has been used within the enclosing step or
 run. So skipping a stored step, with all the steps and questions inside it, renumbers no other.
-`step_checks` deals with the handlers whose calls that rule could confuse.
+`checks` deals with the handlers whose calls that rule could confuse.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from contextvars import ContextVar
 from typing import Final
 
 from crdt.classes import define, field
-from mesh.api.sdk.step_branches import Moment, enter_step, moment_of_call, task_or_thread
-from mesh.api.sdk.step_digests import Fingerprint
+from mesh.api.sdk.replay.branches import Moment, enter_step, moment_of_call, task_or_thread
+from mesh.api.sdk.replay.digests import Fingerprint
 
 QUESTION_KINDS: Final = frozenset({"confirm", "ask"})
 WAIT_KINDS: Final = frozenset({"sleep", "receive"})

@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 import anyio
 import anyio.lowlevel
 
-from mesh.api.sdk.step_branches import task_or_thread
-from mesh.api.sdk.step_line import Line
-from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.replay.branches import task_or_thread
+from mesh.api.sdk.replay.line import Line
+from mesh.api.sdk.replay.scopes import Scope
 
 #: The iterations of the event loop between the ends of two parallel steps. In that time, the first
 #: result reaches the handler, and its branch awaits its next step. Each `gather`, `wait` or

@@ -7,7 +7,7 @@ data beside it in a dictionary or a model still counts.
 
 A function's *surroundings* are its closure, defaults and `self`. They may hold a whole data set,
 so only a bounded part of them is read, and a large value is *abridged* to its size and a sample.
-`step_contents` tells such values apart where that matters.
+`contents` tells such values apart where that matters.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from typing import Any, Final
 
 from crdt.classes import field, frozen
 from mesh.api.sdk.documents import Worknode
-from mesh.api.sdk.step_contents import Contents
+from mesh.api.sdk.replay.contents import Contents
 from mesh.api.sdk.values import fields_of, usual_form
 
 #: How many members are read of an argument, and of a value in a closure or in `self`. The second

@@ -14,9 +14,9 @@ from typing import Final, NoReturn, Protocol
 
 from crdt.classes import define, field
 from mesh.api.sdk.errors import Fail, Unsupported, log_warning
-from mesh.api.sdk.step_branches import are_interleaved, are_together
-from mesh.api.sdk.step_line import Line
-from mesh.api.sdk.step_scopes import WAIT_KINDS, Scope
+from mesh.api.sdk.replay.branches import are_interleaved, are_together
+from mesh.api.sdk.replay.line import Line
+from mesh.api.sdk.replay.scopes import WAIT_KINDS, Scope
 from mesh.core.errors import UsageError
 
 _EARLIER_CODE: Final = "serve it with the code and data of its earlier run"

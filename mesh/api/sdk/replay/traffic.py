@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager
 
 import anyio
 
-from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.replay.scopes import Scope
 
 
 class Traffic:

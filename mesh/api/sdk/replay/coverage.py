@@ -14,9 +14,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from mesh.api.sdk.step_checks import Checks
-from mesh.api.sdk.step_line import Line
-from mesh.api.sdk.step_scopes import Scope
+from mesh.api.sdk.replay.checks import Checks
+from mesh.api.sdk.replay.line import Line
+from mesh.api.sdk.replay.scopes import Scope
 from mesh.core.step_keys import RUN_KEY, is_beginning, step_key_of
 
 

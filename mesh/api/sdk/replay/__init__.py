@@ -1,0 +1,24 @@
+"""
+The rules by which a later run knows a call again, and gets what an earlier run has stored for it.
+
+A handler starts again from its first line after each retry, question or wait. Its calls have no
+identity of their own, so they are matched with the stored steps by name, number and arguments.
+`mesh.api.sdk.steps` applies these rules to each call.
+
+Matching a call:
+
+- `scopes` decides by which name and number a later run knows a step again.
+- `line` holds what earlier runs have stored, and what this run adds.
+- `digests` tells whether two calls are for the same thing, and `contents` does so for large values.
+- `branches` tells whether two concurrent calls could swap places.
+- `checks` decides what happens if calls could get each other's results.
+- `coverage` decides what happens if a run with `replay=True` departs from the stored steps.
+
+Answering it:
+
+- `returns` converts a result to the class in `returns=`, and `defaults` lets that class keep a
+  default that does not fit its field's type.
+- `catches` decides which errors later runs get again.
+- `order` makes parallel steps end in their stored order.
+- `traffic` keeps a question, which ends the run, from cutting off a step that is under way.
+"""
