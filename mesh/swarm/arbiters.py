@@ -9,7 +9,8 @@ rate, the outermost item that has a rate is hashed instead, so that one node cou
 A question travels back along the route on which the arbiter's heartbeats arrive, and the answer
 retraces the question's path. If a question cannot be forwarded, it returns to its asker, which
 tries the next node in the hash's ranking. An arbiter that has not answered is *silent*: it is
-skipped, and probed, until it answers in time.
+skipped, and probed, until it answers in time. The probes do not wait for this node's next claim,
+since that claim would pass the arbiter over, and count a rate on its own.
 
 All this is soft state, and advisory. Without an answer a node claims all the same, and replay
 chooses the winner. Each side of a partition has its own arbiters.
@@ -94,7 +95,7 @@ class Arbiters:
         self.askers.join(now)
         effects = self._review(now)
         if isinstance(item, Consult):
-            effects += self._probe(now) + self._ask(item, now.mono_ms + ANSWER_MS_MAX, now)
+            effects += self._ask(item, now.mono_ms + ANSWER_MS_MAX, now)
         elif isinstance(item, Withdraw):
             question = Question(item.arbiter, (), 0, Purpose.WITHDRAW, item.task)
             if item.arbiter == self._own:
@@ -160,13 +161,13 @@ class Arbiters:
 
     @property
     def deadline(self) -> int | None:
-        return min(map(self._due_ms, self._asked.values()), default=None)
+        return min((*map(self._due_ms, self._asked.values()), *self._silent.values()), default=None)
 
     def _due_ms(self, asked: _Asked) -> int:
         return asked.due_ms if asked.link in self.askers.capable else 0
 
     def tick(self, now: Now) -> list[Effect]:
-        """Spread news of askers, and end the questions whose link has closed or time has passed."""
+        """Spread news of askers, end the questions that can get no answer, and send due probes."""
         effects = self._review(now)
         for number, asked in list(self._asked.items()):
             if now.mono_ms < self._due_ms(asked):
@@ -179,7 +180,7 @@ class Arbiters:
                 effects.append(Reply(asked.item.request, Advice(_NO_RULING)))
             elif asked.item:
                 effects += self._ask(asked.item, asked.due_ms, now)
-        return effects
+        return effects + self._probe(now)
 
     # -- peers' messages ------------------------------------------------------------------------
 

@@ -130,7 +130,6 @@ def test_a_silent_arbiter_is_awaited_once_and_again_when_it_has_answered():
     assert scene.ask([1], [task])[0].arbiter not in {None, key}
     scene.world.heal()
     scene.run((BEAT_MS + PROBE_MS) / 1000)
-    scene.ask([1], [task])
     assert scene.ask([1], [task])[0].arbiter == key
 
 
