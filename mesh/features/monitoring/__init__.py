@@ -18,6 +18,7 @@ Health:
 - `monitor` repeats the checks while the node runs.
 - `handlers` runs the checks once, for `mesh health`. It also has `mesh logs`.
 - `alerts` is the state machine that turns problems into alerts, without repeats or flapping.
+- `open_alerts` keeps the alerts that have not ended across a restart.
 - `peer_down` decides that a member is down, and which of its peers reports that.
 
 Telling people:

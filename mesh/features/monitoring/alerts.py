@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from crdt.classes import define, field, frozen
@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 #: After this many alerts for one subject, each with another cause, the subject counts as flapping
 #: until its cool-down has passed. A guess.
 CAUSES_MAX: Final = 4
+#: The name of a check, and the subject of one of its problems.
+Subject = tuple[str, str]
 
 
 @frozen
@@ -75,7 +77,15 @@ class Alerts:
     Times come from a monotonic clock.
     """
 
-    _causes: dict[tuple[str, str], _Cause] = field(factory=dict)
+    #: The alerts that were open when this node last stopped, until they end or are raised again.
+    _inherited: dict[Subject, Problem] = field(factory=dict)
+    _causes: dict[Subject, _Cause] = field(factory=dict)
+
+    @property
+    def open(self) -> dict[Subject, Problem]:
+        """The problems whose alerts have been raised, and have not ended."""
+        raised = {key: it.problem for key, it in self._causes.items() if it.is_alerted}
+        return self._inherited | raised
 
     @property
     def is_pending(self) -> bool:
@@ -97,6 +107,7 @@ class Alerts:
                 cause.announced.add(_gist(problem))
                 cause.is_alerted = True
                 cause.alerted_s = now_s
+                self._inherited.pop(key, None)
                 alerts.append(Alert(check.name, check.severity, problem))
         for key, cause in list(self._causes.items()):
             if key[0] != check.name or key in present:
@@ -108,6 +119,16 @@ class Alerts:
             if cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s:
                 del self._causes[key]
         return alerts
+
+    def end_inherited(self, check: Check, is_over: Callable[[Problem], bool]) -> list[Alert]:
+        """End the inherited alerts of *check* that it does not find, where *is_over* agrees."""
+        ended = [
+            key
+            for key, problem in self._inherited.items()
+            if key[0] == check.name and key not in self._causes and is_over(problem)
+        ]
+        problems = map(self._inherited.pop, ended)
+        return [Alert(check.name, check.severity, it, is_over=True) for it in problems]
 
     def count_lasting(self, check: Check, now_s: float) -> int:
         """Count the problems of *check* that are old enough for an alert, sent or held back."""

@@ -24,9 +24,11 @@ from mesh.features.monitoring.channels import (
 )
 from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.notifier import Notifier, has_notices
+from mesh.features.monitoring.open_alerts import read_open_alerts, write_open_alerts
 from mesh.features.monitoring.peer_down import (
     alert_writes,
     announce_stop,
+    has_open_alert,
     is_reporter,
     prune_peers,
     resolve_writes,
@@ -91,15 +93,27 @@ class Monitor:
 
     async def _repeat(self, check: Check) -> None:
         async def step() -> None:
+            up_s = (self.node.now().mono_ms - self.node.began_ms) / 1_000
             problems = await run_check(self.node, check, self.backup_folder)
             if check.name == _PEERS:
                 problems = [it for it in problems if not it.subject or is_reporter(self.node, it)]
-            for alert in self.alerts.update(check, problems, trio.current_time()):
+            alerts = self.alerts.update(check, problems, trio.current_time())
+            alerts += self.alerts.end_inherited(check, partial(self._is_over, check, up_s))
+            if alerts:
+                write_open_alerts(self.node.home.path, self.alerts.open)
+            for alert in alerts:
                 await self._report(alert)
             if check.name == _PEERS and (resolutions := stale_alert_writes(self.node)):
                 await self._write(resolutions)
 
         await poll(self.node, "alerts", step, check.every_s, starts_now=True)
+
+    def _is_over(self, check: Check, up_s: float, problem: Problem) -> bool:
+        """Whether a problem from before the node's start has ended, if *check* does not find it."""
+        if check.name == _PEERS and problem.subject:
+            # The check knows only the members that it has heard since the start.
+            return not has_open_alert(self.node.replica, problem.subject)
+        return up_s > check.blind_s
 
     async def _report(self, alert: Alert) -> None:
         problem = alert.problem
@@ -193,7 +207,8 @@ async def run_monitor(
     node: Node, settings: Callable[[], Mapping[str, Any]], backup_folder: str = ""
 ) -> None:
     """Run the health checks of *node* and send their alerts, until the node stops."""
-    monitor = node.services.add(Monitor(node, settings, backup_folder))
+    alerts = Alerts(read_open_alerts(node.home.path))
+    monitor = node.services.add(Monitor(node, settings, backup_folder, alerts))
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(node.services.get(Stalls).watch)

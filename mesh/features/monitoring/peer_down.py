@@ -188,6 +188,11 @@ def resolve_writes(replica: Replica, about: str) -> list[Write]:
     return [SetRegister(alert, NS_WORK, "status", "over") for alert in open_]
 
 
+def has_open_alert(replica: Replica, about: str) -> bool:
+    """Whether the mesh holds an alert about a member that no node has seen come back."""
+    return bool(resolve_writes(replica, about))
+
+
 def stale_alert_writes(node: Node) -> list[Write]:
     """
     Return writes that resolve this node's peer-down alerts for peers now back or removed.
