@@ -139,9 +139,13 @@ def liveness(history: History) -> Findings:
         yield Finding(f"{task['key']} is still {task['stage']}: {task['why']}")
     for task in history["failed"]:
         yield Finding(f"{task['key']} is sound, but has failed: {task['failure']}")
+    gone = {final["key"] for final in history["final"] if final["stage"] == "NotFound"}
+    lost = {ack["key"]: ack for ack in history.acks("task") if ack["key"] in gone}
     for settled in history["settled"]:
         for key in settled["awaited"]:
-            yield Finding(f"the wait for the result of {key} has not ended")
+            # The workload asks again after each `NotFound`, since the task may be on its way.
+            allowance = _why_lost(history, lost[key]) if key in lost else None
+            yield Finding(f"the wait for the result of {key} has not ended", allowance)
     for process in history["hung"]:
         yield Finding(f"{process['life']} has not ended after SIGTERM")
 

@@ -220,7 +220,11 @@ ALLOWED = {
     Allowance.FAR_CLOCK: REPEAT + fault("clock", 95, 135, ["h2"], offset_s=-3600),
     Allowance.UNSEEN_STEP: STEP_TWICE + SPLIT,
     Allowance.OTHER_STEPS: STEP_TWICE + step("x", "h2", 400, "pay") + SPLIT,
-    Allowance.ONE_DISK: created("x", "NotFound") + fault("restore", 101, 120, ["h2"]),
+    Allowance.ONE_DISK: [
+        *created("x", "NotFound"),
+        *fault("restore", 101, 120, ["h2"]),
+        line(891, "settled", hashes=["a"], awaited=["x"]),
+    ],
     Allowance.ABANDONED_THREAD: [
         *run("x", "h1", 100, 110, kind="threaded"),
         *run("x", "h2", 109, 115, kind="threaded"),
