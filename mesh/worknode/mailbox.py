@@ -3,7 +3,8 @@ A task's mailbox: the messages that `m.send` has added, for `task.receive` to ta
 
 The mailbox is a hidden log of the task, which older nodes store and ignore. A sender only appends,
 and nothing marks a message as read. Instead, the step that has taken a message names it. So each
-line of steps reads each message once, and a message is unread again if its line is discarded.
+line of steps reads each message once, and a message is unread again if its line is discarded. It
+is also unread again if that step has a newer error note, which a cancelled `receive` leaves.
 
 A message's id follows from its key. Two machines that are apart may both append one key, and
 readers then keep the first record.
@@ -65,5 +66,11 @@ def _is_id(name: str) -> bool:
 
 def unread_by(replica: Readable, task: WorknodeId, line: Iterable[Step]) -> list[Message]:
     """Return the messages that no step of *line* has taken, the oldest first."""
-    taken = {step_keys.taken_message(step.arguments) for step in line}
+    by_step: dict[str, str | None] = {}
+    for step in line:
+        if step_keys.is_error(step.key):
+            by_step.pop(step_keys.step_key_of(step.key), None)
+        else:
+            by_step[step.key] = step_keys.taken_message(step.arguments)
+    taken = set(by_step.values())
     return [it for it in messages_of(replica, task).values() if it.id not in taken]

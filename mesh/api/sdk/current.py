@@ -26,6 +26,7 @@ from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.returns import NOT_COMPUTED
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.run import RUNNING, STOPPED_HINT
+from mesh.api.sdk.step_waits import Receive
 from mesh.api.sdk.work import BlockingTask, ClaimedTask, Task
 
 #: If the event loop accepts no call from a thread for this long, an async handler is probably
@@ -162,7 +163,11 @@ class _TwinInOtherLoop(_Twin, Task):
         return self._outcome(future)
 
     async def _halting(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
-        return await super()._halting(partial(self._wait_for, call), at_once=at_once)
+        perform: Callable[[], Awaitable[_T]] = partial(self._wait_for, call)
+        if isinstance(call, Receive):
+            # The caller can be cancelled after the session's event loop has ended the call.
+            perform = Receive(perform, call.give_back)
+        return await super()._halting(perform, at_once=at_once)
 
     async def _compute(self, scope: Scope, function: Callable[[], Any], returns: Any) -> Any:
         steps = self._steps

@@ -17,11 +17,12 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any, Final
 
 import anyio
 
-from crdt.classes import define
+from crdt.classes import define, frozen
 from mesh.api.sdk.errors import Unsupported
 from mesh.api.sdk.replay.line import Record
 from mesh.api.sdk.replay.scopes import Scope
@@ -41,6 +42,8 @@ QUIET_S: Final = 0.05
 _LOOK_S: Final = 1.0
 #: A century, as for every duration.
 _WAIT_S_MAX: Final = 3_155_760_000
+#: Replaces the mark of a message that a `receive` has given back, if that call later times out.
+_NO_MESSAGE: Final = "no message"
 
 
 @define(eq=False)
@@ -62,6 +65,21 @@ class _Wait:
         return self.scope.kind == "receive"
 
 
+@frozen
+class Receive:
+    """Performs a call of `receive`. `give_back` says that its caller was cancelled."""
+
+    perform: Callable[[], Awaitable[Any]]
+    give_back: Callable[[], None]
+
+    async def __call__(self) -> Any:
+        try:
+            return await self.perform()
+        except anyio.get_cancelled_exc_class():
+            self.give_back()
+            raise
+
+
 class Waits:
     """The waits of one run. Only `sleeping` and `receiving` may be called in any thread."""
 
@@ -70,8 +88,6 @@ class Waits:
         self._steps = steps
         #: The waits that have begun and have no outcome.
         self._open: list[_Wait] = []
-        #: The `step_keys.message_mark` of each message that this run has taken, by its step's key.
-        self._marks: dict[str, str] = {}
 
     def sleeping(self, duration: Duration | datetime) -> Callable[[], Awaitable[None]]:
         """Number a call of `sleep`, and return what performs it."""
@@ -87,7 +103,7 @@ class Waits:
 
         return sleep
 
-    def receiving(self, timeout: Duration | None, default: Any) -> Callable[[], Awaitable[Any]]:
+    def receiving(self, timeout: Duration | None, default: Any) -> Receive:
         """Number a call of `receive`, and return what performs it."""
         if default is not None and timeout is None:
             raise UsageError("`default` is the value after a timeout", hint="pass `timeout` too")
@@ -95,12 +111,16 @@ class Waits:
         wait = _Wait(self._steps.call("receive", "receive"), duration_s)
 
         async def receive() -> Any:
-            text = await self._result(wait)
-            key = wait.scope.key
-            mark = self._marks.get(key) or self._steps.line.arguments.get(key, "")
-            return default if step_keys.taken_message(mark) is None else json.loads(text)
+            with self._steps.receipts.receiving(wait.scope):
+                text = await self._result(wait)
+            return json.loads(text) if wait.scope.key in self._steps.line.messages else default
 
-        return receive
+        return Receive(receive, partial(self._give_back, wait))
+
+    def _give_back(self, wait: _Wait) -> None:
+        attempt = self._run.attempt
+        if not (attempt.must_terminate or attempt.is_interrupted):
+            self._steps.receipts.note_cancelled(wait.scope)
 
     async def _result(self, wait: _Wait) -> str:
         """Return the stored outcome of a wait as JSON. Without one, end the wait or the run."""
@@ -140,12 +160,14 @@ class Waits:
             left_s = math.inf if wait.until_ms is None else (wait.until_ms - seen["now_ms"]) / 1_000
             message = seen["message"]
             if message is not None and not self._is_late(wait, message["at_ms"], left_s):
-                if self._may_take(wait, message["id"]):
+                if self._may_take(wait):
                     return await self._take(wait, message["id"], message["text"])
                 # An earlier `receive` gets this message. Do not time out yet, since the next
                 # message may be there for this call.
                 left_s = math.inf
             elif left_s <= 0:
+                if scope.key in steps.line.given_back:
+                    scope.arguments = _NO_MESSAGE
                 return await self._store(wait, _time_up_text(wait))
             await self._store_ticket(wait)
             steps.traffic.rest(scope)
@@ -154,16 +176,24 @@ class Waits:
                 await self._suspend(scope)
 
     async def _look(self, wait: _Wait) -> Any:
-        return await self._run.link.repeated(
-            "steps_look", node=self._run.id, **self._mailbox_arguments(wait.is_receiving)
-        )
+        """Return the node's time and next message, once no earlier message can be given back."""
+        steps = self._steps
+
+        def is_decided() -> bool:
+            return not (wait.is_receiving and steps.receipts.is_any_undecided(steps.line))
+
+        while True:
+            await steps.traffic.until(is_decided)
+            asked = self._mailbox_arguments(wait.is_receiving)
+            seen = await self._run.link.repeated("steps_look", node=self._run.id, **asked)
+            if is_decided() and asked == self._mailbox_arguments(wait.is_receiving):
+                return seen
 
     def _mailbox_arguments(self, is_receiving: bool) -> dict[str, Any]:  # noqa: FBT001
         return {"receiving": True, "taken": " ".join(self._taken())} if is_receiving else {}
 
     def _taken(self) -> list[str]:
-        marks = [*self._steps.line.arguments.values(), *self._marks.values()]
-        return list(filter(None, map(step_keys.taken_message, marks)))
+        return self._steps.receipts.taken(self._steps.line)
 
     # -- ending a wait --------------------------------------------------------------------------
 
@@ -172,18 +202,15 @@ class Waits:
         has_waited = wait.scope.key in self._steps.line.tickets
         return has_waited and left_s <= 0 and sent_ms > (wait.until_ms or 0)
 
-    def _may_take(self, wait: _Wait, message_id: str) -> bool:
+    def _may_take(self, wait: _Wait) -> bool:
         receives = (it.scope for it in self._open if it.is_receiving)
-        first = min(receives, key=lambda scope: scope.called_at.tick)
-        return (
-            first is wait.scope and step_keys.message_mark(message_id) not in self._marks.values()
-        )
+        return min(receives, key=lambda scope: scope.called_at.tick) is wait.scope
 
     async def _take(self, wait: _Wait, message_id: str, text: str) -> str:
         # A redaction can have made the text invalid.
         text = self._steps.storable_text(wait.scope, value_or_text(text))
         wait.scope.arguments = step_keys.message_mark(message_id)
-        self._marks[wait.scope.key] = wait.scope.arguments
+        self._steps.line.messages[wait.scope.key] = message_id
         return await self._store(wait, text)
 
     async def _store(self, wait: _Wait, text: str) -> str:

@@ -93,6 +93,8 @@ class Line:
         doubtful: The keys of the steps whose number another run could give to another call.
         errors: The notes that earlier runs have left, by their steps' keys.
         tickets: The random value of each question and the deadline of each wait, by step key.
+        messages: The id of the message that each `receive` has taken, by step key.
+        given_back: The keys of the `receive` calls whose stored message is unread again.
         is_from_older_node: The node is of 0.7.0, and stores no arguments, doubts or flags.
         older_members: The names of the connected members of 0.7.0 or earlier.
     """
@@ -122,6 +124,14 @@ class Line:
         self.characters = sum(map(len, self.results.values()))
         #: The steps whose result is newer than their error.
         self._recovered = set[str](loaded.get("recovered", self.results))
+        self.messages = {
+            key: message
+            for key, arguments in self.arguments.items()
+            if (message := step_keys.taken_message(arguments)) is not None
+        }
+        self.given_back = set[str]()
+        for key in self.errors.keys() - self._recovered:
+            self.give_back(key)
         self._fork = loaded["fork"] or [None, 0]
         self._run_name = os.urandom(6).hex()
         self._added = 0
@@ -130,6 +140,13 @@ class Line:
     def end(self) -> tuple[str | None, int]:
         """The run with which the line ends, and how many records that run has stored."""
         return (self._run_name, self._added) if self._added else (self._fork[0], self._fork[1])
+
+    def give_back(self, key: str) -> bool:
+        """Make the message of a `receive` unread again; return False if it has taken none."""
+        if self.messages.pop(key, None) is None:
+            return False
+        self.given_back.add(key)
+        return True
 
     def kept_error(self, key: str) -> ErrorNote | None:
         """Return the note of a step that is to raise again."""

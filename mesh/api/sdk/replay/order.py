@@ -98,7 +98,7 @@ class Order:
                 return None  # The call waits to be cancelled again.
             # A worker of 0.8.0 has not recorded the place.
             return _Place(note.get("steps_before", len(self._positions)), _Rank.ERROR)
-        if call.key in self._positions:
+        if call.key in self._positions and call.key not in self._line.given_back:
             return _Place(self._positions[call.key], _Rank.RESULT)
         return None
 
