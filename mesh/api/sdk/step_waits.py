@@ -54,11 +54,13 @@ class _Wait:
     Attributes:
         duration_s: The time from the first look at the node's clock to the deadline, if given.
         until_ms: The deadline; None without one, or before that look.
+        argument: The text or `datetime` of an unnamed sleep, in a form for comparing.
     """
 
     scope: Scope
     duration_s: float | None = None
     until_ms: int | None = None
+    argument: str = ""
 
     @property
     def is_receiving(self) -> bool:
@@ -89,26 +91,33 @@ class Waits:
         #: The waits that have begun and have no outcome.
         self._open: list[_Wait] = []
 
-    def sleeping(self, duration: Duration | datetime) -> Callable[[], Awaitable[None]]:
+    def sleeping(
+        self, duration: Duration | datetime, name: str | None
+    ) -> Callable[[], Awaitable[None]]:
         """Number a call of `sleep`, and return what performs it."""
         if isinstance(duration, datetime):
             until_ms = _unix_ms(duration)
-            wait = _Wait(self._steps.call("sleep", "sleep"), until_ms=until_ms)
+            wait = _Wait(self._call("sleep", name), until_ms=until_ms)
+            argument = f"until {until_ms}"
         else:
             duration_s = _seconds(duration, "duration")
-            wait = _Wait(self._steps.call("sleep", "sleep"), duration_s)
+            wait = _Wait(self._call("sleep", name), duration_s)
+            # A number or a `timedelta` is often computed, as in `due - now`.
+            argument = f"for {duration_s}" if isinstance(duration, str) else ""
+        if name is None:
+            wait.argument = argument
 
         async def sleep() -> None:
             await self._result(wait)
 
         return sleep
 
-    def receiving(self, timeout: Duration | None, default: Any) -> Receive:
+    def receiving(self, timeout: Duration | None, default: Any, name: str | None) -> Receive:
         """Number a call of `receive`, and return what performs it."""
         if default is not None and timeout is None:
             raise UsageError("`default` is the value after a timeout", hint="pass `timeout` too")
         duration_s = None if timeout is None else _seconds(timeout, "timeout")
-        wait = _Wait(self._steps.call("receive", "receive"), duration_s)
+        wait = _Wait(self._call("receive", name), duration_s)
 
         async def receive() -> Any:
             with self._steps.receipts.receiving(wait.scope):
@@ -116,6 +125,13 @@ class Waits:
             return json.loads(text) if wait.scope.key in self._steps.line.messages else default
 
         return Receive(receive, partial(self._give_back, wait))
+
+    def _call(self, kind: str, name: str | None) -> Scope:
+        if name is not None and not (isinstance(name, str) and name.strip()):
+            raise UsageError(
+                f"invalid name for task.{kind}: {name!r:.60}", hint='pass text, as in name="trial"'
+            )
+        return self._steps.call(kind, name or kind)
 
     def _give_back(self, wait: _Wait) -> None:
         attempt = self._run.attempt
@@ -128,7 +144,9 @@ class Waits:
         with steps.ending(wait.scope):
             if not await self._run.link.has_waits():
                 raise Unsupported.of(f"task.{wait.scope.kind}", "0.9.0")
-            if (text := await steps.begin(wait.scope)) is None:
+            text = await steps.begin(wait.scope)
+            steps.checks.check_sleep(wait.argument, steps.line.ticket_arguments.get(wait.scope.key))
+            if text is None:
                 self._open.append(wait)
                 try:
                     text = await self._outcome(wait)
@@ -228,7 +246,8 @@ class Waits:
         if scope.key not in tickets:
             tickets[scope.key] = "" if wait.until_ms is None else str(wait.until_ms)
             key = step_keys.ticket_key(scope.key)
-            note = Record(key=key, name=scope.name, text=json.dumps(tickets[scope.key]))
+            text = json.dumps(tickets[scope.key])
+            note = Record(key=key, name=scope.name, text=text, arguments=wait.argument)
             await self._steps.store_notes(scope, note)
 
     async def _becomes_quiet(self, within_s: float) -> bool:

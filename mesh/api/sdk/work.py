@@ -416,23 +416,27 @@ class Task(ClaimedTask):
         asking = self._halting(self._confirmation(text, timeout, approver=approver), at_once=True)
         return PendingConfirmation(asking, self._steps.checks)
 
-    def sleep(self, duration: Duration | datetime) -> Coroutine[Any, Any, None]:
+    def sleep(
+        self, duration: Duration | datetime, *, name: str | None = None
+    ) -> Coroutine[Any, Any, None]:
         """
         Wait for *duration*, or until that time, without occupying a job.
 
         The deadline is stored like a step. Until it has come, this ends the run as `confirm` does.
+        A later run knows the sleep by *name*, and by how often that name has been used.
         """
-        return self._halting(self._waits.sleeping(duration), at_once=True)
+        return self._halting(self._waits.sleeping(duration, name), at_once=True)
 
     def receive(
-        self, timeout: Duration | None = None, default: Any = None
+        self, timeout: Duration | None = None, default: Any = None, *, name: str | None = None
     ) -> Coroutine[Any, Any, Any]:
         """
         Return the value of the task's next message from `m.send`; *default* after *timeout*.
 
         The outcome is stored like a step. Until there is one, this ends the run as `confirm` does.
+        *name* is as for `sleep`, and selects no message. A cancelled call takes no message.
         """
-        return self._halting(self._waits.receiving(timeout, default), at_once=True)
+        return self._halting(self._waits.receiving(timeout, default, name), at_once=True)
 
     @overload
     def step(
@@ -646,13 +650,15 @@ class BlockingTask(ClaimedTask):
             return PendingConfirmation(answer, self._steps.checks)  # type: ignore[return-value]
         return bool(answer)
 
-    def sleep(self, duration: Duration | datetime) -> None:
+    def sleep(self, duration: Duration | datetime, *, name: str | None = None) -> None:
         """Wait for *duration*, or until that time, without occupying a job; see `Task.sleep`."""
-        return self._perform(self._waits.sleeping(duration), at_once=True)
+        return self._perform(self._waits.sleeping(duration, name), at_once=True)
 
-    def receive(self, timeout: Duration | None = None, default: Any = None) -> Any:
+    def receive(
+        self, timeout: Duration | None = None, default: Any = None, *, name: str | None = None
+    ) -> Any:
         """Return the value of the task's next message; see `Task.receive`."""
-        return self._perform(self._waits.receiving(timeout, default), at_once=True)
+        return self._perform(self._waits.receiving(timeout, default, name), at_once=True)
 
     @overload
     def step(

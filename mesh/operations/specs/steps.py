@@ -49,7 +49,8 @@ FAMILY: Final = Family(
             help="Return the stored steps that a new run of a task continues.",
             answer=(
                 "`results` and `notes`, each as JSON by its key; the `era` and `fork` of that "
-                "line; and `arguments, members, doubtful, recovered, older_members, is_measured`"
+                "line; and `arguments, ticket_arguments, members, doubtful, recovered, "
+                "older_members, is_measured`"
             ),
             needs="WRITE",
             errors=(MISSING,),

@@ -158,7 +158,7 @@ class Checks:
         remedy = f"put the item into it: f'{call.given_name:.20} {{item}}'"
         if call.kind in WAIT_KINDS:
             problem = f"parallel branches call task.{call.kind}, and could get each other's waits"
-            remedy = f"give each call a step: task.step(f'wait for {{item}}', task.{call.kind}, …)"
+            remedy = f"give each call a step or a name: task.{call.kind}(…, name=f'for {{item}}')"
         if not previous.has_ended or are_interleaved(previous.called_at, call.called_at):
             refusal = Fail(f"{problem}; {remedy}")
             if self.policy.replay:
@@ -227,6 +227,16 @@ class Checks:
                 way_out=_way_out(
                     f"{_EARLIER_CODE}, or without replay=True if the stored result is this call's"
                 ),
+            )
+
+    def check_sleep(self, argument: str, stored_argument: str | None) -> None:
+        """Warn if an unnamed sleep has got the deadline that was stored for another argument."""
+        if argument and stored_argument and argument != stored_argument:
+            self.policy.warn_once(
+                "sleep",
+                f"task {self._task_short}: task.sleep keeps a deadline that was stored for another "
+                "duration or time. If an earlier sleep was removed or skipped, this one has got "
+                "its deadline; give the waits of new tasks names: mesh help --page waiting",
             )
 
     def _flag_doubtful(self, call: Scope) -> None:

@@ -93,6 +93,7 @@ class Line:
         doubtful: The keys of the steps whose number another run could give to another call.
         errors: The notes that earlier runs have left, by their steps' keys.
         tickets: The random value of each question and the deadline of each wait, by step key.
+        ticket_arguments: The argument with which each unnamed sleep has stored its deadline.
         messages: The id of the message that each `receive` has taken, by step key.
         given_back: The keys of the `receive` calls whose stored message is unread again.
         is_from_older_node: The node is of 0.7.0, and stores no arguments, doubts or flags.
@@ -111,6 +112,7 @@ class Line:
         self.results: dict[str, str] = {}
         self.errors: dict[str, ErrorNote] = {}
         self.tickets: dict[str, str] = {}
+        self.ticket_arguments: dict[str, str] = loaded.get("ticket_arguments", {})
         # A node of 0.7.0 does not know notes, and returns them among the results.
         for key, text in {**loaded["results"], **loaded.get("notes", {})}.items():
             if step_keys.is_error(key):
