@@ -4,7 +4,8 @@ Offers: the tasks that a node's agents can claim now, and the choice among them.
 Tasks of the node's region, or of no region, come first, then those of a region that needs help
 (`mesh.swarm.regions`). A region is a preference, not a restriction. A one-off request gets any
 available task; a polling agent waits a while before it takes a task that the region's own idle
-agents have left.
+agents have left. An agent that names a subtree does not wait for those, since they may serve
+another subtree. No worker takes a task that is left to a known worker of the task's region.
 """
 
 from __future__ import annotations
@@ -71,6 +72,8 @@ class Offers:
     head_starts: HeadStarts | None = None
     #: Whether *wanted* is false for all children of a container; it too only saves time.
     is_barred: Callable[[WorknodeId], bool] | None = None
+    #: Returns the tasks of other regions that idle workers there are about to take.
+    left_to_regions: Callable[[], Collection[WorknodeId]] = tuple
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* belongs to a region other than this node's."""
@@ -87,6 +90,9 @@ class Offers:
         unresponsive holder follow the unclaimed ones.
         """
         yield from self.local_tasks()
+        yield from self._other_regions_tasks()
+
+    def _other_regions_tasks(self) -> Iterator[WorknodeId]:
         own_region = self.beats.region
         if own_region:
             others = {name for name in self.backlog.regions() if name not in {"", own_region}}
@@ -147,7 +153,7 @@ class Offers:
 
     # -- one ------------------------------------------------------------------------------------
 
-    def best(self, *, waited_ms: int, waits: bool, ignore_regions: bool = False) -> Choice:
+    def best(self, *, waited_ms: int, waits: bool, names_subtree: bool = False) -> Choice:
         """
         Choose the caller's next task, and the seconds to wait before claiming it.
 
@@ -156,11 +162,14 @@ class Offers:
         Args:
             waited_ms: How long the caller has been idle.
             waits: Whether the caller will ask again if it gets no task.
-            ignore_regions: Whether the caller asks only for one subtree; regions are then ignored.
+            names_subtree: Whether the caller asks only for one subtree. The idle agents in other
+                regions' heartbeats then say nothing about its tasks.
         """
-        is_anywhere = not self.beats.region or ignore_regions
-        tasks = self._candidates(Offers.everywhere if is_anywhere else Offers.local_tasks)
-        if not tasks and not is_anywhere:
+        tasks = self._candidates(Offers.local_tasks)
+        helper = self._as_helper() if self.beats.region and not tasks else None
+        if helper is not None and names_subtree:
+            tasks = helper._candidates(Offers._other_regions_tasks)  # noqa: SLF001 - a copy
+        elif helper is not None:
             # The lease has already given the holder's region its time, and all of it may be gone.
             tasks = self._candidates(Offers._abandoned_elsewhere)
         if self.head_starts is not None:
@@ -168,8 +177,16 @@ class Offers:
         if tasks and waits and waited_ms:
             # Whatever has woken this caller has woken the idle agents of all nodes.
             return self._after_head_start(tasks)
-        if tasks or is_anywhere:
+        if helper is None or tasks or names_subtree:
             return next(iter(tasks), None), 0.0
+        return helper._help(waited_ms=waited_ms, waits=waits)  # noqa: SLF001 - a copy
+
+    def _as_helper(self) -> Offers:
+        """Return these offers without the tasks that are left to their regions."""
+        left = self.left_to_regions()
+        return evolve(self, wanted=lambda task: task not in left and self.wanted(task))
+
+    def _help(self, *, waited_ms: int, waits: bool) -> Choice:
         task, pause = self._from_overloaded_region(waited_ms)
         if task is not None or (waits and not has_waited_enough(self.beats, waited_ms)):
             return task, pause

@@ -124,7 +124,7 @@ async def _reap(node: Node) -> None:
     await release_dead_claims(node)
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
-    await takers.announce_stops(node)
+    await takers.announce_changes(node)
 
 
 def _log_not_released(node: Node, error: Exception) -> None:

@@ -150,6 +150,12 @@ class Machine:
             "runs": [self._run(worker, *claim) for claim in claims[:RUNS_MAX]],
         }
 
+    def free_jobs(self, worker: ListedWorker) -> int:
+        """Return how many more tasks another machine's worker takes now. `work()` counts as one."""
+        if worker.is_frozen or worker_name(worker.process, worker.number) in self._pauses:
+            return 0
+        return max(0, (worker.status.jobs or 1) - len(self._claims_of(worker)))
+
     def _run(self, worker: ListedWorker, claimed_ms: int, task: WorknodeId) -> RunView:
         task_text = id_text(task)
         step = next((it for it in worker.status.steps if it.task == task_text), None)

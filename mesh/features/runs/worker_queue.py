@@ -12,6 +12,7 @@ import math
 import random
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from typing import Any, Final, NotRequired, TypedDict
 from weakref import WeakValueDictionary
 
@@ -36,6 +37,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.runs import takers
 from mesh.features.runs.due_schedules import is_task_due
+from mesh.features.runs.home_regions import left_to_their_regions
 from mesh.features.runs.metering import note_worker
 from mesh.features.runs.own_workers import AnyRegistration, is_frozen, note_alive
 from mesh.features.runs.run_stops import Jobs
@@ -268,6 +270,7 @@ class _Waiter:
                     may_wait=False,
                     on_selected=self._on_selected,
                     on_head_start=self._on_head_start if self.keeps_looking else None,
+                    left_to_regions=partial(left_to_their_regions, self.context),
                 )
             except (Denied, Unavailable, Unknown) as error:
                 if not self._selected or node.failure is not None or isinstance(error, CatchingUp):

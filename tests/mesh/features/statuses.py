@@ -58,4 +58,4 @@ class PlayedWorker:
 
     async def end(self):
         self.file.remove()
-        await takers.announce_stops(self.member.node)
+        await takers.announce_changes(self.member.node)

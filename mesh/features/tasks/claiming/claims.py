@@ -8,7 +8,7 @@ ended sessions.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
@@ -156,6 +156,7 @@ async def claim_best(
     may_wait: bool = True,
     on_selected: Callable[[WorknodeId], None] | None = None,
     on_head_start: Callable[[float], None] | None = None,
+    left_to_regions: Callable[[], Collection[WorknodeId]] = tuple,
 ) -> WorkView | None:
     """
     Claim the most urgent task available to the caller, or return None if there is none.
@@ -164,7 +165,8 @@ async def claim_best(
     tasks meant for other regions are considered. With *on_head_start*, the call does not sleep
     while the tasks are left to other nodes: it reports the seconds that remain, and returns None.
     Without *may_wait*, the call does not wait for the node to catch up, and the caller must handle
-    provisional readings (`mesh.operations.provisional`).
+    provisional readings (`mesh.operations.provisional`). *left_to_regions* returns the tasks of
+    other regions with which the caller is not to help.
 
     Raises:
         CatchingUp: The node has not caught up yet, even after a wait if *may_wait*.
@@ -179,7 +181,9 @@ async def claim_best(
     if not node.arbiters.askers.is_asker:
         await node.notify(SeekWork())
     head_starts = None if on_head_start is None else node.services.get(HeadStarts)
-    choose = partial(_best, context, head_starts, will_retry=will_retry, is_stealing=is_stealing)
+    choose = partial(
+        _best, context, head_starts, left_to_regions, will_retry=will_retry, is_stealing=is_stealing
+    )
     select = partial(_select, context, task_filter, choose, will_retry=will_retry)
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()
@@ -306,18 +310,21 @@ def _select(
 def _best(
     context: Context,
     head_starts: HeadStarts | None,
+    left_to_regions: Callable[[], Collection[WorknodeId]],
     task_filter: TaskFilter,
     *,
     will_retry: bool,
     is_stealing: bool,
 ) -> Choice:
     node = context.node
-    available = evolve(offers(context, task_filter), head_starts=head_starts)
+    available = evolve(
+        offers(context, task_filter), head_starts=head_starts, left_to_regions=left_to_regions
+    )
     if is_stealing:
         return available.elsewhere()
     waited_ms = node.waiting.waited_ms(context.session, node.now().mono_ms)
     task, pause = available.best(
-        waited_ms=waited_ms, waits=will_retry, ignore_regions=bool(task_filter.under)
+        waited_ms=waited_ms, waits=will_retry, names_subtree=bool(task_filter.under)
     )
     if task is not None or pause:
         return task, pause

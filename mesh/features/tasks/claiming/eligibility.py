@@ -49,6 +49,7 @@ from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
+from mesh.worknode.task import skills_in
 
 
 @frozen(kw_only=True)
@@ -176,9 +177,8 @@ class Eligibility:
 
     def __attrs_post_init__(self) -> None:
         under = self.task_filter.under
-        skills = self.task_filter.skills
         self.under = resolve(self.context.node.replica, under) if under else None
-        self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
+        self._skills = skills_in(self.task_filter.skills)
         self._meets_conditions = filter_of(self.context, dict(self.task_filter.conditions))
         names = self.task_filter.trust
         self._trust = Trust.of(self.context, names) if names else None
