@@ -1356,6 +1356,7 @@ class StepsSuspendArgs(TypedDict):
     until_ms: int | None
     receiving: bool
     taken: str
+    renew_retries: bool
 
 
 class StepsWaitArgs(TypedDict):

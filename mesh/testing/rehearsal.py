@@ -21,6 +21,7 @@ from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
+from mesh.api.sdk.replay.checks import StepPolicy
 from mesh.api.sdk.serving import check_handler
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.values import Duration, seconds_of
@@ -62,6 +63,7 @@ class _Script:
     allow_flags: bool | frozenset[str]
     timeout_s: float
     is_virtual: bool
+    renew_retries: bool
     runs: int = 0
     runner: asyncio.Runner | None = None
 
@@ -84,6 +86,7 @@ def rehearsals(
     limit: int | None = None,
     timeout: Duration = 60,
     virtual: bool = False,
+    renew_retries: bool = False,
 ) -> Iterator[Rehearsal]:
     """
     Yield a rehearsal without an interruption, and then one for each point that it has passed.
@@ -113,6 +116,7 @@ def rehearsals(
         timeout: After this long in real time, a rehearsal's task counts as stuck.
         virtual: Whether each rehearsal runs in virtual time, from now on. The program's clock then
             advances with each wait, and `time.sleep` takes no time either.
+        renew_retries: As for `serve`.
     """
     for each in (handler, *(workers or {}).values()):
         check_handler(each, jobs=1)
@@ -133,6 +137,7 @@ def rehearsals(
         allow_flags=_allowed_flags(allow_flags),
         timeout_s=seconds_of(timeout, "timeout"),
         is_virtual=virtual,
+        renew_retries=StepPolicy.of(replay=True, renew_retries=renew_retries).renew_retries,
     )
     return _each_rehearsal(script, limit)
 
@@ -256,7 +261,7 @@ class Rehearsal:
         interrupter = Interrupter(task.id, self._point, script.error() if script.error else None)
         session.state.points = interrupter
         self._interrupter = interrupter
-        serve = partial(session.serve, patience=0, replay=True)
+        serve = partial(session.serve, patience=0, replay=True, renew_retries=script.renew_retries)
         loops = [partial(serve, script.handler, under=swarm)]
         for path, worker in script.workers.items():
             under = await _swarm_at(session, path)

@@ -115,12 +115,21 @@ def deferral_ms(record: Worknode) -> int:
 
 
 def suspension_writes(
-    task: WorknodeId, record: Worknode, state: TaskState, suspension: Suspension
+    task: WorknodeId,
+    record: Worknode,
+    state: TaskState,
+    suspension: Suspension,
+    *,
+    renews: bool = False,
 ) -> list[Write]:
+    """*renews* says that the same batch sets the status, which must not end the suspension."""
+    had = _progress(record, state, is_receiving=suspension.is_receiving)
+    if renews:
+        had["status_changes"] += 1
     document: Json = {
         "until_ms": suspension.until_ms,
         "is_receiving": suspension.is_receiving,
-        "had": {**_progress(record, state, is_receiving=suspension.is_receiving)},
+        "had": {**had},
     }
     at_ms = _backdated_ms(record)
     return [

@@ -126,12 +126,12 @@ class Waits:
 
         return Receive(receive, partial(self._give_back, wait))
 
-    def _call(self, kind: str, name: str | None) -> Scope:
+    def _call(self, kind: str, name: object) -> Scope:
         if name is not None and not (isinstance(name, str) and name.strip()):
             raise UsageError(
                 f"invalid name for task.{kind}: {name!r:.60}", hint='pass text, as in name="trial"'
             )
-        return self._steps.call(kind, name or kind)
+        return self._steps.call(kind, str(name or kind))
 
     def _give_back(self, wait: _Wait) -> None:
         attempt = self._run.attempt
@@ -319,6 +319,7 @@ class Waits:
             last_run=last_run,
             last_steps=last_steps,
             until_ms=0 if is_over else min(deadlines, default=None),
+            renew_retries=self._steps.checks.policy.renew_retries or None,
             **self._mailbox_arguments(any(it.is_receiving for it in self._open)),
         )
         is_suspended: bool = response["is_suspended"]

@@ -9,9 +9,11 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
 from mesh.core.workers import ClaimState
 from mesh.core.writes import ReleaseTask, Write
+from mesh.features.agents.claim_views import writer_for
 from mesh.features.agents.run_ends import end_writes
 from mesh.features.runs.messages import lock_of
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
+from mesh.features.tasks.outcomes.renewal import has_recovered
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.args import StepsLookArgs, StepsSuspendArgs
 from mesh.operations.context import Context
@@ -19,7 +21,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.mailbox import Message, messages_of
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
-from mesh.worknode.steps import Fork, continued_line
+from mesh.worknode.steps import Fork, Line, continued_line
 from mesh.worknode.suspension import (
     ENDLESS_MS,
     Suspension,
@@ -90,31 +92,37 @@ async def _suspend(context: Context, task: WorknodeId, args: StepsSuspendArgs) -
     if is_due and claim is ClaimState.HELD:
         return {"is_suspended": False}
     writes: list[Write] = []
+    renews = False
     is_latest = replica.store.task_state(task).highest_attempt == args["attempt"]
     if is_latest and claim in {ClaimState.HELD, ClaimState.RELEASED}:
         # If another line has overtaken the caller's, record no suspension. The next run continues
         # that line, and finds out what it waits for.
-        must_wait = not is_due and _is_continued(replica, task, args)
+        line = continued_line(replica, task, confirmation_steps(replica, task))
+        must_wait = not is_due and _is_callers(line, args)
+        may_renew = args["renew_retries"] and must_wait and claim is ClaimState.HELD
+        renews = may_renew and has_recovered(replica, task, line)
         wanted = Suspension(until_ms, args["receiving"]) if must_wait else None
-        writes += _writes_for(context, task, wanted)
+        writes += _writes_for(context, task, wanted, renews=renews)
     if claim is ClaimState.HELD:
         awaited = "a message" if args["receiving"] else "a time"
         writes += [
             ReleaseTask(task),
             *end_writes(context, task, "waiting", args["attempt"], awaited),
         ]
+    if renews:
+        writes += writer_for(context, task).renewed()
     if writes:
         await context.submit(writes)
     return {"is_suspended": True}
 
 
-def _is_continued(replica: Replica, task: WorknodeId, args: StepsSuspendArgs) -> bool:
-    """Whether the next run would continue the caller's line."""
-    line = continued_line(replica, task, confirmation_steps(replica, task))
+def _is_callers(line: Line, args: StepsSuspendArgs) -> bool:
     return line.era == args["era"] and line.end == Fork(args["last_run"] or "", args["last_steps"])
 
 
-def _writes_for(context: Context, task: WorknodeId, wanted: Suspension | None) -> list[Write]:
+def _writes_for(
+    context: Context, task: WorknodeId, wanted: Suspension | None, *, renews: bool
+) -> list[Write]:
     store = context.node.replica.store
     record = store.worknodes[task]
     state = store.task_state(task)
@@ -124,4 +132,4 @@ def _writes_for(context: Context, task: WorknodeId, wanted: Suspension | None) -
     is_deferred = deferral_ms(record) > context.node.now().wall_ms
     if is_deferred or suspension_of(record, state) == wanted:
         return []
-    return suspension_writes(task, record, state, wanted)
+    return suspension_writes(task, record, state, wanted, renews=renews)

@@ -131,6 +131,12 @@ FAMILY: Final = Family(
                 Argument("until_ms", "int", least=0, help="The earliest deadline, in Unix ms."),
                 Argument("receiving", "flag", default=False, help="A message ends the wait."),
                 _TAKEN,
+                Argument(
+                    "renew_retries",
+                    "flag",
+                    default=False,
+                    help="After progress, reset the task's failures.",
+                ),
             ),
             effect="write",
             acts=True,

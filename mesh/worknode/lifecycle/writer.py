@@ -174,6 +174,10 @@ class HistoryWriter:
         """Open a task that another machine may have created too, and already worked on."""
         return [*self.fact(Kind.MIRRORED), self._status("pending")]
 
+    def renewed(self) -> list[Write]:
+        """Reset the counts of a task's failures, on every release. This lifts no decision."""
+        return [*self.fact(Kind.MIRRORED), self._status("pending")]
+
     def dropped(self, *, is_stray: bool = False) -> list[Write]:
         return [*self.fact(Kind.DROPPED, stray=is_stray), self._status(CANCELLED)]
 

@@ -27,16 +27,18 @@ _NOT_AWAITED: Final = (
 
 @define(eq=False)
 class StepPolicy:
-    """The option `replay` of one loop, and the topics on which the loop has already warned."""
+    """One loop's options for steps, and the topics on which the loop has already warned."""
 
     replay: bool = False
+    renew_retries: bool = False
     _warned: set[str] = field(factory=set)
 
     @classmethod
-    def of(cls, replay: object) -> StepPolicy:
-        if not isinstance(replay, bool):
-            raise UsageError(f"invalid replay: {replay!r:.40}", hint="pass True or False")
-        return cls(replay)
+    def of(cls, replay: bool, *, renew_retries: bool = False) -> StepPolicy:  # noqa: FBT001
+        for name, value in {"replay": replay, "renew_retries": renew_retries}.items():
+            if not isinstance(value, bool):
+                raise UsageError(f"invalid {name}: {value!r:.40}", hint="pass True or False")
+        return cls(replay, renew_retries)
 
     def warn_once(self, topic: str, text: str) -> None:
         if topic not in self._warned:
@@ -199,6 +201,8 @@ class Checks:
         return self.refusal
 
     def check_versions(self, line: Line) -> None:
+        if self.policy.renew_retries and not line.can_renew:
+            self.refuse(Unsupported.of("renew_retries=True", "0.10.0"))
         if not self.policy.replay:
             return
         if line.is_from_older_node:

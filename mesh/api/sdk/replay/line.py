@@ -97,12 +97,14 @@ class Line:
         messages: The id of the message that each `receive` has taken, by step key.
         given_back: The keys of the `receive` calls whose stored message is unread again.
         is_from_older_node: The node is of 0.7.0, and stores no arguments, doubts or flags.
+        can_renew: The node is of 0.10.0 or later, and knows `renew_retries`.
         older_members: The names of the connected members of 0.7.0 or earlier.
     """
 
     def __init__(self, loaded: Mapping[str, Any]) -> None:
         self.era: str = loaded["era"]
         self.is_from_older_node = "notes" not in loaded
+        self.can_renew = "ticket_arguments" in loaded
         self.older_members: list[str] = loaded.get("older_members", [])
         self._is_measured: bool = loaded.get("is_measured", False)
         self.arguments: dict[str, str] = loaded.get("arguments", {})

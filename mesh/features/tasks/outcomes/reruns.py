@@ -43,11 +43,10 @@ def rerun_writes(
     """
     Return the writes that count a further run after *attempt*; None if *cause* is at its limit.
 
-    An attempt counts once, and the count starts again when the task is reopened or redriven.
+    An attempt counts once, and the count starts again when the task is requeued.
     """
     replica = context.node.replica
-    steps = replica.store.worknodes[task_id].steps
-    since = max((s.hlc for s in steps if is_status_change(s) and s.value in FREE), default=0)
+    since = requeued_hlc(replica, task_id)
     earlier: dict[str, list[str]] = {}
     for hlc, _, value in log(replica, task_id, NS_WORK, LOG):
         match str(value).split():
@@ -60,6 +59,18 @@ def rerun_writes(
     return end_writes(context, task_id, cause, attempt, *own)
 
 
+def requeued_hlc(replica: Replica, task_id: WorknodeId) -> int:
+    """Return when the task was last reopened, redriven or renewed; 0 if it never was."""
+    steps = replica.store.worknodes[task_id].steps
+    return max((s.hlc for s in steps if is_status_change(s) and s.value in FREE), default=0)
+
+
+def interruption_stamps(replica: Replica, task_id: WorknodeId) -> list[int]:
+    """Return the times at which a worker of the task was interrupted or has died."""
+    records = log(replica, task_id, NS_WORK, LOG)
+    return [hlc for hlc, _, value in records if str(value).startswith((INTERRUPTED, CRASHED))]
+
+
 def cut_off_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Write]:
     """Return the writes that record that *attempt* gets no further run after its subtasks."""
     return end_writes(context, task_id, _CUT_OFF, attempt)
@@ -68,7 +79,9 @@ def cut_off_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[
 def has_crashed_often(replica: Replica, task_id: WorknodeId) -> bool:
     """Whether so many workers have died on a task that a further death may use an attempt."""
     records = log(replica, task_id, NS_WORK, LOG)
-    return sum(str(value).startswith(CRASHED) for _, _, value in records) >= RERUNS_MAX[CRASHED]
+    crashes = [hlc for hlc, _, value in records if str(value).startswith(CRASHED)]
+    since = requeued_hlc(replica, task_id) if crashes else 0
+    return sum(hlc > since for hlc in crashes) >= RERUNS_MAX[CRASHED]
 
 
 def was_cut_off(replica: Replica, task_id: WorknodeId, attempt: int) -> bool:
