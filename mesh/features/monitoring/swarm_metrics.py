@@ -9,6 +9,7 @@ from typing import get_args
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.timing import Timing
+from mesh.features.reporting.ready_times import ready_since_ms
 from mesh.features.runs.own_workers import OwnWorker, own_workers
 from mesh.features.runs.run_times import RunTimes
 from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
@@ -82,11 +83,10 @@ def _add_tasks(node: Node, metrics: SwarmMetrics, columns: dict[WorknodeId, Colu
         for swarm in swarms:
             metrics.tasks[swarm, column] += 1
         if swarms and column == "ready":
-            # No field says when a message, or the end of a dependency, has made a task ready. But
-            # if the last scrape did not find the task ready, that has happened since.
+            # Some events leave no time behind, such as the end of a pause above the task. But if
+            # the last scrape did not find the task ready, that has happened since.
             seen_ms = before.ready_ms.get(task, before.scraped_ms)
-            times_ms = (seen_ms, row.since_ms, row.retry_ms, row.ended_ms, row.wakes_ms)
-            since_ms = max((it for it in times_ms if 0 < it <= now_ms), default=now_ms)
+            since_ms = max(min(seen_ms, now_ms), ready_since_ms(node, task, now_ms))
             queue.ready_ms[task] = since_ms
             for swarm in swarms:
                 oldest_s = max(metrics.oldest_ready_s[swarm], (now_ms - since_ms) / 1_000)

@@ -17,16 +17,15 @@ from mesh.features.index.subtrees import Where, inside, latest_ended
 from mesh.features.query.reports import parse_period_start
 from mesh.features.reporting.failure_groups import FailureGroups, Failures
 from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
+from mesh.features.reporting.ready_times import ready_since_ms
 from mesh.features.reporting.unserved_swarms import UnservedSwarm, unserved_swarms
 from mesh.features.reporting.waits import Waits
 from mesh.features.runs.worker_list import WorkerView, all_workers
-from mesh.node.node import Node
 from mesh.operations.args import SwarmSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import query_slices, refresh_backlog
 from mesh.replica.replica import Replica
-from mesh.worknode.mailbox import messages_of
 from mesh.worknode.text import iso
 
 #: The latest done tasks that are read, and as many open ones that have run.
@@ -77,7 +76,7 @@ async def swarm_summary(context: Context, args: SwarmSummaryArgs) -> SwarmSummar
     ready = list(node.tasks.ready(now_ms, under=root))
     ready_ms = now_ms
     for task in ready:
-        ready_ms = min(ready_ms, _ready_since_ms(node, task, now_ms))
+        ready_ms = min(ready_ms, ready_since_ms(node, task, now_ms))
         await slices.next()
     begun = []
     for task in list(filter(inside(node.replica.store, root), node.tasks.open())):
@@ -102,23 +101,6 @@ async def swarm_summary(context: Context, args: SwarmSummaryArgs) -> SwarmSummar
         "run_times": _run_times(times_ms),
         "is_partial": max(done_count, len(begun)) > READ_MAX,
     }
-
-
-def _ready_since_ms(node: Node, task: WorknodeId, now_ms: int) -> int:
-    """No field has that time, so return the latest of the events that can make a task ready."""
-    row = node.tasks.row(task)
-    if row is None:
-        return now_ms
-    needed = filter(None, map(node.tasks.row, row.needs))
-    events = [*node.replica.store.worknodes[task].steps]
-    messages = messages_of(node.replica, task).values() if events else ()
-    times_ms = (
-        *(row.since_ms, row.retry_ms, row.ended_ms, row.wakes_ms),
-        *(other.ended_ms for other in needed),
-        *(milliseconds(step.hlc) for step in events),
-        *(milliseconds(message.hlc) for message in messages),
-    )
-    return max((time_ms for time_ms in times_ms if time_ms <= now_ms), default=now_ms)
 
 
 def _last_runs(index: Index, tasks: list[WorknodeId]) -> tuple[list[int], list[WorknodeId]]:

@@ -1,0 +1,25 @@
+"""Since when a task has been ready, for the swarm's page, its metrics and a cluster's verdict."""
+
+from __future__ import annotations
+
+from capability.ids import WorknodeId
+from crdt.hlc import milliseconds
+from mesh.node.node import Node
+from mesh.worknode.mailbox import messages_of
+
+
+def ready_since_ms(node: Node, task: WorknodeId, now_ms: int) -> int:
+    """No field has that time, so return the latest of the events that can make a task ready."""
+    row = node.tasks.row(task)
+    if row is None:
+        return now_ms
+    needed = filter(None, map(node.tasks.row, row.needs))
+    events = node.replica.store.worknodes[task].steps
+    messages = messages_of(node.replica, task).values() if events else ()
+    times_ms = (
+        *(row.since_ms, row.retry_ms, row.ended_ms, row.wakes_ms),
+        *(other.ended_ms for other in needed),
+        *(milliseconds(step.hlc) for step in events),
+        *(milliseconds(message.hlc) for message in messages),
+    )
+    return max((time_ms for time_ms in times_ms if 0 < time_ms <= now_ms), default=now_ms)
