@@ -20,6 +20,7 @@ from cli.output.reporting import (
     stale_lines,
     task_lines,
 )
+from cli.output.steps import discarded_text
 from cli.output.tree import list_
 from cli.output.workers import trouble_lines
 from mesh.core.durations import span
@@ -80,12 +81,7 @@ def report(data: Report | QueueReport) -> str:
     lines += _flagged(data.get("flagged", []), when)
     lines += _listed(f"reverted{when}", data.get("reverted", []), _revert)
     lines += _listed(f"returned by a lander{when}", data.get("returned", []), _returns)
-    if data.get("duplicates"):
-        lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
-        for row in batches_last(data["duplicated"])[:_TASKS_SHOWN]:
-            lines += task_lines("  ", row, column=f"{row['why']:<20}  ")
-        if data["duplicates"] > _TASKS_SHOWN:
-            lines.append(f"  and {data['duplicates'] - _TASKS_SHOWN:,} more: mesh report --json")
+    lines += _duplicated(data, when)
     lines.append("")
     lines += _usage(data, when)
     lines += costliest_lines(data.get("costliest", []))
@@ -98,6 +94,24 @@ def report(data: Report | QueueReport) -> str:
         lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
     lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]
     return fitted(lines).rstrip()
+
+
+def _duplicated(data: Report, when: str) -> list[str]:
+    if not (count := data.get("duplicates")):
+        return []
+    heading = f"worked on more than once{when}: {count}"
+    if with_steps := data.get("with_discarded_steps"):
+        heading += f", of which {with_steps} with discarded steps"
+    lines = ["", heading]
+    for row in batches_last(data["duplicated"])[:_TASKS_SHOWN]:
+        lines += task_lines("  ", row, column=f"{row['why']:<20}  ")
+        if steps := data.get("discarded_steps", {}).get(row["id"]):
+            lines.append(f"    {truncate(discarded_text(steps))}")
+    if count > _TASKS_SHOWN:
+        lines.append(f"  and {count - _TASKS_SHOWN:,} more: mesh report --json")
+    if remedy := data.get("remedy_for_repeats"):
+        lines.append(f"  {remedy}")
+    return lines
 
 
 def _finished(data: Report, when: str) -> list[str]:

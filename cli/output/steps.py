@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cli.output.render import one_line, short, truncate
@@ -71,7 +71,25 @@ def _open_lines(task: Mapping[str, Any]) -> list[str]:
 
 
 def step_lines(task: Mapping[str, Any]) -> list[str]:
-    return [*_result_lines(task), *_error_lines(task)]
+    return [*_result_lines(task), *_error_lines(task), *_discarded_lines(task)]
+
+
+def discarded_text(steps: Sequence[Mapping[str, Any]]) -> str:
+    """Return a task's discarded steps in one line, by machine."""
+    by_machine: dict[str, list[str]] = {}
+    for step in steps:
+        by_machine.setdefault(step["machine"], []).append(step["name"])
+    parts = (f"on {machine}: {', '.join(names)}" for machine, names in by_machine.items())
+    return one_line(f"discarded {'; '.join(parts)}")
+
+
+def _discarded_lines(task: Mapping[str, Any]) -> list[str]:
+    if not (steps := task.get("discarded_steps")):
+        return []
+    listed = [
+        f"    {one_line(it['name'])}  {it['at']}  on {one_line(it['machine'])}" for it in steps
+    ]
+    return ["  discarded steps, which have run, but whose results the task does not use", *listed]
 
 
 def _error_lines(task: Mapping[str, Any]) -> list[str]:

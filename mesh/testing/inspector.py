@@ -17,6 +17,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.api.embedded import Node
 from mesh.core.errors import MeshError
+from mesh.features.reporting.ready_times import ready_since_ms
 from mesh.features.reporting.waits import Waits
 from mesh.operations.context import Context
 from mesh.testing.ledger import Ledger
@@ -48,6 +49,7 @@ class FinalState:
 
     stage: str
     end: str
+    flags: list[str]
 
     @property
     def is_done(self) -> bool:
@@ -151,8 +153,7 @@ class Inspector:
         now_s = self._ledger.clock()
         if len(runs) not in known.waits or len(runs) in known.over:
             now_ms = node.now().wall_ms
-            times_ms = (row.since_ms, row.retry_ms, row.wakes_ms, row.not_before_ms)
-            age_s = (now_ms - max((it for it in times_ms if it <= now_ms), default=now_ms)) / 1_000
+            age_s = (now_ms - ready_since_ms(node, task, now_ms)) / 1_000
             ended_s = max((run.ended_s for run in runs), default=0.0)
             began_s = max(now_s - age_s, ended_s, self._looked_s.get(name, 0.0))
             known.waits[len(runs)] = Wait(began_s, 0.0, _REASONS[stage])
@@ -180,6 +181,10 @@ class Inspector:
     async def final_states(self, node: Node) -> dict[str, FinalState]:
         """Return the state of every task on *node*, by id."""
         states: dict[str, FinalState] = {}
+        flags = {
+            task["id"]: [flag["message"] for flag in task["flags"]]
+            for task in (await node.ask("report"))["flagged"]
+        }
         while page := await node.list(kind="task", past=next(reversed(states), None), limit=_PAGE):
             for it in page:
                 with self._lock:
@@ -188,7 +193,7 @@ class Inspector:
                 stage = str(it["stage"])
                 needs_detail = known.ends or stage == Stage.FAILED
                 end = _end_text(await node.show(it["id"])) if needs_detail else stage
-                states[it["id"]] = FinalState(stage, end)
+                states[it["id"]] = FinalState(stage, end, flags.get(it["id"], []))
                 known.is_shared = known.is_shared or _is_shared(node, id_bytes(it["id"]))
         return states
 
@@ -220,6 +225,7 @@ class Inspector:
                 for task, state in states.items()
                 if set(tasks[task].ends.values()) - {state.end}
             },
+            flagged={names[it]: state.flags for it, state in states.items() if state.flags},
             waited=dict(sorted(long_waits, key=lambda it: (-it[1].seconds, it[0]))),
             unfinished={names[it]: state.end for it, state in states.items() if not state.is_done},
             real_s=now_s if real_causes is None else sum(real_causes.values(), 0.0),

@@ -44,6 +44,7 @@ class Verdict:
     Attributes:
         repeated: By task and step, the calls of each step that ran more than once.
         differed: For each task that a node saw end otherwise than it finally did, the ends by node.
+        flagged: The flags that `mesh report` gives each of the latest 1,000 done tasks, in words.
         waited: The longest wait of each task that has waited for two heartbeats, longest first.
         unfinished: The stage of each task that is not done, and the error of a failed one.
         real_s: For how long the clock ran at real speed. Unless that is 0, a run may not repeat.
@@ -53,6 +54,7 @@ class Verdict:
 
     repeated: dict[tuple[str, str], list[Call]]
     differed: dict[str, dict[str, str]]
+    flagged: dict[str, list[str]] = field(factory=dict)
     waited: dict[str, Wait]
     unfinished: dict[str, str]
     real_s: float
@@ -70,6 +72,9 @@ class Verdict:
         lines += self._advice()
         ends = (f"{task}: {_ends_text(it)}" for task, it in self.differed.items())
         lines += _section("task", "ended differently", ends)
+        if self.flagged:
+            flags = (f"{task}: {'; '.join(it)}" for task, it in self.flagged.items())
+            lines += _section("task", "got a flag in the report", flags)
         waits = (
             f"{task}: {time_text(it.seconds)} from {time_text(it.began_s)}; {it.reason}"
             for task, it in self.waited.items()

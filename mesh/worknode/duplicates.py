@@ -27,6 +27,8 @@ class Duplication(StrEnum):
     FINISHED_TWICE = "finished twice"
     CLAIMED_TWICE = "claimed concurrently"
     TAKEN_OVER = "taken over"
+    #: Only `steps.fate_of_steps` shows it, as when each side of a partition has resumed the task.
+    STEPS_DISCARDED = "steps discarded"
 
 
 def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:

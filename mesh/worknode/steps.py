@@ -111,6 +111,26 @@ class Line:
         return recovered
 
 
+@frozen
+class Fate:
+    """
+    What has become of the steps of a task's last era.
+
+    Attributes:
+        kept: The line that the task goes on with, or has ended with.
+        discarded: The steps of the other lines, each with the node that has stored it. No notes.
+        waits: The keys of the steps that only read a time, a message or an answer.
+    """
+
+    kept: Line
+    discarded: list[tuple[NodeKey, Step]]
+    waits: frozenset[str]
+
+    def discarded_actions(self) -> list[tuple[NodeKey, Step]]:
+        """Return the discarded steps that have run the user's code."""
+        return [(signer, step) for signer, step in self.discarded if step.key not in self.waits]
+
+
 class _Rank(NamedTuple):
     """What decides between two lines, the weightiest first."""
 
@@ -216,7 +236,31 @@ def continued_line(replica: Readable, task: WorknodeId, confirmations: Container
 
 def final_line(replica: Readable, task: WorknodeId, confirmations: Container[str]) -> Line:
     """Return the line of a task whose work is over: of its last era, and that of its result."""
+    return _final_line(replica, task, _runs(replica, task), confirmations)
+
+
+def fate_of_steps(replica: Readable, task: WorknodeId, confirmations: Container[str]) -> Fate:
+    """Divide a task's steps into those of its line and the rest. Cost: O(the task's steps)."""
     runs = _runs(replica, task)
+    if replica.store.task_state(task).is_ended:
+        line = _final_line(replica, task, runs, confirmations)
+    else:
+        line = _best_line(runs, era_of(replica, task), confirmations)
+    kept = {(step.run, step.number) for step in line.steps}
+    stored = [(run.signer, it) for run in runs.values() if run.era == line.era for it in run.steps]
+    waits = {step_keys.step_key_of(it.key) for _, it in stored if step_keys.is_ticket(it.key)}
+    waits |= {it.key for _, it in stored if step_keys.taken_message(it.arguments) is not None}
+    discarded = [
+        (signer, step)
+        for signer, step in stored
+        if (step.run, step.number) not in kept and not step_keys.is_note(step.key)
+    ]
+    return Fate(line, discarded, frozenset(waits))
+
+
+def _final_line(
+    replica: Readable, task: WorknodeId, runs: dict[str, _Run], confirmations: Container[str]
+) -> Line:
     eras = [run.era for run in runs.values() if run.era is not None]
     era = max(eras, key=lambda era: (len(era), era), default="")
     if (result := replica.store.task_state(task).result) is not None:

@@ -24,7 +24,7 @@ from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
 from mesh.worknode.batches import batch_of
-from mesh.worknode.duplicates import duplication
+from mesh.worknode.duplicates import Duplication, duplication
 from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
@@ -36,6 +36,7 @@ from mesh.worknode.record import is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
+from mesh.worknode.steps import fate_of_steps, has_steps
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import Row, row_of
 from mesh.worknode.task_state import COMPLETED, ENDED, Step, is_ok
@@ -166,8 +167,9 @@ class Item:
     completion: Completion | None = None
     #: The actor and time of the claim with the accepted result, and the time of that result.
     result: tuple[int, int, int] | None = None
-    #: Why the task counts as duplicated, and the time of its last claim.
-    duplication: tuple[str, int] | None = None
+    #: Why the task counts as duplicated, the time of its last claim, and whether it has discarded
+    #: steps.
+    duplication: tuple[str, int, bool] | None = None
     amount: float | None = None
     estimate: int | None = None
 
@@ -266,8 +268,7 @@ class ItemReader:
         item.is_check = checked_task(store, task) is not None
         item.runs = [self._run(item, task, row, run) for run in runs_of(replica, task)]
         state = store.task_state(task)
-        if row.is_duplicated and (why := duplication(store.worknodes[task], state)):
-            item.duplication = why, max(milliseconds(one.hlc) for one in state.claims.values())
+        item.duplication = self._duplication(task, row)
         if (result := state.result) is not None:
             author = replica.author_of(result.at)
             at_ms = milliseconds(result.hlc)
@@ -290,6 +291,20 @@ class ItemReader:
             item.completion = Completion(
                 actor, at_ms, is_claimed=False, is_agent=False, took_s=None
             )
+
+    def _duplication(self, task: WorknodeId, row: Row) -> tuple[str, int, bool] | None:
+        store = self._replica.store
+        state = store.task_state(task)
+        why = duplication(store.worknodes[task], state) if row.is_duplicated else None
+        # While a run is under way, each of its steps would have all the others read again.
+        may_have_two_lines = len(state.claims) > 1 and row.holder is None and has_steps(store, task)
+        has_discarded = may_have_two_lines and bool(
+            fate_of_steps(self._replica, task, ()).discarded_actions()
+        )
+        if why is None and not has_discarded:
+            return None
+        last_ms = max(milliseconds(one.hlc) for one in state.claims.values())
+        return why or Duplication.STEPS_DISCARDED, last_ms, has_discarded
 
     def _run(self, item: Item, task: WorknodeId, row: Row, run: Run) -> RunFacts:
         last = run.result or run.end

@@ -23,7 +23,7 @@ _ACTORS_CACHED: Final = 16_384
 # A change of this text makes every node rebuild its index. If only the meaning of a column
 # changes, increment the number in the comment.
 _TABLES: Final = f"""
-    CREATE TABLE item (  -- format 6
+    CREATE TABLE item (  -- format 7
         key INTEGER PRIMARY KEY,
         id BLOB NOT NULL UNIQUE,
         parent BLOB,
@@ -108,7 +108,7 @@ class Facts(NamedTuple):
     since_ms: int
     runs: list[RunFacts]
     completion: Completion | None
-    duplication: tuple[str, int] | None
+    duplication: tuple[str, int, bool] | None
     is_check: bool
     amount: float | None
     estimate: int | None
@@ -242,7 +242,7 @@ class Tables:
             item.since_ms,
             tuple((keys[run.actor], *run[1:-1], tuple(run.used)) for run in item.runs),
             item.completion and (keys[item.completion.actor], *item.completion[1:]),
-            item.duplication and (str(item.duplication[0]), item.duplication[1]),
+            item.duplication and (str(item.duplication[0]), *item.duplication[1:]),
             item.is_check,
             json.dumps((item.amount, item.estimate)) if has_sums else "",
         )

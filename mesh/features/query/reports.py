@@ -94,6 +94,8 @@ class Report(TypedDict, Generic[_Finished]):
     by_stage: NotRequired[dict[str, int]]
     duplicates: int
     duplicated: list[DuplicatedTask]
+    #: How many of the `duplicates` have discarded steps. Nodes up to 0.9.0 omit it.
+    with_discarded_steps: NotRequired[int]
     finished: int
     by: list[Contribution]
     estimate_s: int
@@ -135,6 +137,7 @@ class _Totals:
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
     usage: UsageSum = field(factory=UsageSum)
     duplicated: dict[_Task, Duplication] = field(factory=dict)
+    with_discarded_steps: int = 0
     finished: int = 0
     failed: list[_Task] = field(factory=list)
     latest: Latest[tuple[int, _Task, Completion]] = field(factory=lambda: Latest(NAMED_MAX))
@@ -169,6 +172,7 @@ class _Totals:
                 self._add_runs(run, UsageSum.of(run.used))
         if facts.duplication and self._is_in_period(facts.duplication[1]):
             self.duplicated[task] = Duplication(facts.duplication[0])
+            self.with_discarded_steps += facts.duplication[2]
         done = facts.completion
         is_in_batch = task.batch is not None
         if state == State.DONE and done and self._is_in_period(done.at_ms):
@@ -290,6 +294,7 @@ async def report(
         "by_stage": {stage: totals.stages[stage] for stage in Stage if totals.stages[stage]},
         "duplicates": len(totals.duplicated),
         "duplicated": duplicated,
+        "with_discarded_steps": totals.with_discarded_steps,
         "finished": totals.finished,
         "by": totals.contributions(),
         "estimate_s": totals.estimate_s,

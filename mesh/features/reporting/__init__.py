@@ -22,12 +22,14 @@ How far the work is:
 - `queues` shows each merge queue and the state of its target.
 - `batches` shows each batch's counts, pace, cost and failures.
 - `swarm_summary` shows a swarm's workers, queue, errors and run times.
+- `ready_times` says since when a task has been ready.
 - `failure_groups` groups the failures of both by cause, and `overdue_runs` finds runs that hang.
 - `step_views` lists a task's steps and the children of its maps.
 
 Finished work:
 
 - `outcomes` says what is known of a landing, and which flags a task has.
+- `discarded_runs` lists the steps that a task has discarded, and finds those that contradict it.
 - `account` sums up how a period's tasks landed, and which were flagged or returned.
 - `remarks` extracts the gist of a summary, the agents' assumptions and the reviewers' notes.
 - `incident_kinds` declares the flags that need a person, and `incidents` finds the tasks with one.

@@ -31,6 +31,7 @@ from mesh.features.reporting.commits import (
     provenance_of,
     task_of_commit,
 )
+from mesh.features.reporting.discarded_runs import Repeats, repeats
 from mesh.features.reporting.late_writes import late_results
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
@@ -117,7 +118,7 @@ class FinishedTask(reports.FinishedTask, DeliveryOutcome):
 
 
 @final
-class Report(reports.Report[FinishedTask], Account):
+class Report(reports.Report[FinishedTask], Account, Repeats):
     """The result of `mesh report`."""
 
     #: Older nodes omit it.
@@ -143,7 +144,7 @@ class QueueReport(TypedDict):
     stale: Staleness | None
 
 
-class PeriodSummary(summaries.PeriodSummary, Account):
+class PeriodSummary(summaries.PeriodSummary, Account, Repeats):
     """The figures of the overview; `outcomes` has those of the tasks in `done`, by id."""
 
     outcomes: dict[str, DeliveryOutcome]
@@ -268,6 +269,7 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
         "unserved": await unserved_swarms(context, survey.waits, survey.tasks),
         "frozen": frozen_workers(context, root),
         "overdue": await overdue_runs(context, root),
+        **await repeats(context, map(_id, counts["duplicated"])),
         **await account(context, root, _ms(counts["since"]), _ms(counts["until"]), outcomes),
     }
 
@@ -282,6 +284,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         **summary,
         "stale": stale,
         **await account(context, root, _ms(summary["since"]), _ms(summary["until"]), outcomes),
+        **await repeats(context, map(_id, summary["duplicated"]["tasks"])),
         "outcomes": {task["id"]: outcomes(_id(task)) for task in summary["done"]["tasks"]},
         "checks": [
             task["id"]

@@ -123,6 +123,11 @@ INCIDENTS: Final[dict[FlagCode, Incident]] = {
         events=_doubtful_steps,
         hint=_CHECK_EFFECTS,
     ),
+    "runs_diverged": Incident(
+        "two runs took different paths or ended differently, as on both sides of a partition",
+        events=_doubtful_steps,
+        hint=_CHECK_EFFECTS,
+    ),
     "steps_mixed": Incident(
         "a run may have repeated or skipped a step's work, or mixed up its results",
         events=_doubtful_steps,

@@ -9,6 +9,7 @@ from capability.ids import WorknodeId
 from crdt.hlc import milliseconds
 from mesh.core import step_keys
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
+from mesh.features.reporting.discarded_runs import DiscardedStep, discarded_steps
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.worknode.made_tasks import mapped_tasks
@@ -56,6 +57,7 @@ class StepDetails(TypedDict, total=False):
     steps: list[StepView]
     step_count: int
     step_errors: list[StepErrorView]
+    discarded_steps: list[DiscardedStep]
     mapped: Mapped
 
 
@@ -73,6 +75,8 @@ def step_details(context: Context, task: WorknodeId) -> StepDetails:
             details = {"steps": list(map(_view, steps[-LISTED_MAX:])), "step_count": len(steps)}
         if errors := _kept_errors(line):
             details["step_errors"] = errors[-LISTED_MAX:]
+        if discarded := discarded_steps(context, task):
+            details["discarded_steps"] = discarded
     mapped = mapped_tasks(replica.store.worknodes[task])
     if children := [it for it in mapped if replica.store.exists(it) and context.can_see(it)]:
         details["mapped"] = {

@@ -102,7 +102,7 @@ export async function overview({ under, since }) {
           notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
           notes('Returned', summary.returned, returns),
           summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
-          summary.duplicated.count > 0 && outcome('Ran twice', null, summary.duplicated),
+          summary.duplicated.count > 0 && ranTwice(summary),
         ]),
         h('div.stack.aside', {},
           panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, summary && !summary.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.')),
@@ -163,9 +163,14 @@ function metrics(summary) {
     ]));
 }
 
-const outcome = (title, stage, { count: total, tasks }) => panel(title, total, h('ul.rows', {},
-  batchesLast(tasks).map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task)), time(task.at))),
-  total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
+const outcome = (title, stage, { count: total, tasks }, describe = () => null, remedy = null) => panel(title, total, h('ul.rows', {},
+  batchesLast(tasks).map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task), describe(task)), time(task.at))),
+  total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`),
+  remedy && h('li.none', {}, sentence(remedy))));
+
+const discardedText = (steps) => steps && h('p.meta', {}, `Discarded: ${steps.map(({ name, machine }) => `${name} on ${machine}`).join(', ')}`);
+
+const ranTwice = ({ duplicated, discarded_steps: steps, remedy_for_repeats: remedy }) => outcome('Ran twice', null, duplicated, ({ id }) => discardedText(steps?.[id]), remedy);
 
 const returns = (task) => h('p.summary', {},
   Object.entries(task.returns).map(([cause, number]) => `${number} × ${cause}`).join(', '), `, now ${task.stage}: ${task.reason}`);

@@ -39,3 +39,8 @@ export const stepErrorSection = ({ step_errors: errors }) => errors?.length > 0 
   h('ol.steps', { tabindex: '0', 'aria-label': 'Stored errors of steps' }, errors.map(({ name, at, error }) => h('li', {},
     h('p.line', {}, h('b', {}, name), h('span.meta', {}, time(at))),
     h('code', {}, error)))));
+
+export const discardedStepSection = ({ discarded_steps: steps }) => steps?.length > 0 && h('div.description', { 'data-key': 'discarded-steps' },
+  h('h3', {}, 'Discarded steps, which have run, but whose results the task does not use'),
+  h('ol.steps', { tabindex: '0', 'aria-label': 'Discarded steps' }, steps.map(({ name, machine, at }) => h('li', {},
+    h('p.line', {}, h('b', {}, name), h('span.meta', {}, `on ${machine}`, ' · ', time(at)))))));

@@ -46,9 +46,8 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.steps import (
     Step,
     all_steps,
-    continued_line,
     era_of,
-    final_line,
+    fate_of_steps,
     is_yes,
 )
 
@@ -161,17 +160,12 @@ def _differs(thread: Thread, read: Step) -> bool:
     return any(json.dumps(it, ensure_ascii=False) != read.text for it, _ in answers)
 
 
-def discarded_yeses(replica: Replica, task: WorknodeId, *, is_over: bool) -> list[str]:
+def discarded_yeses(replica: Replica, task: WorknodeId) -> list[str]:
     """Return the names of the confirmations whose yes is stored in a discarded line."""
     if not (confirmations := confirmation_steps(replica, task)):
         return []
-    line = (final_line if is_over else continued_line)(replica, task, confirmations)
-    kept = {(step.run, step.number) for step in line.steps}
-    return [
-        step.name
-        for era, step in all_steps(replica, task)
-        if era == line.era and is_yes(step, confirmations) and (step.run, step.number) not in kept
-    ]
+    discarded = fate_of_steps(replica, task, confirmations).discarded
+    return [step.name for _, step in discarded if is_yes(step, confirmations)]
 
 
 async def withdraw_other_lines(

@@ -136,7 +136,7 @@ def test_the_line_that_has_read_a_yes_is_continued_or_else_flagged(other_side):
             serve(server, handler("server"), None)
         shown = server.show(task)
         flags = ["discarded_yes"] if other_side == "finishes" else []
-        assert [flag["code"] for flag in shown["flags"]] == flags
+        assert [flag["code"] for flag in shown["flags"]] == (flags or ["runs_diverged"])
         assert (paid, server.result(task)) == (["laptop"], "server" if flags else "laptop")
 
 

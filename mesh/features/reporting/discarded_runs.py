@@ -1,0 +1,169 @@
+"""
+Discarded runs: what a task's runs have done outside the line with which the task went on.
+
+After a partition, each side may have stored steps. Mostly both have made the same ones, which is
+the price of running at least once, and is only listed. If the discarded run took another path, or
+ended otherwise, the task's effects may contradict each other, so a person must look.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final, TypedDict
+
+from capability.ids import NodeKey, WorknodeId
+from crdt.hlc import milliseconds
+from mesh.core import step_keys
+from mesh.features.agents.claim_views import result_summary
+from mesh.features.agents.questions import threads_of
+from mesh.features.tasks.steering.step_questions import confirmation_steps
+from mesh.operations.context import Context
+from mesh.operations.timeslice import query_slices
+from mesh.replica.replica import Replica
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import short_id
+from mesh.worknode.steps import Fate, Step, fate_of_steps, has_steps
+from mesh.worknode.task_state import FAILED, FREE, is_status_change
+from mesh.worknode.text import id_text, iso
+from mesh.worknode.view import kind_of
+
+#: The discarded steps of one task that `mesh show` lists, and those that a report does.
+LISTED_MAX: Final = 200
+REPORTED_MAX: Final = 10
+_NAMED_MAX: Final = 3
+_CALL_NUMBER: Final = re.compile(r" \(\d+\)")
+
+
+class DiscardedStep(TypedDict):
+    """A step that has run and was stored, but whose result the task does not use."""
+
+    name: str
+    machine: str
+    at: str
+
+
+class Repeats(TypedDict, total=False):
+    """What a report adds to its duplicated tasks, if any of them has discarded steps."""
+
+    #: By the id of the task.
+    discarded_steps: dict[str, list[DiscardedStep]]
+    remedy_for_repeats: str
+
+
+async def repeats(context: Context, tasks: Iterable[WorknodeId]) -> Repeats:
+    """Return the first discarded steps of each of the *tasks*, and what avoids them."""
+    slices = query_slices(context.node)
+    found = {}
+    for task in tasks:
+        if steps := discarded_steps(context, task):
+            found[task] = steps[:REPORTED_MAX]
+        await slices.next()
+    await context.node.settled()
+    if not found:
+        return {}
+    return {
+        "discarded_steps": {id_text(task): steps for task, steps in found.items()},
+        "remedy_for_repeats": _remedy(context, next(iter(found))),
+    }
+
+
+def discarded_steps(context: Context, task: WorknodeId) -> list[DiscardedStep]:
+    """Return a task's first discarded steps, in the order of time. Waits are left out."""
+    replica = context.node.replica
+    if not _may_have_two_lines(replica, task):
+        return []
+    label = context.labels()
+    actions = sorted(_fate(replica, task).discarded_actions(), key=lambda it: it[1].hlc)
+    return [
+        {
+            "name": step.name,
+            "machine": label(signer) or signer.hex()[:8],
+            "at": iso(milliseconds(step.hlc)),
+        }
+        for signer, step in actions[:LISTED_MAX]
+    ]
+
+
+def _remedy(context: Context, task: WorknodeId) -> str:
+    """Name the setting that would have kept a partition from repeating the steps of *task*."""
+    replica = context.node.replica
+    above = lineage(replica.store, task)[1:]
+    if context.node.tasks.shared_since_ms(above) is not None:
+        return (
+            "when_apart=share cannot cover every cut; give each effect an idempotency key, or set "
+            "exclusive=always on the swarm"
+        )
+    swarm = next((it for it in above if kind_of(replica.store, it) == "swarm"), None)
+    name = "SWARM" if swarm is None else short_id(replica, swarm)
+    return (
+        f"so that only one side of a partition starts a task: mesh update {name} "
+        "--set when_apart=share, and to keep tasks in their regions also --set share_by=region"
+    )
+
+
+def divergence_of(replica: Replica, task: WorknodeId) -> str | None:
+    """Say how a discarded run contradicts the run that has completed *task*, if one does."""
+    state = replica.store.task_state(task)
+    if state.result is None or not _may_have_two_lines(replica, task):
+        return None
+    fate = _fate(replica, task)
+    actions = [step for _, step in fate.discarded_actions()]
+    kept_names = {_given_name(step) for step in fate.kept.steps}
+    if others := [step for step in actions if _given_name(step) not in kept_names]:
+        return f"a discarded run took another path, and made {_named(others)}"
+    if wait := _first_other_outcome(replica, task, fate):
+        if after := [step for step in actions if step.hlc > wait.hlc]:
+            return f"a discarded run got another outcome of {_named([wait])}, then {_named(after)}"
+        summaries = {result_summary(replica, it) for it in state.alternates}
+        if summaries - {result_summary(replica, state.result)}:
+            return f"a discarded run got another outcome of {_named([wait])}, and another result"
+    if machine := _failed_elsewhere(replica, task):
+        name = replica.label(machine) or machine.hex()[:8]
+        return f"it has failed on {name}, where a caller may have acted on that"
+    return None
+
+
+def _may_have_two_lines(replica: Replica, task: WorknodeId) -> bool:
+    return has_steps(replica.store, task) and len(replica.store.task_state(task).claims) > 1
+
+
+def _fate(replica: Replica, task: WorknodeId) -> Fate:
+    return fate_of_steps(replica, task, confirmation_steps(replica, task))
+
+
+def _first_other_outcome(replica: Replica, task: WorknodeId, fate: Fate) -> Step | None:
+    """Return the first discarded wait that has read another message or answer than the kept one."""
+    questions = {thread.call.partition(" ")[2] for thread in threads_of(replica, task)}
+
+    def outcome(wait: Step) -> str | None:
+        # The text of a wait whose time is up has its deadline, which each line sets for itself.
+        has_value = wait.key in questions or step_keys.taken_message(wait.arguments) is not None
+        return wait.text if has_value else None
+
+    kept = {step.key: outcome(step) for step in fate.kept.steps}
+    waits = (step for _, step in fate.discarded if step.key in fate.waits and step.key in kept)
+    others = (wait for wait in waits if outcome(wait) != kept[wait.key])
+    return min(others, key=lambda wait: wait.hlc, default=None)
+
+
+def _failed_elsewhere(replica: Replica, task: WorknodeId) -> NodeKey | None:
+    """Return the machine that had given the task up, while another machine completed it."""
+    result = replica.store.task_state(task).result
+    assert result is not None
+    changes = filter(is_status_change, replica.store.worknodes[task].steps)
+    last = max((it for it in changes if it.value in {FAILED, *FREE}), default=None)
+    if last is None or last.value != FAILED:
+        return None
+    machine = replica.author_of(last.at)
+    return None if machine == replica.author_of(result.at) else machine
+
+
+def _given_name(step: Step) -> str:
+    """Return a name without the numbers of its calls. A loop with more rounds is no other path."""
+    return _CALL_NUMBER.sub("", step.name)
+
+
+def _named(steps: Iterable[Step]) -> str:
+    names = list(dict.fromkeys(f"{step.name:.60}" for step in steps))
+    return ", ".join(names[:_NAMED_MAX]) + (", …" if len(names) > _NAMED_MAX else "")
