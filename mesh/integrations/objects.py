@@ -12,10 +12,12 @@ import base64
 import dataclasses
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import cached_property
 from pathlib import PurePath
 from typing import Any, Final
 from uuid import UUID
@@ -32,6 +34,8 @@ _TEXTUAL: Final = (float, Decimal, UUID, PurePath, AnyUrl)
 _TIMES: Final = (date, datetime, time, timedelta)
 #: For each class that an integration has added: how to take an object apart, and to make it again.
 _ADDED: Final[dict[type, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {}
+#: The ids of the dataclasses around the value that is being stored.
+_AROUND: Final[ContextVar[frozenset[int]]] = ContextVar("stored dataclasses", default=frozenset())
 
 
 class NotStorable(Fail):
@@ -56,6 +60,8 @@ def stored(value: Any) -> Any:
         return [stored(member) for member in value]
     if isinstance(value, BaseModel):
         return _stored_model(value)
+    if dataclasses.is_dataclass(type(value)) and not isinstance(value, dict):
+        return _stored_dataclass(value)
     if not isinstance(value, dict):
         return _with_class(type(value), _content(value))
     if all(type(key) is str and key != _CLASS for key in value):
@@ -76,14 +82,43 @@ def _stored_model(model: BaseModel) -> dict[str, object]:
     return data
 
 
+def _stored_dataclass(value: Any) -> dict[str, object]:
+    """Store the fields, and the other attributes that have a stored form. `lost` names the rest."""
+    kind = type(value)
+    if id(value) in _AROUND.get():
+        raise NotStorable(f"a {kind.__name__} that contains itself cannot be stored")
+    token = _AROUND.set(_AROUND.get() | {id(value)})
+    lost = []
+    try:
+        content = {it.name: stored(getattr(value, it.name)) for it in dataclasses.fields(kind)}
+        for name, member in list(getattr(value, "__dict__", {}).items()):
+            is_computed_again = isinstance(getattr(kind, name, None), cached_property)
+            if name in content or name.startswith("__") or is_computed_again:
+                continue
+            try:
+                content[name] = stored(member)
+            except (NotStorable, RecursionError):
+                lost.append(f"{kind.__name__}.{name}")
+    finally:
+        _AROUND.reset(token)
+    return _with_class(kind, content) | ({"lost": lost} if lost else {})
+
+
+def lost_attributes(data: Any) -> Iterator[str]:
+    """Name the attributes of dataclasses that the stored form *data* lacks."""
+    if isinstance(data, dict):
+        yield from data.get("lost", ()) if _CLASS in data else ()
+        data = list(data.values())
+    for member in data if isinstance(data, list) else ():
+        yield from lost_attributes(member)
+
+
 def _is_named_tuple(kind: type) -> bool:
     return issubclass(kind, tuple) and hasattr(kind, "_fields")
 
 
 def _content(value: Any) -> Any:
     kind = type(value)
-    if dataclasses.is_dataclass(kind):
-        return stored({it.name: getattr(value, it.name) for it in dataclasses.fields(kind)})
     if kind is deque:
         return [stored(list(value)), value.maxlen]
     if kind in _COLLECTIONS or _is_named_tuple(kind):
