@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import cache
 from typing import Any, Final, Self
@@ -25,6 +25,7 @@ from typing import Any, Final, Self
 import anyio
 
 from crdt.classes import frozen
+from mesh.api.sdk.context_managers import contextmanager
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import with_causes

@@ -17,13 +17,14 @@ import itertools
 import json
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, MutableMapping
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import cached_property, partial
 from typing import Any, Final, NotRequired, TypedDict
 
 from pydantic import BaseModel
 
+from mesh.api.sdk.context_managers import contextmanager
 from mesh.api.sdk.errors import Fail
 from mesh.api.sdk.replay.digests import digests_of
 from mesh.api.sdk.values import fields_of

@@ -9,10 +9,10 @@ conversation, and a message from the user begins a new run.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final, TypedDict
 
+from mesh.api.sdk.context_managers import contextmanager
 from mesh.integrations.versions import require_version
 
 require_version("langchain")

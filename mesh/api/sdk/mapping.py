@@ -142,6 +142,7 @@ class Batch:
         self._running = 0
         self._counted_s = -math.inf
         self._is_growing = False
+        self._has_warned_of_waits = False
         self._began_s = self._stepped_s = time.monotonic()
         self._is_unused = self._total != 0
 
@@ -160,11 +161,14 @@ class Batch:
         return len(self._open) + BATCH_TASKS > max(OPEN_MAX, OPEN_PER_RUNNING * self._running)
 
     @property
+    def _has_room(self) -> bool:
+        return not self._has_enough_tasks and self._open_characters < OPEN_CHARACTERS_MAX
+
+    @property
     def wants_input(self) -> bool:
-        has_room = not self._has_enough_tasks and self._open_characters < OPEN_CHARACTERS_MAX
         is_full = len(self._unsent) >= BATCH_TASKS or self._unsent_characters >= _BATCH_CHARACTERS
         is_late = bool(self._unsent) and time.monotonic() > self._stepped_s + _BATCH_S
-        return has_room and not (self.is_read or is_full or is_late)
+        return self._has_room and not (self.is_read or is_full or is_late)
 
     def end_inputs(self) -> None:
         self.is_read = True
@@ -209,6 +213,7 @@ class Batch:
                 wait_s = _QUIET_S if is_first or self._unsent or self._is_growing else long_s
                 may_go_on = self.wants_input and not self._unsent
                 self._collect(await self._awaited.ended(0 if may_go_on else wait_s))
+                self._warn_if_held_by_waits()
             elif self._unsent:
                 await anyio.sleep(RETRY_S)
         except BaseException:
@@ -221,6 +226,20 @@ class Batch:
             # Clear the progress line, since the program may print next.
             if is_shown:
                 _draw("")
+
+    def _warn_if_held_by_waits(self) -> None:
+        """Warn once if further inputs get no task until some of the waiting tasks have ended."""
+        is_all_read = self.is_read or self._read == self._total
+        if is_all_read or self._has_warned_of_waits or not self._awaited.suspended:
+            return
+        count = len(self._awaited.suspended & self._open.keys())
+        fills_window = count == len(self._open) or count + BATCH_TASKS > OPEN_MAX
+        if fills_window and not self._has_room:
+            self._has_warned_of_waits = True
+            _warn(
+                f"{count:,} tasks of this map sleep or wait for a message, so its further inputs "
+                "get no task until some of those have ended; create such tasks with m.create"
+            )
 
     def _set_awaited(self, *, is_awaited: bool) -> None:
         if self._rerun is not None:

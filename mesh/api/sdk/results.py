@@ -74,11 +74,13 @@ class Awaited:
 
     Attributes:
         why: The node's latest explanation of why the tasks have not ended.
+        suspended: Those of the tasks that slept or waited for a message at that explanation.
         raises_if_stuck: Whether a failed prerequisite or a cancelled ancestor ends the wait.
     """
 
     def __init__(self, waits: ResultWaits, warn: Callable[[str], None] = log_warning) -> None:
         self.why = ""
+        self.suspended: set[str] = set()
         self.raises_if_stuck = False
         self.waits = waits
         self.warn = warn
@@ -305,6 +307,9 @@ class ResultWaits:
         for at in range(0, len(tasks), ITEMS_MAX):
             causes += await self.link.ask("values_waits", nodes=tasks[at : at + ITEMS_MAX])
         self._tell(causes)
+        suspended = {task for it in causes if it.get("is_suspended") for task in it["tasks"]}
+        for awaited in {it for task in tasks for it in self._by_task.get(task, ())}:
+            awaited.suspended = awaited.open & suspended
 
     def _tell(self, causes: list[dict[str, Any]]) -> None:
         logged = self._causes

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from mesh.core.durations import span
@@ -46,6 +46,7 @@ class Cause(TypedDict):
         hint: The next step, if the wait may need a person.
         stuck: The stage of a failed prerequisite or a cancelled ancestor that is the cause.
         since: When the cause began, if that is known. It tells one question from the next.
+        is_suspended: Their handlers wait in `task.sleep` or `task.receive`.
     """
 
     tasks: list[str]
@@ -53,6 +54,7 @@ class Cause(TypedDict):
     hint: str | None
     stuck: Stage | None
     since: str | None
+    is_suspended: NotRequired[bool]
 
 
 def _cause(
@@ -92,6 +94,8 @@ async def waits(context: Context, args: ValuesWaitsArgs) -> list[Cause]:
             continue
         if (group := explainer.group(task)) not in causes:
             causes[group] = explainer.cause(task)
+            if explainer.is_suspended(task):
+                causes[group]["is_suspended"] = True
         causes[group]["tasks"].append(id_text(task))
         await slices.next()
     return list(causes.values())
@@ -111,6 +115,13 @@ class _Explainer:
         apart = self._waits.apart(task)
         held_by = obstacle and (obstacle.reason, obstacle.on)
         return backlog.parent(task), held_by, apart and apart.subject
+
+    def is_suspended(self, task: WorknodeId) -> bool:
+        obstacle = self._node.tasks.obstacle(task, self._now_ms)
+        return obstacle is not None and obstacle.reason in {
+            WaitReason.SLEEPING,
+            WaitReason.RECEIVING,
+        }
 
     def cause(self, task: WorknodeId) -> Cause:
         """Explain *task*; by one of the tasks that it waits for, if that needs a person."""

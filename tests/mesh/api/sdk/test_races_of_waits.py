@@ -1,6 +1,7 @@
-"""A `receive` that loses a race gives its message back."""
+"""A `receive` that loses a race gives its message back, and a race logs no error."""
 
 import asyncio
+import gc
 
 import anyio
 import pytest
@@ -164,3 +165,21 @@ def test_a_loser_in_another_event_loop_gives_back_what_has_not_reached_it(m, wai
     waiter.send("paid")
     m.serve(lambda _: asyncio.run(agent()), under=waiter.swarm, replay=True, until_empty=True)
     assert waiter.outcome == ("paid", [])
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_a_race_logs_only_the_handlers_own_errors(waiter, caplog, has_bug):
+    async def handler(task):
+        async def branch():
+            try:
+                await asyncio.gather(task.sleep("1h"), task.sleep("2h"))
+            finally:
+                if has_bug:
+                    raise KeyError("bug")
+
+        await asyncio.wait(map(asyncio.ensure_future, [branch(), task.receive()]))
+
+    waiter.run(handler)
+    gc.collect()
+    logged = [type(it.exc_info[1]) for it in caplog.records if it.name == "asyncio"]
+    assert (waiter.shown.stage, logged) == ("waiting", [KeyError] * has_bug)
