@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping
@@ -25,7 +27,8 @@ from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import masked
 from mesh.api.sdk.question_type import Questions
 from mesh.api.sdk.values import Duration, json_text, task_fields
-from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
+from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
+from mesh.operations.specs.files import SENT_BYTES_MAX
 
 # Inside `Verbs`, the method `list` hides the built-in type, so annotations use these aliases.
 Worknodes: TypeAlias = list[Worknode]
@@ -366,6 +369,19 @@ class Verbs:
         saved = await self.ask("file_get", file=file, to=_absolute(to), force=force, wait=wait)
         return Path(saved["path"])
 
+    async def file_read(self, file: str) -> bytes:
+        """Return the content of an attached file, which is named and fetched as for `file_get`."""
+        content = bytearray()
+        while True:
+            part = await self.ask("file_read", file=file, offset=len(content))
+            piece = base64.b64decode(part["content"])
+            content += piece
+            if not piece or len(content) >= part["size"]:
+                break
+        if hashlib.sha256(content).hexdigest() != part["sha256"]:
+            raise Unavailable(f"{part['name']!r:.200} changed while it was read", hint="try again")
+        return bytes(content)
+
     async def artifacts(self, node: Named, *, save: str | Path | None = None) -> Documents:
         """List the outputs of a task and its dependencies; *save* is a folder for their files."""
         folder = None if save is None else _absolute(save)
@@ -374,7 +390,25 @@ class Verbs:
 
 
 def _absolute_paths(files: Iterable[str | Path] | str | Path) -> list[str]:
+    if isinstance(files, bytes | bytearray | memoryview):
+        raise UsageError("bytes are no path", hint="pass them as m.attach(task, data=…, name=…)")
     return [_absolute(path) for path in ([files] if isinstance(files, str | Path) else files)]
+
+
+def _in_base64(data: object, name: str | None) -> str:
+    if not isinstance(data, bytes | bytearray | memoryview):
+        raise UsageError(
+            f"`data` is a {type(data).__name__}, and must be bytes",
+            hint="for text, pass text.encode()",
+        )
+    if not name:
+        raise UsageError("`data` needs a file name", hint='pass one, as in name="report.pdf"')
+    if (size := memoryview(data).nbytes) > SENT_BYTES_MAX:
+        raise UsageError(
+            f"`data` has {size:,} bytes, and the limit is {SENT_BYTES_MAX:,}",
+            hint="write it to a file, and attach that file's path",
+        )
+    return base64.b64encode(bytes(data)).decode()
 
 
 def _absolute(path: str | Path) -> str:
@@ -382,7 +416,27 @@ def _absolute(path: str | Path) -> str:
 
 
 class Aliases(Verbs):
-    """Convenience SDK methods under the names that other task libraries use."""
+    """The SDK methods that span several operations, or have the names that other libraries use."""
+
+    async def attach(
+        self,
+        node: Named,
+        files: Iterable[str | Path] | str | Path | None = None,
+        *,
+        data: bytes | bytearray | memoryview | None = None,
+        name: str | None = None,
+        role: str | None = None,
+        pin: bool = False,
+    ) -> Documents:
+        """Attach local files to a task, or else up to 16 MiB of *data* as the file *name*."""
+        if (files is None) == (data is None):
+            raise UsageError(
+                "m.attach needs either paths or `data`", hint="pass a path, or data=… and name=…"
+            )
+        if files is not None:
+            return await super().attach(node, files, name=name, role=role, pin=pin)
+        details = {"name": name, "role": role, "pin": pin, "content": _in_base64(data, name)}
+        return [await self.ask("file_send", node=name_of(node), **details)]
 
     async def invite(
         self,
