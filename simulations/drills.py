@@ -420,6 +420,22 @@ DRILLS: Final[dict[str, Drill]] = {
         ),
         ("paid once",),
     ),
+    "shares ignore regions": Drill(
+        "with `share_by=region`, shares still go by hash alone (`mesh.engine.absences`)",
+        plant("mesh.worknode.backlog:Backlog", "is_shared_by_region", always_return(False)),
+        evolve(
+            _HELPING,
+            strikes=(Strike(40 * SECOND_US, 120 * SECOND_US, "halves", (0, 2)),),
+            load=evolve(
+                _HELPING.load,
+                tasks=(("eu", 40),),
+                work_s=10.0,
+                is_shared=True,
+                is_shared_by_region=True,
+            ),
+        ),
+        ("kept in region",),
+    ),
     "progress not gossiped": Drill(
         "task progress reaches peers only through the log (`mesh.swarm.progress`)",
         plant("mesh.swarm.progress:Progress", "handle", always_return([])),

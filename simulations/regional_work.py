@@ -287,7 +287,8 @@ class WorkSharingLoad(Watcher):
             self.starts.begin(agent.host, agent.task)
             self.shares.begin(agent.host, agent.task, self.backlog(agent.host))
             if self.swarm is not None:
-                self.swarm.checker.begin(agent.host, agent.task)
+                region = self.backlog(agent.host).region(agent.task)
+                self.swarm.begin(agent.host, agent.task, region)
             work_s = self.work_s * self.random.uniform(0.8, 1.2)
             self.world.after(round(work_s * 1_000_000), self._end, agent)
             self._report(agent, agent.task, 1)

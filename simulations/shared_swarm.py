@@ -1,4 +1,4 @@
-"""A swarm with `when_apart=share` for the agents of `simulations.regional_work`."""
+"""A swarm with `when_apart=share`, and perhaps `share_by=region`, for `regional_work`'s agents."""
 
 from __future__ import annotations
 
@@ -11,10 +11,18 @@ from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core.writes import Create, SetRegister
 from mesh.engine.absences import Absences, Contacts
 from mesh.worknode.folders import folder_writes
-from mesh.worknode.node_profile import FOLDER, NO_SESSION, WORKERS, folder_of, profile_id
-from mesh.worknode.task import SHARE, WHEN_APART
+from mesh.worknode.node_profile import (
+    FOLDER,
+    NO_SESSION,
+    POSTS,
+    WORKERS,
+    Post,
+    folder_of,
+    profile_id,
+)
+from mesh.worknode.task import BY_REGION, SHARE, SHARE_BY, WHEN_APART
 from mesh.worknode.text import from_json, id_text
-from simulations.checkers.starts import PaidOnce
+from simulations.checkers.starts import KeptInRegion, PaidOnce
 from simulations.strike import SECOND_US
 
 if TYPE_CHECKING:
@@ -29,12 +37,15 @@ class SharedSwarm:
     """Does what each node does beside the rule: it publishes its worker, and keeps its notes."""
 
     world: World
+    is_by_region: bool = False
     checker: PaidOnce = field(init=False)
+    regions: KeptInRegion = field(init=False)
     #: By host: its notes, and the run of its process that has them in memory.
     _contacts: dict[int, tuple[Contacts, object]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         self.checker = PaidOnce(self.world)
+        self.regions = KeptInRegion(self.world)
 
     def start(self) -> None:
         self.world.watch.add(self.checker)
@@ -42,6 +53,10 @@ class SharedSwarm:
         creation = Create(founder.running.replica.store.root, "swarm", shared_key=_KEY)
         setting = SetRegister(self.id_on(founder), NS_PLAIN, WHEN_APART, SHARE)
         self.world.submit(founder, creation, setting)
+        if self.is_by_region:
+            self.world.watch.add(self.regions)
+            by_region = SetRegister(self.id_on(founder), NS_PLAIN, SHARE_BY, BY_REGION)
+            self.world.submit(founder, by_region)
         for host in self.world.hosts:
             self.publish(host, has_worker=True)
         self._observe_all()
@@ -58,7 +73,16 @@ class SharedSwarm:
         if not store.exists(profile):
             writes.append(Create(folder_of(store.root), "agent", nonce=NO_SESSION))
         workers = from_json({"worker": id_text(store.root)}) if has_worker else None
+        if self.is_by_region:
+            post = Post("worker", store.root, host.region, None)
+            writes.append(SetRegister(profile, NS_SELF, POSTS, from_json([post.row()])))
         self.world.submit(host, *writes, SetRegister(profile, NS_SELF, WORKERS, workers))
+
+    def begin(self, host: Host, task: WorknodeId, region: str) -> None:
+        """Record that an agent on *host* starts a task of *region*."""
+        self.checker.begin(host, task)
+        if self.is_by_region:
+            self.regions.begin(host, task, region)
 
     def absences(self, host: Host) -> Absences:
         contacts, run = self._contacts.get(host.number, (Contacts(), None))

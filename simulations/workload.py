@@ -86,6 +86,8 @@ class Load:
     is_confined: bool = False
     #: Whether their tasks are in a swarm with `when_apart=share`.
     is_shared: bool = False
+    #: Whether that swarm also has `share_by=region`.
+    is_shared_by_region: bool = False
     #: Files that hosts fetch from each other; see `simulations.files`.
     files: int = 0
     #: Whether the regional agents report their progress.
@@ -151,7 +153,8 @@ class Workload(Watcher):
             )
             self.work_sharing.delegation = DelegationLoad(self.world) if load.is_confined else None
             self.work_sharing.progress_checker = FreshProgress(self.world) if load.reports else None
-            self.work_sharing.swarm = SharedSwarm(self.world) if load.is_shared else None
+            if load.is_shared:
+                self.work_sharing.swarm = SharedSwarm(self.world, load.is_shared_by_region)
             self.work_sharing.start()
         if self.load.prune_every_s:
             self._pruning = PruningLoad(self.world, self.load.prune_every_s)

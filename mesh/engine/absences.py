@@ -11,6 +11,10 @@ members are sure to know of it. If the sides disagree on a task's owner, neither
 which decides whether a task is left to an absent member. Both consider only *lasting* members:
 those that are not ephemeral and have not left.
 
+That holds for any order of the shares on which both sides agree. Under `share_by=region`, a machine
+has a further share for each of its published posts, and the shares that suit a task come first. A
+machine that changes its region or skills thus gains a new share, which counts once it is known.
+
 A link closes some seconds after a partition begins, and until then the usual rules apply. If a
 member is heard only through others, its loss is noticed much later. So this node takes tasks from
 that member's share only for `KEEPALIVE_TIMEOUT_MS` after each sign of life. After that time the
@@ -19,7 +23,7 @@ member is *quiet*, until it is heard again or found absent.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -27,8 +31,10 @@ from attrs import evolve
 
 from capability.entry import LANE_DATA
 from capability.ids import NodeKey, WorknodeId
-from crdt.cells import dot_entry
+from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER, RegisterCell, dot_entry
 from crdt.classes import define, field, frozen
+from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
 from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
@@ -36,9 +42,13 @@ from mesh.replica.replica import Replica
 from mesh.replica.transient import forgotten, lasting_members
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.shares import weight
+from mesh.triggers.effects import CREATED_BY
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.names import ancestors_of
-from mesh.worknode.node_profile import published_workers, workers_published_ms
+from mesh.worknode.node_profile import published_posts, published_workers, workers_published_ms
+from mesh.worknode.store import Store
+from mesh.worknode.task import skills_in
+from mesh.worknode.text import node_of
 
 #: An absent member's share and claims are freed after this time.
 FREED_MS: Final = 86_400_000
@@ -56,10 +66,25 @@ _RETURN_MS: Final = 5_000
 
 
 class Share(NamedTuple):
-    """A member that has a worker, and the subtree of that worker."""
+    """
+    A member that has a worker, and the subtree of that worker.
+
+    Only the share of a post has a *region*, which may be empty, and *skills*.
+    """
 
     member: NodeKey
     subtree: WorknodeId
+    region: str | None = None
+    skills: str | None = None
+
+    @property
+    def is_post(self) -> bool:
+        return self.region is not None
+
+    def has_skills(self, required: frozenset[str]) -> bool:
+        """Whether its worker is known to take a task that requires these skills."""
+        skills = skills_in(self.skills)
+        return self.is_post and (skills is None or required <= skills)
 
 
 @frozen
@@ -108,7 +133,7 @@ class Reserved(NamedTuple):
 
 class _Absent(NamedTuple):
     contact: Contact
-    subtrees: frozenset[WorknodeId]
+    shares: frozenset[Share]
     #: The member cannot know a task that was created after this wall time.
     horizon_ms: int
     #: The horizon as estimated by a node that joined after the partition began, and so knows only
@@ -116,6 +141,13 @@ class _Absent(NamedTuple):
     late_horizon_ms: int
     #: Whether the member shut down while linked to this node, so that no partition separates them.
     has_stopped: bool = False
+
+    def has_share_in(self, subtrees: Collection[WorknodeId]) -> bool:
+        return any(share.subtree in subtrees for share in self.shares)
+
+    @property
+    def has_posts(self) -> bool:
+        return any(share.is_post for share in self.shares)
 
 
 @frozen
@@ -138,14 +170,9 @@ class Absences:
         """Return to whom a free or abandoned task is left, if to anyone. Cost: O(members)."""
         store = backlog.store
         row = backlog.row(task) if self.present else None
-        if row is None or not (self.absent or row.holder):
+        if row is None or not (self.absent or row.holder) or store.creation(task) is None:
             return None
-        above = {*ancestors_of(store, task)}
-        creation = store.creation(task)
-        set_ms = backlog.shared_since_ms(above)
-        if set_ms is None or creation is None:
-            return None
-        if row.holder is not None:
+        if row.holder is not None and backlog.shared_since_ms(ancestors_of(store, task)):
             holder = store.order(dot_entry(row.holder.at))[0]
             if holder in self.absent:
                 return self._for(Why.CLAIM, holder)
@@ -153,11 +180,22 @@ class Absences:
                 # With frequent heartbeats, a lease expires before a silent link closes. The holder
                 # may thus be beyond a partition already, although it still counts as present.
                 return Reserved(Why.CLAIM, holder, None)
+        return self.reserved_if_free(backlog, task)
+
+    def reserved_if_free(self, backlog: Backlog, task: WorknodeId) -> Reserved | None:
+        """Return to whom a task is left, regardless of any claim on it."""
+        if not self.absent:
+            return None
+        above = {*ancestors_of(backlog.store, task)}
+        set_ms = backlog.shared_since_ms(above)
+        creation = None if set_ms is None else backlog.store.creation(_origin(backlog, task))
+        if set_ms is None or creation is None:
+            return None
         created_ms = milliseconds(creation[1].hlc)
         informed = {key: it for key, it in self.absent.items() if created_ms <= it.horizon_ms}
-        rivals = [key for key, it in informed.items() if not it.subtrees.isdisjoint(above)]
+        rivals = [key for key, it in informed.items() if it.has_share_in(above)]
         if rivals:
-            return self._divided(task, created_ms, above, rivals)
+            return self._divided(backlog, task, created_ms, above, rivals)
         # No absent member that may know the task had a worker for it, but a worker may have started
         # since. A member that shut down is ignored: if it restarts alone, it knows that it is the
         # one that left, and waits.
@@ -184,13 +222,14 @@ class Absences:
             return None
         for member, absent in self.absent.items():
             may_know_task = milliseconds(creation[1].hlc) <= absent.late_horizon_ms
-            is_rival = not absent.subtrees.isdisjoint(above)
+            is_rival = absent.has_share_in(above)
             if may_know_task and is_rival and not self._known_to(member, above):
                 return self._for(Why.UNCLEAR, member)
         return None
 
     def _divided(
         self,
+        backlog: Backlog,
         task: WorknodeId,
         created_ms: int,
         above: Collection[WorknodeId],
@@ -201,10 +240,21 @@ class Absences:
                 return self._for(Why.CREATED_THERE, rival)
         own = set.intersection(*(self._known_to(rival, above) for rival in rivals))
         owner = min((*own, *rivals), key=lambda member: weight(member, task))
+        # A member without posts may run an older release, and then starts what that hash gives it.
+        have_posts = all(self.absent[rival].has_posts for rival in rivals)
+        is_left_by_hash = owner not in own and not have_posts
+        if backlog.is_shared_by_region(task) and not is_left_by_hash:
+            owner = best_suited(backlog, task, self._sure_shares(rivals)) or owner
         if owner in own:
             return None
         is_quiet = self.absent[owner].contact.absent_ms is None
         return self._for(Why.QUIET if is_quiet else Why.SHARE, owner)
+
+    def _sure_shares(self, rivals: list[NodeKey]) -> list[Share]:
+        """Return all shares of the absent *rivals*, and those of this side that they all know."""
+        known = frozenset.intersection(*(self.absent[rival].contact.known for rival in rivals))
+        own = [share for share in known if share.member in self.present]
+        return own + [share for rival in rivals for share in self.absent[rival].shares]
 
     def _known_to(self, member: NodeKey, above: Collection[WorknodeId]) -> set[NodeKey]:
         """
@@ -220,6 +270,43 @@ class Absences:
 
 
 NOBODY_ABSENT: Final = Absences(frozenset(), {}, is_alone=False)
+
+
+def best_suited(backlog: Backlog, task: WorknodeId, shares: Iterable[Share]) -> NodeKey | None:
+    """Return a task's owner under `share_by=region`: by skills, then by region, then by hash."""
+    above = {*ancestors_of(backlog.store, task)}
+    row = backlog.row(task)
+    skills = row.skills if row else frozenset()
+    region = backlog.region(task)
+    origin = _origin(backlog, task)
+
+    def rank(share: Share) -> tuple[bool, bool, bytes]:
+        is_elsewhere = bool(region) and share.region != region
+        return not share.has_skills(skills), is_elsewhere, weight(share.member, origin)
+
+    best = min((share for share in shares if share.subtree in above), key=rank, default=None)
+    return None if best is None else best.member
+
+
+def _origin(backlog: Backlog, task: WorknodeId) -> WorknodeId:
+    """
+    Return the item whose age and hash decide a task's owner: the task, or else its schedule.
+
+    Each side that knows a schedule creates its tasks, so under `share_by=region` such a task counts
+    as known to both. All of them get one owner, since with `--no-overlap` a side creates no further
+    task while it waits for one that the other side has run.
+    """
+    store = backlog.store
+    if not backlog.is_shared_by_region(task):
+        return task
+    trigger = node_of(_register(store, task, CREATED_BY))
+    is_scheduled = trigger is not None and _register(store, trigger, "type") == "cron"
+    return trigger if trigger is not None and is_scheduled else task
+
+
+def _register(store: Store, item: WorknodeId, name: str) -> Value:
+    cell = store.cell(item, (NS_PLAIN, name, REGISTER))
+    return cell.value if isinstance(cell, RegisterCell) else None
 
 
 @define(eq=False)
@@ -270,7 +357,7 @@ class Contacts:
                 if member in linked or now.wall_ms < contact.heard_ms + KEEPALIVE_TIMEOUT_MS:
                     present.add(member)
                 else:
-                    absent[member] = _Absent(contact, self._subtrees(member), clock_ms, clock_ms)
+                    absent[member] = _Absent(contact, self._shares_of(member), clock_ms, clock_ms)
             else:
                 contact = self._missed(replica, beats, member, now, clock_ms)
                 assert contact.absent_ms is not None
@@ -289,11 +376,7 @@ class Contacts:
     def _read(self, replica: Replica, now: Now) -> None:
         if self._read_at != replica.log_version:
             self._members, self._read_at = lasting_members(replica.entry_store), replica.log_version
-            shares = (
-                Share(member, subtree)
-                for member in self._members
-                for subtree in published_workers(replica.store, member).values()
-            )
+            shares = (it for member in self._members for it in _published(replica.store, member))
             self._shares = {share: self._shares.get(share, now.mono_ms) for share in shares}
 
     def _is_heard_through_others(
@@ -365,7 +448,7 @@ class Contacts:
             for share in self._shares
             if workers_published_ms(replica.store, share.member) + _SPREAD_MS <= heard_ms
         )
-        if self._subtrees(member):
+        if self._shares_of(member):
             # The member may have been reachable until its next heartbeat was due, but no longer.
             until_ms = heard_ms + _silence_ms_max(beats, member)
             return Contact(known, heard_ms, min(clock_ms, until_ms), min(now.wall_ms, until_ms))
@@ -383,10 +466,16 @@ class Contacts:
             horizon_ms = late_horizon_ms
         last_ms = max(latest_ms, contact.heard_ms)
         has_stopped = stop_ms is not None and last_ms <= stop_ms + _SPREAD_MS
-        return _Absent(contact, self._subtrees(member), horizon_ms, late_horizon_ms, has_stopped)
+        return _Absent(contact, self._shares_of(member), horizon_ms, late_horizon_ms, has_stopped)
 
-    def _subtrees(self, member: NodeKey) -> frozenset[WorknodeId]:
-        return frozenset(share.subtree for share in self._shares if share.member == member)
+    def _shares_of(self, member: NodeKey) -> frozenset[Share]:
+        return frozenset(share for share in self._shares if share.member == member)
+
+
+def _published(store: Store, member: NodeKey) -> list[Share]:
+    shares = [Share(member, subtree) for subtree in published_workers(store, member).values()]
+    posts = published_posts(store, member)
+    return shares + [Share(member, post.subtree, post.region, post.skills) for post in posts]
 
 
 def _is_silent(beats: Beats, member: NodeKey, now: Now) -> bool:

@@ -219,7 +219,7 @@ class Offers:
         else:
             # Whose a task is costs less to find out than whether it is wanted.
             equal = self._equal(listing(evolve(self, wanted=_is_any)), self.wanted)
-            tasks = shares.next_tasks(equal, self.wanted)
+            tasks = shares.next_tasks(equal, self.wanted, self.backlog.is_shared_by_region)
         return candidates(self.beats, self.backlog, tasks, self.now)
 
     def _equal(
@@ -239,7 +239,7 @@ class Offers:
             return filter(self.wanted, last)
         # A share is worked on from its beginning, since the other side takes it from the end.
         equal = list(islice(self._equal(last, self.wanted), shares.searched_max))
-        return shares.next_tasks(reversed(equal), self.wanted)
+        return shares.next_tasks(reversed(equal), self.wanted, self.backlog.is_shared_by_region)
 
     def _from_overloaded_region(self, waited_ms: int) -> Choice:
         beats = self.beats

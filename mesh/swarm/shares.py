@@ -39,19 +39,24 @@ class Shares:
         return 1 + HASHES_MAX // (len(self.present) + len(self.absent))
 
     def next_tasks(
-        self, tasks: Iterable[WorknodeId], wanted: Callable[[WorknodeId], bool]
+        self,
+        tasks: Iterable[WorknodeId],
+        wanted: Callable[[WorknodeId], bool],
+        is_divided_otherwise: Callable[[WorknodeId], bool] = lambda _: False,
     ) -> Iterator[WorknodeId]:
         """
         Yield the wanted tasks of this side's share in order, or the others if there is none.
 
         Those come from the end, which their owner reaches last. The tasks for which this side is
-        second in line come first, so that a third side takes others.
+        second in line come first, so that a third side takes others. A task that
+        *is_divided_otherwise* is wanted only if it is this side's, so it keeps its place.
         """
         others = []
         has_own = False
         for place, task in enumerate(islice(tasks, self.searched_max)):
             own = min([weight(node, task) for node in self.present])
-            if ahead := sum([weight(node, task) < own for node in self.absent]):
+            ahead = sum([weight(node, task) < own for node in self.absent])
+            if ahead and not is_divided_otherwise(task):
                 others.append((ahead, -place, task))
             elif wanted(task):
                 has_own = True

@@ -8,14 +8,14 @@ created on first use.
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import CLASS_OWN, CLASS_SHARED, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_SELF
 from crdt.cells import REGISTER, RegisterCell
 from crdt.hlc import milliseconds
 from mesh.worknode.store import Store
-from mesh.worknode.text import id_bytes, to_json
+from mesh.worknode.text import Json, id_bytes, id_text, to_json
 
 #: The agents folder.
 FOLDER: Final = "agents"
@@ -30,6 +30,8 @@ NAME: Final = "_name"
 LEFT: Final = "_left"
 #: Maps the process of each worker to its subtree, which gives the machine its shares.
 WORKERS: Final = "_budget_workers"
+#: Lists each `Post` of those workers, while a swarm has `share_by=region`.
+POSTS: Final = "_posts"
 #: Cached profile ids, since listings name the same authors repeatedly. A guess.
 _PROFILES_MAX: Final = 1_024
 
@@ -65,10 +67,40 @@ def published_workers(store: Store, author: NodeKey) -> dict[str, WorknodeId]:
     return {process: under for process, text in pairs if (under := id_bytes(str(text)))}
 
 
+class Post(NamedTuple):
+    """Where one loop of a worker runs, and what it takes. Without *skills*, it takes any task."""
+
+    process: str
+    subtree: WorknodeId
+    region: str
+    skills: str | None
+
+    def row(self) -> Json:
+        return [self.process, id_text(self.subtree), self.region, self.skills]
+
+
+def published_posts(store: Store, author: NodeKey) -> list[Post]:
+    """Return the posts of a node's published workers. Releases up to 0.9.0 publish none."""
+    cell = store.cell(profile_id(store.root, author), (NS_SELF, POSTS, REGISTER))
+    stored = to_json(cell.value) if isinstance(cell, RegisterCell) else None
+    if not isinstance(stored, list):
+        return []
+    # After a downgrade, a node replaces its workers and leaves their posts behind.
+    workers = published_workers(store, author)
+    posts = []
+    for row in stored:
+        match row:
+            case [str(process), str(under), str(region), str() | None as skills]:
+                if process in workers and (subtree := id_bytes(under)):
+                    posts.append(Post(process, subtree, region, skills))
+    return posts
+
+
 def workers_published_ms(store: Store, author: NodeKey) -> int:
-    """Return when a node last published its workers; 0 if never."""
-    cell = store.cell(profile_id(store.root, author), (NS_SELF, WORKERS, REGISTER))
-    return milliseconds(cell.hlc) if isinstance(cell, RegisterCell) else 0
+    """Return when a node last published its workers or their posts; 0 if never."""
+    profile = profile_id(store.root, author)
+    cells = (store.cell(profile, (NS_SELF, name, REGISTER)) for name in (WORKERS, POSTS))
+    return max(milliseconds(it.hlc) if isinstance(it, RegisterCell) else 0 for it in cells)
 
 
 class MemberRef(TypedDict):

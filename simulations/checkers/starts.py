@@ -182,3 +182,28 @@ class PaidOnce(Checker):
 
     def _is_at_a_fault(self, at_s: float) -> bool:
         return any(-_IN_FLIGHT_S <= at_s - fault_s <= LINK_NOTICED_S for fault_s in self._faults_s)
+
+
+@define(eq=False)
+class KeptInRegion(Checker):
+    """
+    Checks that under `share_by=region` no host starts a task of a region that it cannot reach.
+
+    It assumes that every host has a worker, and that the tasks were created before the partition.
+    """
+
+    NAME: ClassVar[str] = "kept in region"
+
+    _last_fault_s: float = 0.0
+
+    def fault_injected(self, what: str) -> None:
+        self._last_fault_s = self.world.now_s
+
+    def begin(self, host: Host, task: WorknodeId, region: str) -> None:
+        """Check that an agent on *host* may start a task of *region*."""
+        if self.world.now_s - self._last_fault_s <= LINK_NOTICED_S:
+            return
+        components = components_of(self.world)
+        homes = {components.get(it.number) for it in self.world.hosts if it.region == region}
+        what = f"task {task.hex()[:8]} of {region} was started while that region is out of reach"
+        self.require(host, what, that=not homes or components[host.number] in homes)

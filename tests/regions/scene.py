@@ -60,7 +60,7 @@ def regional(nodes=TWO, fields=None, *, seed=1):
         sessions = {name: stack.enter_context(cluster.connect(name)) for name in nodes}
         scene = Scene(cluster, nodes, sessions)
         scene.m.create("Docs", kind="swarm", set=fields or {})
-        regions = list(dict.fromkeys(nodes.values()))
+        regions = list(dict.fromkeys(filter(None, nodes.values())))
         for region in regions:
             scene.m.create(region, kind="swarm", under="/Docs", set={"region": region})
         for one, other in combinations(regions, 2):

@@ -8,6 +8,7 @@ agent made a claim, and a session never gets a second item.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -111,9 +112,17 @@ def has_loop(replica: Readable, author: NodeKey, session: bytes) -> bool:
 
 def profile_writes(replica: Replica, name: str, value: Json, *, node_name: str) -> list[Write]:
     """Return the writes that set a field of this node's profile, which they create if need be."""
+    return profile_updates(replica, {name: value}, node_name=node_name)
+
+
+def profile_updates(replica: Replica, values: Mapping[str, Json], *, node_name: str) -> list[Write]:
+    """Like `profile_writes`, for any number of fields."""
+    if not values:
+        return []
     profile = profile_id(replica.store.root, replica.author)
     creation = agent_writes(replica, "", "", node_name=node_name, region="")
-    return [*creation, SetRegister(profile, NS_SELF, name, from_json(value))]
+    fields = (SetRegister(profile, NS_SELF, name, from_json(it)) for name, it in values.items())
+    return [*creation, *fields]
 
 
 def profile_field(replica: Readable, author: NodeKey, name: str) -> Json:

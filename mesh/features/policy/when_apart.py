@@ -14,9 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, assert_never
 
+import trio
+
 from capability.ids import NodeKey, WorknodeId
 from capability.permissions import ADMIN, WRITE
 from crdt.classes import define
+from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
 from mesh.core.status_texts import CLOSED_BY_PEER, NODE_STOPS
 from mesh.core.writes import SetRegister, Write
 from mesh.engine.absences import (
@@ -29,6 +32,7 @@ from mesh.engine.absences import (
     Reserved,
     Share,
     Why,
+    best_suited,
 )
 from mesh.features.agents.authority import permission_filter
 from mesh.node.node import Node
@@ -39,13 +43,18 @@ from mesh.storage.replacing import replace_file
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.task import SHARE, WHEN_APART
+from mesh.worknode.task import BY_REGION, SHARE, SHARE_BY, WHEN_APART
 from mesh.worknode.text import iso
+from mesh.worknode.view import kind_of
 
 _FILE: Final = "contacts.json"
 #: A burst of searches looks at the members once in this time.
 _FRESH_MS: Final = 100
-_FIRST_VERSION: Final = (0, 7)
+#: The first version that follows each setting, and the harm that an older member does.
+_SETTINGS: Final = {
+    (WHEN_APART, SHARE): ((0, 7), "their workers may repeat tasks"),
+    (SHARE_BY, BY_REGION): ((0, 10), "shares do not follow regions while they are out of reach"),
+}
 _NAMES_MAX: Final = 10
 
 
@@ -71,12 +80,17 @@ def _encode(contacts: Contacts) -> str:
     return json.dumps(
         {
             member.hex(): [
-                sorted((key.hex(), subtree.hex()) for key, subtree in it.known),
+                sorted(map(_encoded_share, it.known), key=str),
                 *(it.heard_ms, it.reachable_ms, it.absent_ms),
             ]
             for member, it in contacts.by_member.items()
         }
     )
+
+
+def _encoded_share(share: Share) -> tuple[str | None, ...]:
+    post = (share.region, share.skills) if share.is_post else ()
+    return share.member.hex(), share.subtree.hex(), *post
 
 
 def _load(node: Node) -> _Notes:
@@ -86,8 +100,8 @@ def _load(node: Node) -> _Notes:
         notes.contacts.by_member = {
             NodeKey(bytes.fromhex(member)): Contact(
                 frozenset(
-                    Share(NodeKey(bytes.fromhex(key)), WorknodeId(bytes.fromhex(subtree)))
-                    for key, subtree in known
+                    Share(NodeKey(bytes.fromhex(key)), WorknodeId(bytes.fromhex(subtree)), *post)
+                    for key, subtree, *post in known
                 ),
                 int(heard_ms),
                 int(reachable_ms),
@@ -117,6 +131,32 @@ def absences(node: Node) -> Absences:
         notes.absences = notes.contacts.observe(node.replica, node.beats, now, stops)
         notes.save_if_due(now.mono_ms)
     return notes.absences
+
+
+async def is_cut_off_from_owner(node: Node, task: WorknodeId) -> bool:
+    """
+    Whether a task that was just claimed under `share_by=region` belongs to an absent member.
+
+    A partition ends the wait for the claim's confirmation, so that member may never hear of it.
+    """
+    backlog = node.tasks
+    if not backlog.is_shared_by_region(task) or backlog.store.worknodes[task].is_exclusive:
+        return False
+    # A member whose link has closed counts as present until it has been silent for this long.
+    with trio.move_on_after((KEEPALIVE_TIMEOUT_MS + 2 * _FRESH_MS) / 1_000):
+        while _is_owner_in_doubt(node, task):  # noqa: ASYNC110 - silence causes no event
+            await trio.sleep(_FRESH_MS / 1_000)
+    await node.settled()
+    return absences(node).reserved_if_free(node.tasks, task) is not None
+
+
+def _is_owner_in_doubt(node: Node, task: WorknodeId) -> bool:
+    """Whether a task's owner still counts as present, but was not heard since its link closed."""
+    away = absences(node)
+    if away.reserved_if_free(node.tasks, task) is not None:
+        return False
+    owner = best_suited(node.tasks, task, away.shares)
+    return owner is not None and owner != node.node_key and node.beats.is_silent(owner, node.now())
 
 
 def member_name(context: Context, member: NodeKey) -> str:
@@ -170,24 +210,38 @@ def apart_obstacle(context: Context, reserved: Reserved) -> Obstacle:
     return Obstacle(WaitReason.APART, f"{why}, which is out of reach (when_apart=share)")
 
 
-def warn_of_older_members(context: Context, writes: Sequence[Write]) -> None:
-    """If *writes* set `when_apart=share`, name the members that ignore it, or may do so."""
-    if not any(
-        isinstance(it, SetRegister) and (it.name, it.value) == (WHEN_APART, SHARE) for it in writes
-    ):
-        return
+def warn_of_share_settings(context: Context, item: WorknodeId, writes: Sequence[Write]) -> None:
+    """If *writes* set `when_apart=share` or `share_by=region` on *item*, say what defeats that."""
     node = context.node
+    written = [(it.name, it.value) for it in writes if isinstance(it, SetRegister)]
+    for (name, value), (first, harm) in _SETTINGS.items():
+        if (name, value) in written:
+            _warn_of_older_members(context, name, first, harm)
+    if (SHARE_BY, BY_REGION) in written:
+        node.tasks.refresh()
+        is_swarm = kind_of(node.replica.store, item) == "swarm"
+        if is_swarm and node.tasks.shared_since_ms(lineage(node.replica.store, item)) is None:
+            context.warn(
+                "share_by has no effect without when_apart=share; set that too: "
+                f"mesh update {short_id(node.replica, item)} --set when_apart=share"
+            )
+
+
+def _warn_of_older_members(context: Context, name: str, first: tuple[int, int], harm: str) -> None:
+    """Name the members that ignore the field *name*, or may do so."""
+    node = context.node
+    version = f"{first[0]}.{first[1]}.0"
     hellos = context.node.hellos()
     others = set(current_members(node.replica, hellos)) - {node.node_key}
-    if older := [key for key, hello in hellos.items() if hello.is_older_than(*_FIRST_VERSION)]:
+    if older := [key for key, hello in hellos.items() if hello.is_older_than(*first)]:
         context.warn(
-            f"these members run a version before 0.7.0, and ignore when_apart: "
-            f"{_names(context, older)}; upgrade them, or their workers may repeat tasks"
+            f"these members run a version before {version}, and ignore {name}: "
+            f"{_names(context, older)}; upgrade them, or {harm}"
         )
     if unknown := [key for key in others if key not in hellos]:
         context.warn(
             f"these members are not connected, so their version is unknown: "
-            f"{_names(context, unknown)}; one before 0.7.0 ignores when_apart"
+            f"{_names(context, unknown)}; one before {version} ignores {name}"
         )
 
 

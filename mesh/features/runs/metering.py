@@ -3,11 +3,15 @@ The node's part in metering: it takes its workers' readings, gossips them, and l
 
 The node also publishes the subtrees in which its workers work. These give this machine its budget
 shares, and its share of each swarm with `when_apart=share`.
+
+For `share_by=region` it publishes their posts too. The list in `published_workers` cannot serve for
+that: a share must be known before the first run, and must outlast a worker that is killed.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import accumulate
 from typing import Final, TypedDict
 
 import trio
@@ -19,8 +23,9 @@ from crdt.classes import define
 from mesh.core.errors import Denied, Precondition
 from mesh.core.sessions import Process, process_in, read_process
 from mesh.core.workers import ClaimState
+from mesh.core.writes import Write
 from mesh.features.agents.authority import permission_filter
-from mesh.features.agents.registry import profile_writes
+from mesh.features.agents.registry import profile_updates
 from mesh.features.agents.usage import Reported, report_write
 from mesh.features.index.service import index_of
 from mesh.features.policy.budget_shares import BudgetShares, silence_s_max, workers_of
@@ -41,13 +46,15 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within
 from mesh.storage.worker_registry import registrations
 from mesh.worknode.gates import lineage
-from mesh.worknode.node_profile import WORKERS
+from mesh.worknode.node_profile import POSTS, WORKERS, Post, published_posts
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text
+from mesh.worknode.text import Json, id_text
 
 _PASS_S: Final = 1.0
 #: The most workers that one machine publishes, so that they fit in one field.
 _WORKERS_MAX: Final = 64
+#: A machine publishes its latest posts that fit in this many characters: about a hundred.
+_POSTS_CHARACTERS_MAX: Final = 8_000
 
 
 class Allowance(TypedDict):
@@ -64,26 +71,41 @@ class Allowance(TypedDict):
 
 @define
 class _Workers:
-    """The subtree of each of this machine's workers, by process."""
+    """The subtree of each of this machine's workers, by process, and their posts, oldest first."""
 
     under: dict[str, WorknodeId]
+    posts: list[Post]
+
+
+def _known(node: Node) -> _Workers:
+    def load() -> _Workers:
+        stored = published_posts(node.replica.store, node.node_key)
+        # The node may have been started in another region.
+        posts = [post._replace(region=node.beats.region) for post in stored]
+        return _Workers(workers_of(node, node.node_key), posts)
+
+    return node.services.get(_Workers, load)
 
 
 def _workers(node: Node) -> dict[str, WorknodeId]:
-    return node.services.get(_Workers, lambda: _Workers(workers_of(node, node.node_key))).under
+    return _known(node).under
 
 
-async def note_worker(context: Context, under: str | None, process: Process | None = None) -> None:
+async def note_worker(
+    context: Context, under: str | None, skills: str | None, process: Process | None = None
+) -> None:
     """
-    Publish the caller's subtree, so that its machine has its shares before any run starts.
+    Publish the caller's post, so that its machine has its shares before any run starts.
 
     A Python program names its *process*, whose loops may work in several subtrees.
     """
     workers = _workers(context.node)
+    posts = _known(context.node).posts
     store = context.node.replica.store
     if process is None:
         process = process_in(context.session)
-        if process is None or process.text() in workers:
+        noted = ((it.process, it.skills) for it in posts)
+        if process is None or (process.text(), skills) in noted:
             return
     elif process.text() not in workers and _is_taken_for_dead(context.session):
         # The claim reaper would end each claim of this worker within a second.
@@ -92,11 +114,15 @@ async def note_worker(context: Context, under: str | None, process: Process | No
             hint="in another container, a worker needs 0.8.0 or later, and a writable home",
         )
     subtree = context.subtree(under)
+    post = Post(process.text(), subtree, context.node.beats.region, skills)
+    is_new = post not in posts and len(str(post.row())) <= _POSTS_CHARACTERS_MAX
+    if is_new:
+        posts.append(post)
     known = workers.get(process.text())
     if known is not None:
         common = (item for item in lineage(store, subtree) if is_within(store, known, item))
         subtree = next(common, store.root)
-    if subtree != known:
+    if is_new or subtree != known:
         workers[process.text()] = subtree
         await _publish_workers(context.node)
 
@@ -132,12 +158,13 @@ async def _publish_workers(node: Node) -> None:
         del workers[text]
     has_shares = hard_budgets(node) or node.tasks.has_shared_swarms()
     wanted = dict([*workers.items()][-_WORKERS_MAX:]) if has_shares else {}
-    if wanted != workers_of(node, node.node_key):
-        value = {process: id_text(under) for process, under in wanted.items()}
+    known = _known(node)
+    known.posts[:] = _latest([post for post in known.posts if post.process in workers])
+    has_posts = node.tasks.has_shares_by_region()
+    posts = [post for post in known.posts if has_posts and post.process in wanted]
+    if writes := _share_writes(node, wanted, posts):
         try:
-            await node.submit(
-                profile_writes(node.replica, WORKERS, value or None, node_name=node.name)
-            )
+            await node.submit(writes)
             BudgetShares.of(node).is_unpublished = False
         except Denied:
             BudgetShares.of(node).is_unpublished = True
@@ -145,6 +172,23 @@ async def _publish_workers(node: Node) -> None:
         # Peers may learn at once that this machine has given a share back, so update the local view
         # now, in which that share must no longer count.
         absences(node)
+
+
+def _latest(posts: list[Post]) -> list[Post]:
+    """Return the last of *posts* that fit in the field."""
+    lengths = accumulate(len(str(post.row())) for post in reversed(posts))
+    count = sum(length <= _POSTS_CHARACTERS_MAX for length in lengths)
+    return posts[len(posts) - count :]
+
+
+def _share_writes(node: Node, workers: dict[str, WorknodeId], posts: list[Post]) -> list[Write]:
+    """Return the writes that bring this node's profile up to date; they belong in one entry."""
+    values: dict[str, Json] = {}
+    if workers != workers_of(node, node.node_key):
+        values[WORKERS] = {process: id_text(under) for process, under in workers.items()} or None
+    if posts != published_posts(node.replica.store, node.node_key):
+        values[POSTS] = [post.row() for post in posts] or None
+    return profile_updates(node.replica, values, node_name=node.name)
 
 
 async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:

@@ -62,6 +62,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.storage.worker_registry import Registration
+from mesh.worknode.gates import VALIDATE
 from mesh.worknode.obstacles import column_of
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.steps import is_step_change
@@ -527,7 +528,7 @@ async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     await refresh_backlog(context.node, TimeSlices(context.node))
     await context.node.settled()
     _note_filter(context, args)
-    await note_worker(context, args["under"])
+    await note_worker(context, args["under"], VALIDATE if args["checks"] else args["skills"])
     if (held := held_claim(context)) is not None:
         return held
     queue = context.services.get(WorkerQueue)

@@ -32,7 +32,7 @@ from mesh.features.files.views import FileView, file_view
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.edits import speaks_for_person
 from mesh.features.policy.quotas import check_quota
-from mesh.features.policy.when_apart import warn_of_older_members
+from mesh.features.policy.when_apart import warn_of_share_settings
 from mesh.features.query.durations import expected_s
 from mesh.features.query.listing import parse_context
 from mesh.features.tree.made_items import maker_of, note_made
@@ -190,7 +190,7 @@ async def _create(context: Context, args: CreateArgs) -> Created:
         check_quota(context, parent, args["kind"])
         reject_dependency_cycles(context, composed.writes, parent)
         await _submit_creation(context, composed.node, writes, args["attach"], value)
-        warn_of_older_members(context, writes)
+        warn_of_share_settings(context, composed.node, writes)
         _warn_if_input_is_unreadable(context, has_input=value is not None)
         if args["follow_up"]:
             context.warn("it is a follow-up: it starts only once approved, and your task goes on")
@@ -387,7 +387,7 @@ async def _update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumm
     )
     _warn_if_ineffective(context, worknode_id, writes)
     _warn_of_conflicts(context, worknode_id)
-    warn_of_older_members(context, writes)
+    warn_of_share_settings(context, worknode_id, writes)
     warn_of_covered_triggers(context, writes)
     return context.response(worknode_id)
 

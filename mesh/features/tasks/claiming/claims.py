@@ -52,6 +52,7 @@ from mesh.features.agents.registry import (
 from mesh.features.agents.run_ends import end_writes
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.spending import hard_budgets
+from mesh.features.policy.when_apart import is_cut_off_from_owner
 from mesh.features.query.listing import Brief, brief
 from mesh.features.tasks.claiming.arbitration import TakenElsewhere, permitted
 from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_grant
@@ -248,6 +249,10 @@ async def _claim_selected(
                 # Another machine has claimed another task for the same slot, a moment earlier.
                 await context.submit([ReleaseTask(task)])
                 return None
+    if await is_cut_off_from_owner(node, task):
+        if holds_attempt(context, task, attempt):
+            await context.submit([ReleaseTask(task)])
+        return None
     return attempt
 
 
