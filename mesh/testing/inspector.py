@@ -21,10 +21,10 @@ from mesh.features.reporting.ready_times import ready_since_ms
 from mesh.features.reporting.waits import Waits
 from mesh.operations.context import Context
 from mesh.testing.ledger import Ledger
-from mesh.testing.records import Wait
+from mesh.testing.records import Cause, Wait
 from mesh.testing.verdict import FINALLY, Verdict
 from mesh.worknode.mailbox import messages_of
-from mesh.worknode.names import path_of, short_id
+from mesh.worknode.names import ancestors_of, path_of, short_id
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, id_text
 
@@ -70,7 +70,8 @@ class _Task:
 
     path: str
     short: str
-    is_shared: bool = False
+    #: The cause of a repeat across a partition, by the settings that its swarms have had.
+    apart: Cause = Cause.PARTITION
     ends: dict[str, str] = field(factory=dict)
     waits: dict[int, Wait] = field(factory=dict)
     over: set[int] = field(factory=set)
@@ -131,7 +132,7 @@ class Inspector:
         if (known := self._tasks.get(id_text(task))) is None:
             known = _Task(path_of(node.replica, task), short_id(node.replica, task))
             self._tasks[id_text(task)] = known
-        known.is_shared = known.is_shared or _is_shared(node, task)
+        known.apart = _partition_cause(node, task) or known.apart
         runs = self._ledger.runs.get(id_text(task), [])
         # After a run, other nodes may not know what has become of the task.
         if runs and runs[-1].node != name and not self._ledger.was_down_since(runs[-1]):
@@ -194,7 +195,7 @@ class Inspector:
                 needs_detail = known.ends or stage == Stage.FAILED
                 end = _end_text(await node.show(it["id"])) if needs_detail else stage
                 states[it["id"]] = FinalState(stage, end, flags.get(it["id"], []))
-                known.is_shared = known.is_shared or _is_shared(node, id_bytes(it["id"]))
+                known.apart = _partition_cause(node, id_bytes(it["id"])) or known.apart
         return states
 
     def verdict(
@@ -213,7 +214,7 @@ class Inspector:
         by_step = [
             calls
             for task in tasks
-            for calls in ledger.calls(task, names[task], is_shared=tasks[task].is_shared)
+            for calls in ledger.calls(task, names[task], apart=tasks[task].apart)
         ]
         by_step.sort(key=lambda calls: (calls[0].at_s, calls[0].task))
         long_s = _LONG_BEATS * self._beat_s
@@ -248,14 +249,14 @@ class Inspector:
         return max(waits, key=lambda it: it.seconds, default=None)
 
 
-def _is_shared(node: Node, task: WorknodeId | None) -> bool:
-    """Whether a task is below a swarm with `when_apart=share`."""
-    above = task
-    while above is not None:
-        if (row := node.tasks.row(above)) is not None and row.shared_since_ms is not None:
-            return True
-        above = node.replica.store.parent(above)
-    return False
+def _partition_cause(node: Node, task: WorknodeId | None) -> Cause | None:
+    """Return the cause that names a task's shares; None without `when_apart=share`."""
+    node.tasks.refresh()
+    if task is None or node.tasks.shared_since_ms(ancestors_of(node.replica.store, task)) is None:
+        return None
+    if node.tasks.is_shared_by_region(task):
+        return Cause.PARTITION_WITH_SHARE_BY_REGION
+    return Cause.PARTITION_WITH_SHARE
 
 
 def _end_text(shown: Mapping[str, Any]) -> str:

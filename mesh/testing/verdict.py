@@ -23,11 +23,15 @@ _KEY: Final = "give the step's effect an idempotency key, such as task.id"
 _ADVICE: Final = {
     Cause.PARTITION: (
         "on both sides of a partition: set when_apart=share on the swarm, so that each side "
-        "starts only its own tasks"
+        "starts only its own tasks, and also share_by=region if tasks belong to regions"
     ),
     Cause.PARTITION_WITH_SHARE: (
-        "in spite of when_apart=share, which cannot cover the seconds around a cut: set "
-        f"exclusive=always on the swarm, or {_KEY}"
+        "in spite of when_apart=share, which covers neither a schedule nor the seconds around a "
+        f"cut: add share_by=region or exclusive=always to the swarm, or {_KEY}"
+    ),
+    Cause.PARTITION_WITH_SHARE_BY_REGION: (
+        "in spite of share_by=region, as when both sides create one key, or a task's region "
+        f"changes while they are apart: {_KEY}"
     ),
     Cause.KILL: (
         f"after a kill: {_KEY}, or set exclusive=always on the swarm, so that a person decides"

@@ -78,6 +78,10 @@ def test_each_kind_of_task_in_a_split_of_two_regions():
         assert {scene.m.show(task).stage for task in running} == {"done"}
         twice = {title for title in scene.starts if any("+" in it for it in scene.ran(title))}
         assert twice == {"same key", "moved"}
+        verdict = cluster.verdict()
+        causes = [calls[-1].cause for calls in verdict.repeated.values()]
+        assert causes == 2 * ["partition_with_share_by_region"]
+        assert "2 in spite of share_by=region" in str(verdict)
 
 
 def test_a_side_takes_its_oldest_tasks_first():
