@@ -14,7 +14,11 @@ PROGRAMS = Path(__file__).parent / "python"
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("version", "files", "summary"),
-    [("0.6.0", "", "2 xfailed"), ("0.7.0", "test_steps_page.py", " passed in")],
+    [
+        ("0.6.0", "", "2 xfailed"),
+        ("0.7.0", "test_steps_page.py", " passed in"),
+        ("0.9.0", "test_waiting_page.py", " passed in"),
+    ],
 )
 def test_the_programs_hold_on_their_release(version, files, summary):
     folder = (f"--rootdir={PROGRAMS}", f"--confcutdir={PROGRAMS}", PROGRAMS / files)
