@@ -183,7 +183,7 @@ class Run:
     async def _work(self, item):
         extra = self.case.extra
         draft = None
-        if self.case.wait in {"sleep", "receive", "timed_receive"}:
+        if self.case.wait == "sleep" or self.case.receives:
             await self._wait(f"wait for {item}", item)
         if extra in {"own_text", "same_text"}:
             draft = await self._item_step("draft", item)
@@ -320,24 +320,49 @@ class Run:
     async def _wait(self, name, item):
         await self._point()
         ledger = self.ledger
+        wait_s = 0 if self.case.wait == "tie" else WAIT_S
         call = {
             "receive": (self.task.receive,),
-            "timed_receive": (self.task.receive, WAIT_S),
-        }.get(self.case.wait, (self.task.sleep, WAIT_S))
-        if self.case.names_its_waits:
+            "timed_receive": (self.task.receive, wait_s),
+            "race": (self._race, wait_s),
+            "tie": (self._race, wait_s),
+        }.get(self.case.wait, (self.task.sleep, wait_s))
+        if self.case.names_its_waits and self.case.passes_names:
+            call = (partial(*call, name=name),)
+        elif self.case.names_its_waits:
             call = (self.task.step, name, *call)
         began_s = ledger.waits_began_s.setdefault(name, time.time())
         message = await self._sdk(*call)
         if self.is_dead:
             return
         self._log(f"{name} ends with {message}")
-        if message is None and time.time() < began_s + WAIT_S - 0.01:
+        if message is None and time.time() < began_s + wait_s - 0.01:
             ledger.early_waits.append(f"{name} ends early")
         elif message in self._messages:
             ledger.repeated_messages.append(f"{name} gets {message} again")
         elif message is not None:
             self._messages.append(message)
             ledger.received[item].add(message)
+
+    async def _race(self, wait_s, **name):
+        """Return the next message, or None if a sleep ends first."""
+        outcomes = []
+
+        async def rival(wait):
+            outcomes.append(await wait)
+            group.cancel_scope.cancel()
+
+        waits = [self.task.sleep(wait_s, **name), self.task.receive(**name)]
+        try:
+            async with anyio.create_task_group() as group:
+                for wait in waits:
+                    group.start_soon(rival, wait)
+        except BaseExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        finally:
+            for wait in waits:
+                wait.close()
+        return next(filter(None, outcomes), None)
 
     async def _sdk(self, method, *arguments):
         result = method(*arguments)

@@ -2,7 +2,7 @@
 
 from random import Random
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 ITEMS = "ABC"
 #: Where each item is handled.
@@ -17,6 +17,8 @@ PASSINGS = ("direct", "closure", "self", "hidden")
 EXTRAS = ("none", "own_text", "same_text", "ask_after", "second_step")
 #: What the handler waits for before each item. It backs off after each failed try instead.
 WAITS = ("sleep", "receive", "timed_receive", "back_off")
+#: Races of a message against a sleep, whose loser is cancelled. In a tie, both are due at once.
+RACES = ("race", "tie")
 #: Which tries of an item's payment fail.
 OUTAGES = (
     {},
@@ -47,6 +49,7 @@ class Case:
         has_own_names: Each step's name has its item.
         shrinks: The list of items leaves out those that are paid, as a query would.
         report_fails: A step after the payments fails once, which causes a retry.
+        passes_names: A wait with a name gets it by `name=`, and not by a step around it.
         uses_partial: Direct arguments are bound in a `functools.partial`.
     """
 
@@ -60,6 +63,7 @@ class Case:
     shrinks: bool = False
     report_fails: bool = False
     uses_partial: bool = False
+    passes_names: bool = False
     outages: dict
     cuts: tuple = ()
 
@@ -70,8 +74,12 @@ class Case:
 
     @property
     def names_its_waits(self):
-        """Whether each wait is in a step that has its item, as parallel branches require."""
+        """Whether each wait has its item in a name, as parallel branches require."""
         return self.has_own_names or self.place == "parallel"
+
+    @property
+    def receives(self):
+        return self.wait in {"receive", "timed_receive", *RACES}
 
     @property
     def shares_names_in_parallel(self):
@@ -85,14 +93,14 @@ class Case:
 
 
 def draw(seed, *, is_plain, with_waits=False):
-    """Return the case of a seed. Only *with_waits* can it use what a node of 0.8.0 lacks."""
+    """Return the case of a seed. Only *with_waits* can it use what older releases lack."""
     random = Random(f"{seed} handler")
     # Threads belong to plain code, and only async code can cancel a step.
     places = PLACES if is_plain else PLACES[:4]
     controls = CONTROLS[:-1] if is_plain else CONTROLS
     place = random.choice(("loop", *places))
     is_shared = place in {"parallel", "lost_pool", "context_pool"}
-    return Case(
+    case = Case(
         seed=seed,
         place=place,
         control=random.choice(controls),
@@ -109,3 +117,8 @@ def draw(seed, *, is_plain, with_waits=False):
         uses_partial=random.random() < 0.5,
         wait=random.choice(WAITS) if with_waits and random.random() < 0.5 else "none",
     )
+    if case.wait == "none":
+        return case
+    is_race = not is_plain and random.random() < 0.5
+    wait = random.choice(RACES) if is_race else case.wait
+    return evolve(case, wait=wait, passes_names=random.random() < 0.5)

@@ -9,6 +9,7 @@ from attrs import define, frozen
 
 import mesh
 from tests.mesh.api.sdk.handlers.agent import Ledger, Run, finish
+from tests.mesh.api.sdk.handlers.draw import RACES
 
 _ROUNDS_MAX = 40
 #: The failures by an outage after which a person gives a task up.
@@ -61,7 +62,8 @@ class Trial:
         self._was_apart = False
         self._sent = Counter()
         for task, ledger in self._ledgers.items():
-            if ledger.case.wait in {"receive", "timed_receive"}:
+            # A message that is given back must come before the next one.
+            for _ in range(2 if ledger.case.wait in RACES else ledger.case.receives):
                 self._send(self._first, task)
 
     def run(self, *, is_partitioned=False):
