@@ -27,7 +27,7 @@ class Duplication(StrEnum):
     FINISHED_TWICE = "finished twice"
     CLAIMED_TWICE = "claimed concurrently"
     TAKEN_OVER = "taken over"
-    #: Only `steps.fate_of_steps` shows it, as when each side of a partition has resumed the task.
+    #: Only `steps.divide_steps` shows it, as when each side of a partition has resumed the task.
     STEPS_DISCARDED = "steps discarded"
 
 

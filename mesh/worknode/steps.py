@@ -112,7 +112,7 @@ class Line:
 
 
 @frozen
-class Fate:
+class DividedSteps:
     """
     What has become of the steps of a task's last era.
 
@@ -239,7 +239,9 @@ def final_line(replica: Readable, task: WorknodeId, confirmations: Container[str
     return _final_line(replica, task, _runs(replica, task), confirmations)
 
 
-def fate_of_steps(replica: Readable, task: WorknodeId, confirmations: Container[str]) -> Fate:
+def divide_steps(
+    replica: Readable, task: WorknodeId, confirmations: Container[str]
+) -> DividedSteps:
     """Divide a task's steps into those of its line and the rest. Cost: O(the task's steps)."""
     runs = _runs(replica, task)
     if replica.store.task_state(task).is_ended:
@@ -255,7 +257,7 @@ def fate_of_steps(replica: Readable, task: WorknodeId, confirmations: Container[
         for signer, step in stored
         if (step.run, step.number) not in kept and not step_keys.is_note(step.key)
     ]
-    return Fate(line, discarded, frozenset(waits))
+    return DividedSteps(line, discarded, frozenset(waits))
 
 
 def _final_line(

@@ -36,7 +36,7 @@ from mesh.worknode.record import is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
-from mesh.worknode.steps import fate_of_steps, has_steps
+from mesh.worknode.steps import divide_steps, has_steps
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import Row, row_of
 from mesh.worknode.task_state import COMPLETED, ENDED, Step, is_ok
@@ -299,7 +299,7 @@ class ItemReader:
         # While a run is under way, each of its steps would have all the others read again.
         may_have_two_lines = len(state.claims) > 1 and row.holder is None and has_steps(store, task)
         has_discarded = may_have_two_lines and bool(
-            fate_of_steps(self._replica, task, ()).discarded_actions()
+            divide_steps(self._replica, task, ()).discarded_actions()
         )
         if why is None and not has_discarded:
             return None

@@ -23,7 +23,7 @@ from mesh.operations.timeslice import query_slices
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
-from mesh.worknode.steps import Fate, Step, fate_of_steps, has_steps
+from mesh.worknode.steps import DividedSteps, Step, divide_steps, has_steps
 from mesh.worknode.task_state import FAILED, FREE, is_status_change
 from mesh.worknode.text import id_text, iso
 from mesh.worknode.view import kind_of
@@ -74,7 +74,7 @@ def discarded_steps(context: Context, task: WorknodeId) -> list[DiscardedStep]:
     if not _may_have_two_lines(replica, task):
         return []
     label = context.labels()
-    actions = sorted(_fate(replica, task).discarded_actions(), key=lambda it: it[1].hlc)
+    actions = sorted(_divided(replica, task).discarded_actions(), key=lambda it: it[1].hlc)
     return [
         {
             "name": step.name,
@@ -107,12 +107,12 @@ def divergence_of(replica: Replica, task: WorknodeId) -> str | None:
     state = replica.store.task_state(task)
     if state.result is None or not _may_have_two_lines(replica, task):
         return None
-    fate = _fate(replica, task)
-    actions = [step for _, step in fate.discarded_actions()]
-    kept_names = {_given_name(step) for step in fate.kept.steps}
+    steps = _divided(replica, task)
+    actions = [step for _, step in steps.discarded_actions()]
+    kept_names = {_given_name(step) for step in steps.kept.steps}
     if others := [step for step in actions if _given_name(step) not in kept_names]:
         return f"a discarded run took another path, and made {_named(others)}"
-    if wait := _first_other_outcome(replica, task, fate):
+    if wait := _first_other_outcome(replica, task, steps):
         if after := [step for step in actions if step.hlc > wait.hlc]:
             return f"a discarded run got another outcome of {_named([wait])}, then {_named(after)}"
         summaries = {result_summary(replica, it) for it in state.alternates}
@@ -128,11 +128,11 @@ def _may_have_two_lines(replica: Replica, task: WorknodeId) -> bool:
     return has_steps(replica.store, task) and len(replica.store.task_state(task).claims) > 1
 
 
-def _fate(replica: Replica, task: WorknodeId) -> Fate:
-    return fate_of_steps(replica, task, confirmation_steps(replica, task))
+def _divided(replica: Replica, task: WorknodeId) -> DividedSteps:
+    return divide_steps(replica, task, confirmation_steps(replica, task))
 
 
-def _first_other_outcome(replica: Replica, task: WorknodeId, fate: Fate) -> Step | None:
+def _first_other_outcome(replica: Replica, task: WorknodeId, steps: DividedSteps) -> Step | None:
     """Return the first discarded wait that has read another message or answer than the kept one."""
     questions = {thread.call.partition(" ")[2] for thread in threads_of(replica, task)}
 
@@ -141,8 +141,8 @@ def _first_other_outcome(replica: Replica, task: WorknodeId, fate: Fate) -> Step
         has_value = wait.key in questions or step_keys.taken_message(wait.arguments) is not None
         return wait.text if has_value else None
 
-    kept = {step.key: outcome(step) for step in fate.kept.steps}
-    waits = (step for _, step in fate.discarded if step.key in fate.waits and step.key in kept)
+    kept = {step.key: outcome(step) for step in steps.kept.steps}
+    waits = (step for _, step in steps.discarded if step.key in steps.waits and step.key in kept)
     others = (wait for wait in waits if outcome(wait) != kept[wait.key])
     return min(others, key=lambda wait: wait.hlc, default=None)
 

@@ -46,8 +46,8 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.steps import (
     Step,
     all_steps,
+    divide_steps,
     era_of,
-    fate_of_steps,
     is_yes,
 )
 
@@ -164,7 +164,7 @@ def discarded_yeses(replica: Replica, task: WorknodeId) -> list[str]:
     """Return the names of the confirmations whose yes is stored in a discarded line."""
     if not (confirmations := confirmation_steps(replica, task)):
         return []
-    discarded = fate_of_steps(replica, task, confirmations).discarded
+    discarded = divide_steps(replica, task, confirmations).discarded
     return [step.name for _, step in discarded if is_yes(step, confirmations)]
 
 
