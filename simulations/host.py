@@ -29,10 +29,12 @@ from mesh.core.effects import (
     StoreRange,
 )
 from mesh.core.errors import MeshError, RemoteError, StorageError
-from mesh.core.inputs import Address, Found, Input, Now, Submit, Swapped, Tick
+from mesh.core.inputs import Address, Found, Input, Now, Received, Submit, Swapped, Tick
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
 from mesh.core.records import Record
 from mesh.engine.engine import Engine, EngineConfig
+from mesh.engine.wire import is_broadcast
+from mesh.gossip.bursts import BURST_MS
 from simulations.clock import HostClock
 from simulations.disk import JOB_US, Blobs, Disk
 
@@ -107,6 +109,8 @@ class Host:
     _is_committing: bool = False
     _requests: int = 0
     _wake_us: int | None = None
+    #: Until when gossip waits on a busy host, as in the driver.
+    _gather_until_us: int = 0
     _alarm_fired: bool = False
     _ticked_ms: int = -TICK_MS_MIN
 
@@ -186,6 +190,7 @@ class Host:
         self.incarnation += 1
         self._is_committing = False
         self._wake_us = None
+        self._gather_until_us = 0
         self._alarm_fired = False
         self._ticked_ms = -TICK_MS_MIN
         self.engine = Engine.load(
@@ -253,11 +258,22 @@ class Host:
     def _process_inbox(self) -> None:
         """Feed batches of queued inputs to the engine, until one awaits a disk commit."""
         while self.engine is not None and not self._is_committing and not self.is_paused:
-            inputs = self._collect()
+            inputs = [] if self._is_gathering() else self._collect()
             if not inputs:
                 self._set_alarm()
                 return
             self._batch(inputs)
+
+    def _is_gathering(self) -> bool:
+        return (
+            self.world.now_us < self._gather_until_us
+            and not self._alarm_fired
+            and all(type(item) is Received and is_broadcast(item.data) for item in self.inbox)
+        )
+
+    def _begin_gathering(self) -> None:
+        self._gather_until_us = self.world.now_us + 1_000 * BURST_MS
+        self.world.after(1_000 * BURST_MS, self._process_inbox)
 
     def _collect(self) -> list[Input]:
         inputs: list[Input] = []
@@ -307,6 +323,9 @@ class Host:
             self.running.committed()
             self._execute_all(effects)
             return
+        has_received = any(type(item) is Received for item in inputs)
+        if has_received and self.running.broadcast.is_gathering(self.now):
+            self._begin_gathering()
         self._is_committing = True
         if self.disk.slow_us:
             self.world.watch.fault_injected("slow_disk")

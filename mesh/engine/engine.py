@@ -206,7 +206,7 @@ class Engine:
         effects = again + self.replica.write_stubs(now) + self.replica.seal() + self._push(now)
         if self.replica.entry_store.has_revocation:
             effects += self._disconnect_former_members((), now)
-        effects += self.replica.wake(now)
+        effects += self.broadcast.flush() + self.replica.wake(now)
         for link in self.hello_timeouts.overdue(now):
             self._forget(link)
             effects.append(Disconnect(link, hellos.NO_HELLO))

@@ -20,6 +20,7 @@ The engine drives it as follows:
   empties.
 - `new_entries` for everything that the replica newly stores, and after a push also `pushed` with
   its outcome. `peer_has` when a peer reveals its position in other ways.
+- `flush` at the end of each batch of inputs.
 - `handle` for `Have`, `Graft` and `Prune`; `tick` at `deadline`.
 
 Own entries are marked as sent before they reach `new_entries`, and so before they are announced. A
@@ -49,6 +50,7 @@ from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.announcements import GraftRequest, MissingEntries
+from mesh.gossip.bursts import Bursts
 from mesh.gossip.limits import (
     DUPLICATE_PUSHES_MAX,
     ENTRIES_MAX,
@@ -100,6 +102,7 @@ class Broadcast:
         "_announce_ms",
         "_awaited",
         "_beat_trees",
+        "_bursts",
         "_encode",
         "_links",
         "_next_round_ms",
@@ -125,6 +128,7 @@ class Broadcast:
         # At most TREES_MAX.
         self._origins: dict[NodeKey, _Origin] = {}
         self._awaited = MissingEntries()
+        self._bursts = Bursts()
         # When to send the queued announcements; None if there are none.
         self._announce_ms: int | None = None
         # In a large mesh, routine announcements (those of new data entries) wait until this time.
@@ -198,20 +202,50 @@ class Broadcast:
             )
             next_hops = min(max(hop_counts, default=0), HOPS_MAX)
             effects += self._arrived(positions, source, hops)
+        if hops is not None:
+            self._bursts.note_pushed(len(entries), now.mono_ms)
+        # The validity of other entries depends on a grant or revocation, so those never wait.
+        is_held = (
+            hops is not None
+            and self.is_gathering(now)
+            and all(lane == LANE_DATA for _, lane, _ in positions)
+        )
+        if entries and not is_held:
+            effects += self.flush()
         # Most links lack the same entries, so most messages are encoded only once.
-        encoded: dict[tuple[int, ...], list[bytes]] = {(): []}
+        encoded: dict[tuple[int, ...], list[bytes]] = {}
         for link in sorted(number for number, state in self._links.items() if state.ready):
             state = self._links[link]
             eager = tuple(self._push_or_announce(link, positions, source, next_hops, now))
-            if eager not in encoded:
-                parts = batches([entries[i].encode() for i in eager])
-                encoded[eager] = [self._encode(Push(part, next_hops)) for part in parts]
-            effects += [Send(link, data) for data in encoded[eager]]
+            if not eager:
+                continue
+            if is_held:
+                self._bursts.hold(link, next_hops, (entries[i].encode() for i in eager))
+            else:
+                if eager not in encoded:
+                    encoded[eager] = self._pushes([entries[i].encode() for i in eager], next_hops)
+                effects += [Send(link, data) for data in encoded[eager]]
             state.pushed += len(eager)
             for i in eager:
                 state.learn(*positions[i])
                 state.set_eager(positions[i][0], to=True)
         return effects
+
+    def is_gathering(self, now: Now) -> bool:
+        """Whether this node takes pushed entries in, and relays them, in `bursts`."""
+        return self._bursts.is_busy(now.mono_ms) and self._beat_trees.is_mesh_large()
+
+    def flush(self) -> list[Effect]:
+        """Relay the entries of a burst, in one push for each link and hop count."""
+        return [
+            Send(link, data)
+            for (link, hops), entries in self._bursts.release().items()
+            if link in self._links
+            for data in self._pushes(entries, hops)
+        ]
+
+    def _pushes(self, entries: list[bytes], hops: int) -> list[bytes]:
+        return [self._encode(Push(part, hops)) for part in batches(entries)]
 
     def _push_or_announce(
         self, link: int, positions: Sequence[Position], source: int | None, hops: int, now: Now

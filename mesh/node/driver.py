@@ -54,6 +54,7 @@ from mesh.core.inputs import (
 )
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
 from mesh.core.records import PutSnapshot, Record
+from mesh.gossip.bursts import BURST_MS
 from mesh.node import step
 from mesh.node.clock import Clock, system_now
 from mesh.node.commit_thread import Worker
@@ -68,7 +69,8 @@ from mesh.node.write_window import UNAWAITED, Window, Windows
 #: A batch ends after this much engine time, so that links and interfaces can run.
 BATCH_MS_MAX: Final = 50
 #: The least time between two commits of peers' entries. Gossip waits until then, because an entry
-#: that is committed alone costs several times as much. Any other input ends the wait.
+#: that is committed alone costs several times as much. Any other input ends the wait. A busy node
+#: waits for `BURST_MS` instead.
 GATHER_S: Final = 0.02
 #: The delay before a rebuild after a second consecutive failure; it doubles up to the maximum.
 RECOVER_S_MIN: Final = 0.5
@@ -162,6 +164,7 @@ class Driver(Generic[E]):
     #: Whether the last batch ended with inputs still waiting.
     is_overloaded: bool = False
     after_batch: Callable[[], None] = lambda: None
+    is_busy: Callable[[Now], bool] = lambda _: False
     _alone: _Turn | None = None
     _windows: Windows = field(factory=Windows)
     _hints: OrderedDict[Address, Found] = field(factory=OrderedDict)
@@ -355,7 +358,8 @@ class Driver(Generic[E]):
         if any(isinstance(item, Received) for item in taken) and any(
             isinstance(effect, Persist) for effect in effects
         ):
-            self._gather_until_s = began_s + GATHER_S
+            gather_s = BURST_MS / 1_000 if self.is_busy(self._clock()) else GATHER_S
+            self._gather_until_s = began_s + gather_s
         self._execute_all(effects)
         self.after_batch()
         reach("after_batch")

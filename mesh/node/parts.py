@@ -189,6 +189,7 @@ async def assemble(
         in_thread=options.disk.new_runner(),
         inbox=inbox,
         run_file_job=file_jobs.submit,
+        is_busy=lambda now: driver.engine.broadcast.is_gathering(now),  # noqa: PLW0108 - replaced
     )
     describe = partial(_announcement, mesh_id, signer.public, tuple(bound), _mesh_name(store))
     discovery = Discovery(describe, inbox.put, log, missing=lambda: _missing(driver.engine))
