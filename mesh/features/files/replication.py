@@ -19,6 +19,7 @@ import trio
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, OP_ADD, Op, SetAdd
 from crdt.classes import define, field
+from crdt.hlc import milliseconds
 from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.writes import AddToSet, RemoveFromSet
@@ -61,10 +62,10 @@ ABSENT_S: Final = 600.0
 STEADY_S: Final = 7 * DAY_S
 #: The pause after a failed download. It doubles up to `SWEEP_S`.
 RETRY_S: Final = 5.0
-#: While their author works on tasks, logs, patches and the like are copied at most this often, so
-#: that they form packs.
+#: While their author works on tasks, the files of its runs are copied at most this often, so that
+#: they form packs, and share the entry that confirms them.
 GATHER_S: Final = 5.0
-#: Such files go to the same members if one node attached them within this time.
+#: Logs, patches and the like go to the same members if one node attached them within this time.
 _PLACEMENT_MS: Final = 60_000
 #: A blob is removed once this process has seen it without a record for this long. So is a partial
 #: download that has not grown.
@@ -260,11 +261,22 @@ class Replicator:
             self._pending.pop(record.id, None)
             return
         due_s = trio.current_time() + (0 if is_stored else delay_s)
-        new = _PendingCopy(due_s, record.author if record.role in INTERNAL_ROLES else None)
+        new = _PendingCopy(due_s, record.author if self._may_wait(record) else None)
         pending = self._pending.setdefault(record.id, new)
         pending.due_s = min(pending.due_s, due_s)
         pending.sources = sources
         self._has_work.set()
+
+    def _may_wait(self, record: FileRecord) -> bool:
+        """Whether a run has made the file. A caller awaits only those that come with a new task."""
+        if record.role in INTERNAL_ROLES:
+            return True
+        store = self.node.replica.store
+        claims = store.task_state(record.owner).claims if store.exists(record.owner) else {}
+        return any(
+            author == record.author and milliseconds(claim.hlc) < record.created_ms
+            for (author, _), claim in claims.items()
+        )
 
     def _are_absent(self, holders: frozenset[NodeKey]) -> bool:
         """Whether all *holders* have long been offline. The return of one starts a sweep."""
@@ -348,7 +360,7 @@ class Replicator:
             await slices.next()
         for pack in packs_of(records):
             await self._copy(pack)
-        if any(record.role in INTERNAL_ROLES for record in records):
+        if any(due[record.id].author for record in records):
             self._gather_until_s = trio.current_time() + GATHER_S
 
     async def _copy(self, records: list[FileRecord]) -> None:

@@ -128,7 +128,7 @@ async def test_a_log_waits_for_others_only_so_long(tmp_path, monkeypatch, cause)
 
 
 @pytest.mark.parametrize("cause", ["age", "no more work"])
-async def test_patches_are_copied_together_and_other_files_at_once(tmp_path, monkeypatch, cause):
+async def test_a_runs_files_are_copied_together_and_others_at_once(tmp_path, monkeypatch, cause):
     monkeypatch.setattr(replication, "GATHER_S", 3600)
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
@@ -138,7 +138,14 @@ async def test_patches_are_copied_together_and_other_files_at_once(tmp_path, mon
             await attach(anna, task, b"%d" % number, role=role)
             await mesh.agree(anna, ben)
             await copy(replicator)
-        assert [file["local"] for file in await logs_on(ben, [task])] == [True, False, False, True]
+        await attach(anna, given := await anna.new("the next task"), b"input", role="file")
+        await anna.do("claim", node=given, session="another")
+        await mesh.agree(anna, ben)
+        await copy(replicator)
+        files = await logs_on(ben, [task, given])
+        assert [file["local"] for file in files] == [True, False, False, False, True]
+        await anna.do("done", node=given, session="another")
+        await mesh.agree(anna, ben)
         if cause == "age":
             replicator._gather_until_s -= 3600
         else:
