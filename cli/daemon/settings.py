@@ -258,6 +258,13 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         is_up_option=False,
         is_live=True,
     ),
+    "lazy_index": Setting(
+        _yes_or_no,
+        False,
+        "For a worker's node: while it is busy, index routine tasks only once a query needs them.",
+        is_up_option=False,
+        is_live=True,
+    ),
     "backup_folder": Setting(
         _folder, "", "The folder for hourly backups, which are kept for 7 days.", is_up_option=False
     ),

@@ -49,6 +49,10 @@ def services(
     def setting(name: str, default: Any = "") -> Any:
         return settings().get(name, default)
 
+    def may_shelve() -> bool:
+        # Alerts and notices read the index.
+        return bool(setting("lazy_index")) and not setting("alerts")
+
     if setting("access_log"):
         node.services.add(AccessLog(node.home.path))
     found: dict[str, Service] = {
@@ -57,7 +61,7 @@ def services(
         "metering": partial(metering.keep_metering, node),
         "run times": partial(run_times.measure_runs, node),
         "state": partial(snapshots.save_periodically, node),
-        "index": partial(keep_indexed, node, only_if_used=not eager_index),
+        "index": partial(keep_indexed, node, only_if_used=not eager_index, may_shelve=may_shelve),
         "logs": partial(log_publisher.publish_logs, node),
         "helpers": partial(delegation.serve, node),
         **_watchers(node),

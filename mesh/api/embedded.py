@@ -54,6 +54,7 @@ _TYPES: Final = {
     "backup_folder": str,
     "backup_passphrase_file": str,
     "files_quota_mb": int,
+    "lazy_index": bool,
     "mail_server": str,
     "programs": list,
     "relays": list,

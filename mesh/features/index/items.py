@@ -28,11 +28,11 @@ from mesh.worknode.duplicates import Duplication, duplication
 from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
-from mesh.worknode.gates import checked_task
+from mesh.worknode.gates import checked_task, gate_cells
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.names import safe_name, title_of
 from mesh.worknode.reading import FieldReader, read_fields
-from mesh.worknode.record import is_plain_output
+from mesh.worknode.record import CLAIMABLE, is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
@@ -234,6 +234,30 @@ class ItemReader:
                 self._add_task(item, node, reader, row)
         return item
 
+    def is_routine(self, node: WorknodeId) -> bool:
+        """Whether an item is an output, or a task in one place without deliveries or gates."""
+        store = self._replica.store
+        record = store.worknodes.get(node)
+        if record is None or record.moves or self._replica.pending.of_node(node):
+            return False
+        if is_plain_output(record):
+            return True
+        is_task = kind_of(store, node) in CLAIMABLE
+        return is_task and is_plain(record) and not any(gate_cells(record))
+
+    def read_runs(self, task: WorknodeId) -> Item | None:
+        """Return a row with only what budgets and rates read; None if the item has never run."""
+        if not (runs := runs_of(self._replica, task)):
+            return None
+        parent = self._replica.store.parent(task)
+        item = Item(
+            parent=parent, scope=parent, place=b"", kind="", name=ANY_NAME, status=None,
+            choice=None, has_ended=False, is_internal=False, created_hlc=0, changed_hlc=0, text="",
+            title=None,
+        )  # fmt: skip
+        item.runs = [self._run(item, task, run, Fate.PENDING) for run in runs]
+        return item
+
     def _hide(self, text: str) -> str:
         return replace_secrets(text, self._secrets) if self._secrets else text
 
@@ -266,7 +290,10 @@ class ItemReader:
         )
         item.batch = batch.key if (batch := batch_of(replica, task)) else None
         item.is_check = checked_task(store, task) is not None
-        item.runs = [self._run(item, task, row, run) for run in runs_of(replica, task)]
+        item.runs = [
+            self._run(item, task, run, self._fate(item, task, row, run))
+            for run in runs_of(replica, task)
+        ]
         state = store.task_state(task)
         item.duplication = self._duplication(task, row)
         if (result := state.result) is not None:
@@ -306,7 +333,7 @@ class ItemReader:
         last_ms = max(milliseconds(one.hlc) for one in state.claims.values())
         return why or Duplication.STEPS_DISCARDED, last_ms, has_discarded
 
-    def _run(self, item: Item, task: WorknodeId, row: Row, run: Run) -> RunFacts:
+    def _run(self, item: Item, task: WorknodeId, run: Run, fate: Fate) -> RunFacts:
         last = run.result or run.end
         program = run.reported.agent
         model = run.reported.model
@@ -318,7 +345,7 @@ class ItemReader:
             is_done=run.result is not None and is_ok(run.result),
             has_failed=last is not None and last.code == OP_RESULT and not is_ok(last),
             is_agent=is_by_agent(self._replica, task, run.claim),
-            fate=int(self._fate(item, task, row, run)),
+            fate=int(fate),
             program=program and self._hide(program),
             model=model and self._hide(model),
             used=run.used,

@@ -6,8 +6,9 @@ a few seconds later or before a query. Periodic jobs read the index as it is (`l
 queue is committed with the checkpoint, so a rebuild continues after a restart. If the file cannot
 be written, the index is kept in memory instead.
 
-A rebuild queues finished items apart, as *history*. Budgets and rates move those of their period
-among the changes (`covers`). A node that only works on tasks indexes the rest on demand.
+A rebuild queues tasks and finished items apart, as *history*, which gives way to all calls. Budgets
+and rates move those of their period among the changes (`covers`). A node that only works on tasks
+indexes the rest on demand. With `shelving`, routine changes become history too.
 
 Trigrams are the most expensive part of an item, and a search can scan a text that lacks them. So a
 busy node defers them, and then adds those of a task once instead of after each change.
@@ -35,7 +36,8 @@ from mesh.core.errors import MeshError, NotHereYet
 from mesh.core.progress import REPORT_EVERY, is_progress_wanted, report_progress
 from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
 from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
-from mesh.features.index.tables import Facts, Previous, Tables, schema
+from mesh.features.index.shelving import CALM_ITEMS, CALM_S, Shelving
+from mesh.features.index.tables import RUNS_STORED_BELOW, Facts, Previous, Tables, schema
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations import provisional
@@ -43,7 +45,9 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, query_slices
 from mesh.replica.transient import is_ephemeral
 from mesh.storage.index_file import NAME, IndexReset, delete_index, is_damage, open_index
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import PROGRESS, Store
+from mesh.worknode.view import kind_of
 
 #: The period of background indexing. A task that changes often within it is indexed only once.
 PERIOD_S: Final = 5.0
@@ -60,18 +64,18 @@ BLOCKING_QUEUED_MAX: Final = 4_096
 PROGRESS_S: Final = 1.0
 #: Worknodes that are indexed between two checks of the clock, and between two commits.
 _STEP: Final = 8
+_SHELVED_STEP: Final = 32
 _COMMIT_EVERY: Final = 512
 #: Ids that are queued between two checks of the clock.
 _QUEUED_AT_ONCE: Final = 1_024
 #: How often a query starts again because of writes that arrived while it waited.
 _ROUNDS_MAX: Final = 3
 #: The most texts whose trigrams are deferred. It exceeds the tasks and logs that 10,000 agents
-#: write while a task runs, and a search scans them in about 0.2 s.
+#: write while a task runs, and a search scans them in about 0.2 s. A calm node adds the rest.
 DEFERRED_MAX: Final = 30_000
-#: The others are added once no pass has had more than this many items for this long. Guesses.
-CALM_ITEMS: Final = 250
-CALM_S: Final = 30.0
 _FIRST_SEQ: Final = -(2**62)
+#: Queued items with their positions.
+_Due = Sequence[tuple[int, WorknodeId]]
 
 
 class Index:
@@ -98,7 +102,9 @@ class Index:
         self.is_cover_pending = False
         #: Whether the background service indexes the history of a rebuild.
         self.wants_history = False
+        self.shelving = Shelving()
         self._checked_n = 0
+        self._queued = 0
         #: How many items were indexed since the node started.
         self.written = 0
         #: Called after each write, with the Worknode, its item and the row that it replaced.
@@ -187,7 +193,7 @@ class Index:
         try:
             is_open = self._open_quickly()
             if not is_open or len(self._changed) > SHORT_QUEUE or not self._queue_is_short():
-                self.wants_history = True
+                self.note_query()
                 return None
             due = [node for (node,) in self.rows("SELECT id FROM due")]
         except IndexReset:
@@ -197,6 +203,15 @@ class Index:
         return {*due, *self._changed, *self._overlaid, *replica.pending.nodes()}
 
     # -- updating -------------------------------------------------------------------------------
+
+    def note_query(self) -> None:
+        """Have the background service complete the index, since a caller needs all of it."""
+        self.wants_history = True
+        self.shelving.note_query(self.node.now().mono_ms / 1_000)
+
+    @property
+    def is_shelving(self) -> bool:
+        return self.shelving.is_on(self.node.now().mono_ms / 1_000)
 
     def _open_quickly(self) -> bool:
         """Open the index and fill its queue, without yielding. Return False if much is left."""
@@ -237,7 +252,7 @@ class Index:
         if len(due) > BLOCKING_ITEMS_MAX:
             return False
         if due:
-            self._index(due)
+            self._index(self._shelve_routine(due) if self.is_shelving else due)
         return True
 
     async def complete_cover(self) -> None:
@@ -255,14 +270,15 @@ class Index:
 
     def _promote_history(self, since_ms: int) -> Iterator[int]:
         """Move the history that may have changed after *since_ms* among the changes."""
-        if not self.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
+        if not self.has_history:
             return
         records = self.node.replica.store.worknodes
         evicted = records.finished.changed_since(pack(max(0, since_ms), 0))
         recent = chain(evicted, records.resident())
-        query = "SELECT 1 FROM due WHERE id = ? AND seq < 0"
+        query = "SELECT 1 FROM due WHERE id = ? AND seq < 0 AND seq > ?"
         while nodes := list(islice(recent, _QUEUED_AT_ONCE)):
-            self._open_tables().enqueue([node for node in nodes if self.rows(query, node)])
+            lacking = [node for node in nodes if self.rows(query, node, RUNS_STORED_BELOW)]
+            self._open_tables().enqueue(lacking)
             yield len(nodes)
 
     async def refresh(
@@ -275,7 +291,7 @@ class Index:
 
         Args:
             slices: Decides when to yield to the event loop.
-            history: Whether to wait for the finished tasks of a long rebuild.
+            history: Whether to wait for the tasks of a long rebuild, and for the shelved ones.
             if_short: Whether to give up, and return False, if the queue is long.
             rounds: The most passes to make, since items can change during a pass.
         """
@@ -287,7 +303,11 @@ class Index:
                 with self._guarded():
                     self._commit()
                 return False
-            await self._drain(slices, progress, _FIRST_SEQ if history or is_short else 0, last_seq)
+            if not history and self.is_shelving:
+                await self._drain(slices, progress, 0, last_seq, shelves=True)
+            else:
+                first_seq = _FIRST_SEQ if history or is_short else 0
+                await self._drain(slices, progress, first_seq, last_seq)
             if not self._changed and self._open_tables().last_seq == last_seq:
                 break
         return True
@@ -325,16 +345,26 @@ class Index:
         for kind in {name for name, _ in set(kinds).symmetric_difference(self._kinds)}:
             self._requeue("kind = ?", kind)
         self._kinds = kinds
-        tables.enqueue(self._changed)
-        self._changed.clear()
+        self._enqueue_changed()
         return tables.last_seq
+
+    def _enqueue_changed(self) -> None:
+        self._queued += len(self._changed)
+        self._open_tables().enqueue(self._changed)
+        self._changed.clear()
 
     def _requeue(self, condition: str, *values: object) -> None:
         query = f"SELECT id FROM item WHERE {condition}"
         self._changed.update(node for (node,) in self.rows(query, *values))
 
     async def _drain(
-        self, slices: TimeSlices, progress: _Progress, after_seq: int, last_seq: int
+        self,
+        slices: TimeSlices,
+        progress: _Progress,
+        after_seq: int,
+        last_seq: int,
+        *,
+        shelves: bool = False,
     ) -> None:
         tables = self._open_tables()
         query = "SELECT seq, id FROM due WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
@@ -349,7 +379,8 @@ class Index:
                 await self._resume(tables)
                 if not self.read_lock.locked():
                     with self._guarded():
-                        self._index(self.rows(query, *bounds, _STEP))
+                        due = self.rows(query, *bounds, _SHELVED_STEP if shelves else _STEP)
+                        self._index(self._shelve_routine(due) if shelves else due)
         with self._guarded():
             self._commit()
 
@@ -359,7 +390,22 @@ class Index:
         if self._tables is not tables or self._is_outdated():
             raise IndexReset("the search index is being rebuilt", hint="try again")
 
-    def _index(self, due: Sequence[tuple[int, WorknodeId]]) -> None:
+    def _shelve_routine(self, due: _Due) -> _Due:
+        """Shelve the routine items, and return the others. Budgets and rates get their runs."""
+        tables = self._open_tables()
+        reader = ItemReader(self.node.replica)
+        routine = {seq: node for seq, node in due if reader.is_routine(node)}
+        has_runs = self._covered_ms < inf
+        tables.begin()
+        for node in routine.values() if has_runs else ():
+            if (item := reader.read_runs(node)) is not None:
+                previous = tables.write_runs(node, item)
+                for observer in self.observers:
+                    observer(node, item, previous)
+        tables.shelve(routine, has_runs=has_runs)
+        return [(seq, node) for seq, node in due if seq not in routine]
+
+    def _index(self, due: _Due) -> None:
         replica = self.node.replica
         tables = self._open_tables()
         reader = ItemReader(replica)
@@ -422,8 +468,7 @@ class Index:
         is_durable = self._store is replica.store and not replica.entry_store.uncommitted
         if tables.database.in_transaction and self._opening is None and is_durable:
             replica.store.tree  # noqa: B018 - reading it applies queued moves
-            tables.enqueue(self._changed)
-            self._changed.clear()
+            self._enqueue_changed()
             checkpoint = Checkpoint.of(replica, self._overlaid)
             data = checkpoint._replace(basis=self._basis, kinds=self._kinds).encode()
             tables.database.execute("REPLACE INTO checkpoint VALUES (1, ?)", (data,))
@@ -488,12 +533,15 @@ class Index:
         tables = self._open_tables()
         unfinished = iter([store.root, *store.unfinished()])
         everything = chain(iter(store.worknodes.finished), store.worknodes.resident())
+        # A large backlog among the changes would take a third of the time from the first claims.
+        open_tasks: dict[WorknodeId, None] = {}
         while nodes := list(islice(unfinished, _QUEUED_AT_ONCE)):
-            tables.enqueue(nodes)
+            open_tasks |= {node: None for node in nodes if kind_of(store, node) in CLAIMABLE}
+            tables.enqueue(node for node in nodes if node not in open_tasks)
             yield len(nodes)
-        packed = bytearray()
+        packed = bytearray(b"".join(open_tasks))
         while nodes := list(islice(everything, _QUEUED_AT_ONCE)):
-            packed += b"".join(nodes)
+            packed += b"".join(node for node in nodes if node not in open_tasks)
             yield len(nodes)
         # The latest tasks come first, because `prime` shows them. Ascending order fills pages best.
         split = max(0, len(packed) - _QUEUED_AT_ONCE * WORKNODE_BYTES)
@@ -556,6 +604,16 @@ class Index:
             return False
         is_ready = self.is_open and self._opening is None and not self._changed
         return not is_ready or bool(self.rows("SELECT 1 FROM due LIMIT 1"))
+
+    @property
+    def changes(self) -> int:
+        """How many changes of items the index has been told of since the node started."""
+        return self._queued + len(self._changed)
+
+    @property
+    def has_history(self) -> bool:
+        """Whether items of a rebuild, or shelved ones, are left to index."""
+        return bool(self.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"))
 
     @property
     def has_deferred(self) -> bool:
@@ -628,16 +686,18 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
     """
     Bring *node*'s search index up to date, and return it. Cost: O(changes since last use).
 
-    If *history* is false, the index may still lack finished tasks during a long rebuild.
+    If *history* is false, the index may still lack tasks during a long rebuild, and shelved ones.
     """
     index = index_of(node)
-    index.wants_history |= history
+    if history:
+        index.note_query()
     await _refresh(node, history=history)
     return index
 
 
 async def ready_index(node: Node) -> Index | None:
     """Update and return *node*'s search index, or return None if that would take over a second."""
+    index_of(node).shelving.note_query(node.now().mono_ms / 1_000)
     return index_of(node) if await _refresh(node, if_short=True) else None
 
 
@@ -674,7 +734,9 @@ async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) 
     return await refresh(rounds=_ROUNDS_MAX)
 
 
-async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
+async def keep_indexed(
+    node: Node, *, only_if_used: bool = False, may_shelve: Callable[[], bool] = lambda: False
+) -> None:
     """
     Index changes in the background until cancelled, so that queries need not wait.
 
@@ -684,11 +746,11 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     index = index_of(node)
     index.is_maintained = not only_if_used
     index.is_followed = True
-    written = index.written
+    written, queued = index.written, index.changes
     calm_s = -inf
 
     async def step() -> float | None:
-        nonlocal written, calm_s
+        nonlocal written, queued, calm_s
         began_s = trio.current_time()
         is_member = node.replica.entry_store.ledger.is_member(node.node_key)
         if is_member and not only_if_used and not is_ephemeral(node.replica, node.node_key):
@@ -698,10 +760,16 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
                 index.purge()
             elif index.exists or not only_if_used:
                 slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
-                # Changes keep coming, whereas the history of a rebuild can wait.
+                index.shelving.is_allowed = may_shelve()
+                changes, queued = index.changes - queued, index.changes
+                index.shelving.note_changes(changes, node.now().mono_ms / 1_000)
+                # Changes keep coming, whereas the history can wait.
                 await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
-                if index.wants_history and index.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
-                    await index.refresh(slices(), rounds=1)
+                if index.is_shelving:
+                    return PERIOD_S
+                if index.wants_history and index.has_history:
+                    with trio.move_on_after(PERIOD_S):
+                        await index.refresh(slices(), rounds=1)
                 if index.written - written > CALM_ITEMS:
                     calm_s = trio.current_time() + CALM_S
                 written = index.written

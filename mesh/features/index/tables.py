@@ -19,6 +19,12 @@ from mesh.storage.index_file import has_tokenizer
 MAY_HAVE_AMOUNT: Final = "instr(facts, CAST('[' AS BLOB))"
 #: Sessions whose keys are cached: the active ones of a large mesh.
 _ACTORS_CACHED: Final = 16_384
+#: The queue has four ranges of positions. Changes are positive, and the history of a rebuild is
+#: negative. A shelved change is moved down by the first number, or by the second if `spent` has its
+#: runs, so that all of those lie below `RUNS_STORED_BELOW`.
+_SHELF: Final = 2**50
+_SHELF_WITH_RUNS: Final = 2**52
+RUNS_STORED_BELOW: Final = -(2**51)
 
 # A change of this text makes every node rebuild its index. If only the meaning of a column
 # changes, increment the number in the comment.
@@ -182,9 +188,13 @@ class Tables:
         self.database = database
         self._actor_key: Callable[[Actor], int] = lru_cache(_ACTORS_CACHED)(self._add_actor)
         #: The highest position in the queue so far.
-        self.last_seq = max(0, database.execute("SELECT max(seq) FROM due").fetchone()[0] or 0)
+        self.last_seq = max(map(self._last_of_range, (0, _SHELF, _SHELF_WITH_RUNS)))
         #: The number of texts whose trigrams are deferred.
         self.deferred: int = database.execute("SELECT count(*) FROM deferred").fetchone()[0]
+
+    def _last_of_range(self, offset: int) -> int:
+        query = "SELECT coalesce(max(seq) + ?1, 0) FROM due WHERE seq > -?1 AND seq < ?2 - ?1"
+        return int(self.database.execute(query, (offset, _SHELF // 2)).fetchone()[0])
 
     def begin(self) -> None:
         """Start a transaction unless one is open."""
@@ -211,16 +221,34 @@ class Tables:
         self.begin()
         self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
+    def shelve(self, seqs: Iterable[int], *, has_runs: bool) -> None:
+        """Move changes to the history. *has_runs* says that `write_runs` has stored their runs."""
+        offset = _SHELF_WITH_RUNS if has_runs else _SHELF
+        rows = [(seq - offset, seq) for seq in seqs]
+        self.database.executemany("UPDATE due SET seq = ? WHERE seq = ?", rows)
+
+    def _previous(self, node: WorknodeId) -> Previous | None:
+        query = "SELECT key, parent, coalesce(scope, parent), gates, facts FROM item WHERE id = ?"
+        row = self.database.execute(query, (node,)).fetchone()
+        return row and Previous._make((*row[:-1], spent_by(Facts.decode(row[-1]).runs)))
+
+    def write_runs(self, node: WorknodeId, item: Item) -> Previous | None:
+        """Store only the runs of a task that stays queued. A new row has no kind until then."""
+        execute = self.database.execute
+        columns = self._columns(item)
+        if (previous := self._previous(node)) is None:
+            key = execute(_WRITE, (None, node, *columns)).lastrowid
+            assert key is not None
+        else:
+            key = previous.key
+            execute("UPDATE item SET facts = ? WHERE key = ?", (columns[-1], key))
+        self._write_spent(key, previous.spent if previous else [], spent_by(item.runs))
+        return previous
+
     def write(self, node: WorknodeId, item: Item) -> Previous | None:
         """Store the index row *item* under the id *node*; return the replaced row, if any."""
         execute = self.database.execute
-        row = execute(
-            "SELECT key, parent, coalesce(scope, parent), gates, facts FROM item WHERE id = ?",
-            (node,),
-        ).fetchone()
-        previous = None
-        if row is not None:
-            previous = Previous._make((*row[:-1], spent_by(Facts.decode(row[-1]).runs)))
+        if (previous := self._previous(node)) is not None:
             # REPLACE would open a savepoint, at which FTS5 writes a segment for each item.
             execute("DELETE FROM item WHERE key = ?", (previous.key,))
         key = execute(_WRITE, (previous and previous.key, node, *self._columns(item))).lastrowid

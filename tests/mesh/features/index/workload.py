@@ -70,7 +70,7 @@ async def _attempt(member: Member, random: Random, task: str) -> None:
     session = random.choice(["ada", "bo"])
     await member.do("claim", session, node=task)
     if random.random() < 0.6:
-        cost = {"cost": str(random.randint(1, 9) / 100)} if random.random() < 0.7 else {}
+        cost = {"cost": random.randint(1, 9) / 100} if random.random() < 0.7 else {}
         await member.do("usage_record", session, node=task, input_tokens=100, **cost)
     if end := random.choice(["done", "done", "done", "fail", "release", ""]):
         await member.do(end, session, node=task, **({"reason": "red"} if end == "fail" else {}))
