@@ -465,13 +465,19 @@ def peer_health(history: History) -> Findings:
                 fault.kind == "kill"
                 and peer in fault.hosts
                 and fault.start + 90 < now < min(fault.end - 10, _next_birth(history, peer, fault))
-                and ready[health["life"]] < fault.start - 30
+                and _listens_since(history, health, ready) < fault.start - 30
                 for fault in faults
             )
             if f"{peer} " in said and not faults:
                 yield Finding(f"{host} at {history.at(now)}, without a cause: {said}")
             elif is_long_dead and peer not in said:
                 yield Finding(f"{host} at {history.at(now)} does not say that {peer} is down")
+
+
+def _listens_since(history: History, health: Line, ready: dict[str, float]) -> float:
+    """A node knows only the members that it has heard since its start, or its last full disk."""
+    disks = (it for it in history.faults if it.kind == "disk" and health["host"] in it.hosts)
+    return max([ready[health["life"]], *(it.end for it in disks if it.start < health["t"])])
 
 
 def _next_birth(history: History, host: str, fault: Fault) -> float:

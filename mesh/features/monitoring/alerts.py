@@ -82,10 +82,14 @@ class Alerts:
     _causes: dict[Subject, _Cause] = field(factory=dict)
 
     @property
+    def raised(self) -> dict[Subject, Problem]:
+        """The problems whose alerts this process has raised, and has not ended."""
+        return {key: it.problem for key, it in self._causes.items() if it.is_alerted}
+
+    @property
     def open(self) -> dict[Subject, Problem]:
-        """The problems whose alerts have been raised, and have not ended."""
-        raised = {key: it.problem for key, it in self._causes.items() if it.is_alerted}
-        return self._inherited | raised
+        """The same, with the inherited ones."""
+        return self._inherited | self.raised
 
     @property
     def is_pending(self) -> bool:

@@ -28,8 +28,8 @@ from mesh.features.monitoring.open_alerts import read_open_alerts, write_open_al
 from mesh.features.monitoring.peer_down import (
     alert_writes,
     announce_stop,
-    has_open_alert,
     is_reporter,
+    is_unheard,
     prune_peers,
     resolve_writes,
     stale_alert_writes,
@@ -96,7 +96,7 @@ class Monitor:
             up_s = (self.node.now().mono_ms - self.node.began_ms) / 1_000
             problems = await run_check(self.node, check, self.backup_folder)
             if check.name == _PEERS:
-                problems = [it for it in problems if not it.subject or is_reporter(self.node, it)]
+                problems = self._own_reports(problems)
             alerts = self.alerts.update(check, problems, trio.current_time())
             alerts += self.alerts.end_inherited(check, partial(self._is_over, check, up_s))
             if alerts:
@@ -108,11 +108,28 @@ class Monitor:
 
         await poll(self.node, "alerts", step, check.every_s, starts_now=True)
 
+    def _own_reports(self, problems: list[Problem]) -> list[Problem]:
+        """
+        Return those problems of `peers` that this node reports.
+
+        An alert that it has raised goes on until the member is back: also if another node turns
+        out to have raised it first, and if a failed commit has made this one forget whom it heard.
+        """
+        node = self.node
+        raised = {about: it for (name, about), it in self.alerts.raised.items() if name == _PEERS}
+        own = {
+            it.subject: it
+            for it in problems
+            if not it.subject or it.subject in raised or is_reporter(node, it)
+        }
+        unheard = {about: it for about, it in raised.items() if about and is_unheard(node, about)}
+        return list((unheard | own).values())
+
     def _is_over(self, check: Check, up_s: float, problem: Problem) -> bool:
         """Whether a problem from before the node's start has ended, if *check* does not find it."""
         if check.name == _PEERS and problem.subject:
             # The check knows only the members that it has heard since the start.
-            return not has_open_alert(self.node.replica, problem.subject)
+            return not is_unheard(self.node, problem.subject)
         return up_s > check.blind_s
 
     async def _report(self, alert: Alert) -> None:

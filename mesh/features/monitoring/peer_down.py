@@ -188,9 +188,11 @@ def resolve_writes(replica: Replica, about: str) -> list[Write]:
     return [SetRegister(alert, NS_WORK, "status", "over") for alert in open_]
 
 
-def has_open_alert(replica: Replica, about: str) -> bool:
-    """Whether the mesh holds an alert about a member that no node has seen come back."""
-    return bool(resolve_writes(replica, about))
+def is_unheard(node: Node, about: str) -> bool:
+    """Whether a member has an open alert, and has not been heard since this node's start."""
+    member = _member_named(node.replica, about)
+    is_heard = member is None or node.beats.last_heard_s(member, node.now()) is not None
+    return not is_heard and bool(resolve_writes(node.replica, about))
 
 
 def stale_alert_writes(node: Node) -> list[Write]:

@@ -6,9 +6,11 @@ import json
 
 import pytest
 
+from mesh.core.errors import MeshError, StorageError
 from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.open_alerts import FILE, read_open_alerts, write_open_alerts
+from mesh.storage.sqlite import SqliteStore
 from mesh.testing import Cluster
 
 STORAGE, SPACE = CHECKS[1:3]
@@ -68,3 +70,35 @@ def test_a_reporter_that_is_killed_ends_its_alert_when_the_member_is_back(tmp_pa
         cluster.restart("lost" if first_back == "reporter" else "reporter")
         cluster.sleep(30)
         assert states() == ["raised", "over"]
+
+
+@pytest.mark.full
+def test_no_alert_ends_while_its_member_is_down_after_a_split_or_a_full_disk(tmp_path, monkeypatch):
+    channel = tmp_path / "alerts"
+
+    def states():
+        alerts = map(json.loads, channel.read_text().splitlines())
+        return [it["state"] for it in alerts if it["found"].startswith("the node lost ")]
+
+    def refuse(*_):
+        raise StorageError("the disk is full")
+
+    with Cluster(["paris", "ohio", "lost"], virtual=True) as cluster:
+        for name in ("paris", "ohio"):
+            (cluster.home(name) / "config.toml").write_text(f'alerts = ["file:{channel}"]\n')
+        cluster.sleep(20)
+        cluster.kill("lost")
+        cluster.partition("paris", "ohio")
+        cluster.sleep(90)
+        cluster.heal()
+        cluster.sleep(20)
+        assert states() == ["raised"] * 2
+        with monkeypatch.context() as patches, cluster.connect("paris") as m:
+            patches.setattr(SqliteStore, "commit", refuse)
+            with pytest.raises(MeshError):
+                m.create("A task")
+        cluster.sleep(30)
+        assert states() == ["raised"] * 2
+        cluster.restart("lost")
+        cluster.sleep(30)
+        assert states() == ["raised"] * 2 + ["over"] * 2
