@@ -26,31 +26,40 @@ def python(request, tmp_path):
     name = request.node.name.split("_")[1]
     shutil.copytree(ROOT / "examples" / name, tmp_path, dirs_exist_ok=True)
 
-    def run(*arguments):
+    def run(*arguments, code=0):
         command = [sys.executable, *arguments]
         ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-        assert ended.returncode == 0, ended.stdout + ended.stderr
-        return ended.stdout
+        assert ended.returncode == code, ended.stdout + ended.stderr
+        return ended.stdout + (ended.stderr if code else "")
 
     return run
 
 
+LABEL = ("-c", ON_LOOPBACK, "label_reviews.py", "reviews.csv", "labels.csv")
+
+
 def test_batch_pays_only_for_an_edited_row(python, tmp_path):
-    def label():
-        output = python("-c", ON_LOOPBACK, "label_reviews.py", "reviews.csv", "labels.csv")
-        rows = csv.DictReader((tmp_path / "labels.csv").read_text().splitlines())
+    def label(code, separator):
+        output = python(*LABEL, code=code)
+        lines = (tmp_path / "labels.csv").read_text().splitlines()
+        rows = csv.DictReader(lines, delimiter=separator)
         return output.count("calling the model"), [row["mood"] for row in rows]
 
-    assert label() == (5, ["good", "bad", "failed", "good", "good", "bad"])
+    assert label(1, ",") == (5, ["good", "bad", "failed", "good", "good", "bad"])
     source = tmp_path / "reviews.csv"
-    source.write_text(source.read_text().replace("3,\n", "3,It broke too\n"))
-    assert label() == (1, ["good", "bad", "bad", "good", "good", "bad"])
+    rows = list(csv.reader(source.read_text().replace("3,\n", "3,It broke too\n").splitlines()))
+    with source.open("w", newline="") as file:
+        csv.writer(file, delimiter=";").writerows(rows)
+    assert label(0, ";") == (1, ["good", "bad", "bad", "good", "good", "bad"])
 
 
-def test_batch_refuses_another_separator_at_once(python, tmp_path):
-    (tmp_path / "reviews.csv").write_text("id;text\n1;Fast delivery\n")
-    with pytest.raises(AssertionError, match="no column named text"):
-        python("-c", ON_LOOPBACK, "label_reviews.py", "reviews.csv", "labels.csv")
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [("id\treview\n1\tFast\n", "are ['id', 'review']"), ("id,text\n1,Fast, thanks\n", "line 2 of")],
+)
+def test_batch_refuses_a_table_that_it_cannot_read_at_once(python, tmp_path, content, said):
+    (tmp_path / "reviews.csv").write_text(content)
+    assert said in python(*LABEL, code=1)
     assert not (tmp_path / "home").exists()
 
 

@@ -2,7 +2,8 @@
 Label each review of a CSV file: `python label_reviews.py reviews.csv labels.csv`.
 
 Results are stored in the folder `home`. A second run calls the model only for the rows that are new
-or edited, and a run that was interrupted goes on where it stopped.
+or edited, and a run that was interrupted goes on where it stopped. The exit code is 1 if a row
+has failed.
 """
 
 import asyncio
@@ -11,6 +12,8 @@ import sys
 from pathlib import Path
 
 import mesh
+
+MOODS = ("good", "bad")
 
 
 async def ask_model(text: str) -> str:
@@ -41,17 +44,26 @@ async def labelled(rows: list[dict[str, str]]) -> list[dict[str, str]]:
 
 def main(source: Path, target: Path) -> None:
     with source.open(newline="", encoding="utf-8-sig") as file:
-        reader = csv.DictReader(file)
-        rows = list(reader)
-        columns = [*(reader.fieldnames or ()), "mood"]
-    if "text" not in columns:
-        sys.exit(f"{source} has no column named text; separate its columns with commas")
+        # Spreadsheets separate their columns by commas, semicolons or tabs.
+        separator = max(",;\t", key=file.readline().count)
+        file.seek(0)
+        reader = csv.DictReader(file, delimiter=separator)
+        columns = list(reader.fieldnames or ())
+        if "text" not in columns:
+            sys.exit(f"{source} has no column named text; its columns are {columns}")
+        rows = []
+        for row in reader:
+            if None in row:
+                sys.exit(f"line {reader.line_num} of {source} has too many cells; quote its text")
+            rows.append(row)
     results = asyncio.run(labelled(rows))
     with target.open("w", newline="", encoding="utf-8") as file:
-        writer = csv.DictWriter(file, columns)
+        writer = csv.DictWriter(file, dict.fromkeys([*columns, "mood"]), delimiter=separator)
         writer.writeheader()
         writer.writerows(results)
     print(f"wrote {len(results)} rows to {target}")
+    if failed := sum(row["mood"] not in MOODS for row in results):
+        sys.exit(f"{failed} of them have failed; see why with: mesh --home home report")
 
 
 if __name__ == "__main__":

@@ -97,7 +97,7 @@ def role_of(heading: str) -> str:
 
 def unit_of(heading: str) -> str:
     """Return the time unit in a column heading such as `Estimate (h)`; empty if there is none."""
-    remark = _REMARK.search(heading)
+    remark = _REMARK.search(unicodedata.normalize("NFKC", heading))
     return _UNITS.get(as_choice(remark[1]), "") if remark else ""
 
 

@@ -131,7 +131,12 @@ def test_rows_that_only_have_a_number_are_left_out() -> None:
 
 @pytest.mark.parametrize(
     ("heading", "cell", "seconds"),
-    [("Estimate (h)", "2", 7200), ("Aufwand [Std]", "1,5", 5400), ("Effort (days)", "2h", 7200)],
+    [
+        ("Estimate (h)", "2", 7200),
+        ("Aufwand [Std]", "1,5", 5400),
+        ("Effort (days)", "2h", 7200),
+        ("Estimate \uff08h\uff09", "12", 43_200),
+    ],
 )
 def test_bracketed_unit_in_a_heading_applies_to_its_numbers(
     heading: str, cell: str, seconds: int
