@@ -17,7 +17,6 @@ from __future__ import annotations
 import argparse
 import gc
 import math
-import resource
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -28,6 +27,7 @@ from attrs import define, frozen
 
 from mesh.core.limits import BEAT_MS
 from simulations.latency import lan
+from simulations.memory import own_peak_memory
 from simulations.overlay import CHOSEN, edges_of
 from simulations.regional_work import WorkSharingLoad
 from simulations.spread import SETTLE_S
@@ -104,7 +104,7 @@ def region_latency(source: str, target: str, random: Random) -> int:
 
 def _memory_mb() -> int:
     """Return the peak memory of this process so far."""
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
+    return own_peak_memory() >> 20
 
 
 @define

@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -55,6 +56,7 @@ settings.load_profile("default")
 
 #: Examples of each property in the profile `search`, per minute of the time budget.
 EXAMPLES_PER_MINUTE = 5
+TEMPORARY_CHARACTERS_MAX = 20
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -63,6 +65,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
+    # Tests bind sockets below `tmp_path`, and a Mac's temporary folder leaves no room for that.
+    if len(os.path.realpath(tempfile.gettempdir())) > TEMPORARY_CHARACTERS_MAX:
+        os.environ["TMPDIR"] = tempfile.tempdir = "/tmp"
     # Worker processes inherit the variable, so all use the same seed.
     os.environ.setdefault("MESH_SIM_SEED", str(_seed_of_commit(config.rootpath)))
     examples = max(100, round(EXAMPLES_PER_MINUTE * config.getoption("minutes")))

@@ -74,11 +74,19 @@ def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, A
 
 def _with_zone(operation: Operation, args: dict[str, Any]) -> dict[str, Any]:
     """Default the `zone` argument to the shell's time zone, which may differ from the node's."""
-    if all(argument.name != "zone" for argument in operation.arguments):
+    if "zone" in args or all(argument.name != "zone" for argument in operation.arguments):
         return args
     from mesh.operations.local_time import zone_name  # noqa: PLC0415 - slow to import
 
-    return {"zone": zone_name(), **args}
+    return {"zone": zone_name(), "is_local_zone": True, **args}
+
+
+def _warn_of_zone(app: App, args: Mapping[str, Any]) -> None:
+    if args.get("is_local_zone") and args.get("type", "cron") == "cron":
+        from mesh.operations.local_time import unknown_zone_warning  # noqa: PLC0415 - as above
+
+        if warning := unknown_zone_warning("--zone"):
+            app.warning(warning)
 
 
 def _with_fields(parsed: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -120,6 +128,7 @@ def execute(
     if isinstance(args.get("node"), list):
         _resolve_titles(app, operation, args["node"])
     _ask_first(app, operation, args)
+    _warn_of_zone(app, args)
     has_more = args.get("claim") or args.get("explain")
     if operation.name in _LISTINGS and not app.is_json and not has_more:
         args["answer"] = "short"
@@ -214,6 +223,10 @@ def _call(app: App, operation: Operation, args: dict[str, Any]) -> Any:
         try:
             return _call_once(app, operation, args)
         except MeshError as error:
+            if error.message == "unknown argument 'is_local_zone'":
+                # A running node of 0.9.0 or older does not take it.
+                del args["is_local_zone"]
+                continue
             is_for_project = operation.name == "trigger_add" and "project" in args
             if is_for_project and error.code == UsageError.code:
                 # A running node of 0.5.0 or older does not take that argument.

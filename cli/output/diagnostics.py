@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from cli.output import reach
 from cli.output.render import one_line, peer_name
-from mesh.core.addresses import is_private
 from mesh.core.clock_blame import Blame, blame_clocks
 from mesh.core.limits import SKEW_MS_MAX
+from mesh.core.mac_remedies import local_network_problem
 from mesh.core.relays import WEB
 from mesh.core.status_texts import (
     CLOSED_BY_PEER,
@@ -245,26 +245,11 @@ def check_network(status: Mapping[str, Any]) -> Iterator[Finding]:
         yield Finding("network", True, f"{why[0]}; {why[1]}")
 
 
-LOCAL_NETWORK_REMEDY: Final = (
-    "macOS 15 and later can refuse a user's service the local network without asking; allow Python "
-    "in System Settings > Privacy & Security > Local Network, or install the service with --system"
-)
-
-
 def check_local_network(
     status: Mapping[str, Any], platform: str = sys.platform
 ) -> Iterator[Finding]:
-    """Name the macOS permission whose lack makes local addresses look unreachable."""
-    addresses = {
-        entry["address"]
-        for entry in (*status["peers"], *(status.get("dials") or ()))
-        if "No route to host" in (entry.get("last_error") or "")
-        and is_private(entry["address"] or "")
-    }
-    if platform == "darwin" and addresses:
-        # A machine that is switched off gives the same error.
-        found = f"no route to {', '.join(sorted(addresses))}. If it is running: "
-        yield Finding("network", True, found + LOCAL_NETWORK_REMEDY)
+    if problem := local_network_problem(status, platform):
+        yield Finding("network", True, problem)
 
 
 _RUN_DOCTOR_THERE: Final = "run mesh doctor on that machine"

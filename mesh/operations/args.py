@@ -1431,6 +1431,7 @@ TriggerAddArgs = TypedDict(
         "under": str | None,
         "project": str | None,
         "zone": str | None,
+        "is_local_zone": bool | None,
         "name": str | None,
         "template": str | None,
     },

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from datetime import datetime, timedelta, tzinfo
 from pathlib import Path
@@ -10,6 +11,8 @@ from typing import Final
 from zoneinfo import available_timezones
 
 _ZONE: Final = Path("/etc/localtime")
+#: A Mac without a downloaded update of its zones has them in `zoneinfo.default`.
+_ZONE_FOLDER: Final = re.compile(r"/zoneinfo[^/]*/")
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - tzinfo works with naive values
 
 
@@ -35,8 +38,23 @@ class LocalZone(tzinfo):
 
 def zone_name() -> str:
     """Return the IANA name of the local time zone, such as `Europe/Berlin`; UTC if unknown."""
-    names = (
-        os.environ.get("TZ", "").removeprefix(":"),
-        str(_ZONE.resolve()).partition("zoneinfo/")[2],
+    return next(filter(available_timezones().__contains__, _names()), "UTC")
+
+
+def unknown_zone_warning(option: str) -> str | None:
+    """Warn if `zone_name` is only a guess. *option* is how the caller names a zone."""
+    in_variable, in_link = _names()
+    if (in_variable or in_link) in available_timezones():
+        return None
+    cause = f"TZ is {in_variable!r:.60}" if in_variable else f"{_ZONE} is no link to a zone"
+    return (
+        f"the name of the local time zone is unknown, since {cause}, so the schedule uses "
+        f"{zone_name()}; name a zone such as Europe/Berlin with {option}"
     )
-    return next((name for name in names if name in available_timezones()), "UTC")
+
+
+def _names() -> tuple[str, str]:
+    """Return what may be a zone's name in TZ, and in the link that stands for the zone."""
+    variable = os.environ.get("TZ", "").removeprefix(":")
+    name, link = ("", Path(variable)) if variable.startswith("/") else (variable, _ZONE)
+    return name, _ZONE_FOLDER.split(str(link.resolve()))[-1]

@@ -18,6 +18,7 @@ import trio
 
 from crdt.classes import field, frozen
 from mesh.core.inputs import Address
+from mesh.core.mac_remedies import missing_certificates
 from mesh.transport import tcp
 from mesh.transport.tcp import DialError, Obstacle
 
@@ -153,7 +154,8 @@ async def start_tls(stream: trio.abc.Stream, host: str) -> trio.abc.Stream:
         if isinstance(cause := error.__cause__, ssl.SSLCertVerificationError):
             raise Obstacle(
                 f"the certificate of {host} is not trusted: {cause.verify_message}",
-                "have it renewed, or if a private authority has issued it, set "
+                missing_certificates()
+                or "have it renewed, or if a private authority has issued it, set "
                 "SSL_CERT_FILE to a file with the system's certificates and that authority's",
                 needs_restart=True,
             ) from None

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import platform
-import resource
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -18,6 +17,7 @@ import attrs
 from attrs import frozen
 
 from simulations.faults.sampling import REGIONAL, region_hosts
+from simulations.memory import own_peak_memory
 from simulations.meters import SAMPLES_MAX, Meters
 from simulations.run import Plan, Result, attempt, strikes_of
 from simulations.shrink import command_of
@@ -126,7 +126,7 @@ def measure(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) 
 
     result = attempt(plan, watchers=[meters, *watchers])
     cpu_s = round(time.process_time() - began_s, 1)
-    memory_mb = round(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024)
+    memory_mb = own_peak_memory() >> 20
     return Measured(plan, result, created[0], cpu_s, memory_mb)
 
 

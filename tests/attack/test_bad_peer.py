@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import resource
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -31,6 +30,7 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home
 from mesh.transport import tcp
+from simulations.memory import own_peak_memory
 from tests.mesh.node.nodes import LOOPBACK, converge, founded, ticket_from
 from tests.mesh.replica.raw_writer import RawWriter, put
 from tests.mesh.replica.world import Mesh
@@ -150,7 +150,7 @@ async def test_a_node_under_one_bad_peers_load_keeps_working(
         async with open_node(tmp_path / "b", listen=LOOPBACK, mdns=False) as beta:
             await converge(alpha, beta)
             hello = _hello(alpha)
-            before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+            before = own_peak_memory() >> 10
             payloads = messages(signer, mesh, leaf, alpha.node_key)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(garbage, address)
@@ -166,7 +166,7 @@ async def test_a_node_under_one_bad_peers_load_keeps_working(
             assert max(waited) <= BATCHES_MAX
             await write(beta, -1)
             await converge(alpha, beta)
-            assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before < MEMORY_KIB_MAX
+            assert (own_peak_memory() >> 10) - before < MEMORY_KIB_MAX
     lines = [json.loads(line) for line in (home / "node.log").read_text().splitlines()]
     assert not [line for line in lines if line["event"] in FAILURE_EVENTS]
     assert {line["event"] for line in lines if line["level"] == "error"} <= {"log.forked"}

@@ -133,7 +133,8 @@ def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
             f"no trigger template is named {name!r:.60}", hint=alternatives(name, list(TEMPLATES))
         )
     overrides = {key: value for key, value in args.items() if value not in (None, (), False)}
-    if len(rows) > 1 and (set(overrides) - {"template", "under", "project", "zone"}):
+    for_all = {"template", "under", "project", "zone", "is_local_zone"}
+    if len(rows) > 1 and set(overrides) - for_all:
         raise UsageError(
             f"the template {name} adds {len(rows)} triggers, so its options cannot be overridden",
             hint="add the template without options, then change each trigger",

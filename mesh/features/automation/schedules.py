@@ -14,6 +14,7 @@ from mesh.features.automation.triggers import (
     AddedTrigger,
     all_triggers,
     check_cron,
+    local_zone,
     require_room,
     require_version,
     trigger_view,
@@ -24,7 +25,6 @@ from mesh.features.query.listing import parse_context
 from mesh.features.voting.keyed_tasks import warn_of_trigger
 from mesh.operations.args import ScheduleArgs
 from mesh.operations.context import Context
-from mesh.operations.local_time import zone_name
 from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import CREATE_WITH_INPUT
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
@@ -40,7 +40,7 @@ _INPUT_VERSION: Final = (0, 7)
 
 async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
     replica = context.node.replica
-    zone = args["timezone"] or zone_name()
+    zone = args["timezone"] or local_zone(context, "timezone=")
     check_cron(context, args["cron"], zone)
     parent = context.subtree(args["under"])
     composed = create_writes(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import shlex
@@ -31,7 +32,7 @@ from mesh.operations.args import (
     TriggerTestArgs,
 )
 from mesh.operations.context import Context
-from mesh.operations.local_time import zone_name
+from mesh.operations.local_time import unknown_zone_warning, zone_name
 from mesh.triggers.conditions import with_failures
 from mesh.triggers.cron import check_schedule, next_firing, step_warning, zone_of
 from mesh.triggers.effects import (
@@ -123,14 +124,22 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     title = args["name"] or _name(args)
     existing = all_triggers(context)
     settings = {**fields, "title": " ".join(title.split())}
+    # Releases up to 0.9.0 took UTC on some Macs, and a set-up script must not add the job again.
+    is_zone_default = args["is_local_zone"] or not args["zone"]
+    zones = dict.fromkeys([fields["zone"], *(["UTC"] if is_zone_default else [])])
     # In a set-up clone, 0.5.0 put every trigger into the project, and earlier releases none.
-    for place in (parent,) if project is None else (project, context.subtree(None)):
-        for node in existing:
-            if _is_identical(context, node, place, settings):
-                serves_projects = place == parent and projects_of(replica, node)
-                if serves_projects and (writes := _project_writes(context, node, project)):
-                    await context.submit(writes)
-                return {**trigger_view(context, node), "existed": True}
+    places = (parent,) if project is None else (project, context.subtree(None))
+    for zone, place, node in itertools.product(zones, places, existing):
+        if _is_identical(context, node, place, {**settings, "zone": zone}):
+            serves_projects = place == parent and projects_of(replica, node)
+            if serves_projects and (writes := _project_writes(context, node, project)):
+                await context.submit(writes)
+            if fields["zone"] not in {zone, "Etc/UTC"}:
+                context.warn(
+                    f"this trigger exists with the zone UTC, and stays so; for {fields['zone']}, "
+                    f"run `mesh trigger remove {short_id(replica, node)}`, and add it again"
+                )
+            return {**trigger_view(context, node), "existed": True}
     require_room(existing)
     composed = create_writes(
         parse_context(context),
@@ -190,6 +199,13 @@ def _is_identical(
     return all((stored.get(name) or None) == (value or None) for name, value in fields.items())
 
 
+def local_zone(context: Context, option: str) -> str:
+    """Return the node's zone, for a caller that has not named one with *option*."""
+    if warning := unknown_zone_warning(option):
+        context.warn(warning)
+    return zone_name()
+
+
 def check_cron(context: Context, schedule: str, zone: str) -> None:
     """Raise UsageError if *schedule* is invalid, and warn if it does not mean what it seems to."""
     now_ms = context.node.now().wall_ms
@@ -212,7 +228,7 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
         )
     fields: dict[str, Json] = {"type": kind, "span": None, "condition": where}
     if kind == "cron":
-        check_cron(context, text, args["zone"] or zone_name())
+        check_cron(context, text, args["zone"] or local_zone(context, "`zone`"))
         fields["schedule"] = text
     elif kind == "event":
         fields["condition"] = text if where is None else f"({text}) and ({where})"

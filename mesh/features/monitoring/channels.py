@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlsplit
 
 from mesh.core.effects import Log
+from mesh.core.mac_remedies import missing_certificates
 from mesh.core.visible_text import with_visible_direction
 from mesh.operations.version import VERSION
 from mesh.storage import setup_notices
@@ -97,9 +98,12 @@ def note_outcome(node: Node, channel: str, error: Exception | None) -> None:
             if number
             else type(cause).__name__
         )
+        # `ssl` is slow to import, so the class is known by its name.
+        is_untrusted = why == "SSLCertVerificationError"
         notice = Notice(
             f"the last message to an alert channel ({kind}) was not delivered: {why}",
-            f"correct that {kind} address there: mesh config set alerts ADDRESS",
+            (missing_certificates() if is_untrusted else None)
+            or f"correct that {kind} address there: mesh config set alerts ADDRESS",
         )
     with suppress(OSError):
         path = setup_notices.path_of(node.home.path, channel, CHANNELS)

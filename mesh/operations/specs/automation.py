@@ -131,6 +131,12 @@ _ADD: Final = Operation(
                 "zone, or else the node's."
             ),
         ),
+        Argument(
+            "is_local_zone",
+            "flag",
+            "Whether `zone` is only the caller's own, and was not asked for.",
+            is_cli_argument=False,
+        ),
         Argument("name", value="TEXT", help="The trigger's name."),
         Argument(
             "template",
