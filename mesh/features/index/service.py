@@ -36,7 +36,7 @@ from mesh.core.errors import MeshError, NotHereYet
 from mesh.core.progress import REPORT_EVERY, is_progress_wanted, report_progress
 from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
 from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
-from mesh.features.index.shelving import CALM_ITEMS, CALM_S, Shelving
+from mesh.features.index.shelving import CALM_ITEMS, CALM_S, PERIOD_S, Shelving
 from mesh.features.index.tables import RUNS_STORED_BELOW, Facts, Previous, Tables, schema
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -49,8 +49,6 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import PROGRESS, Store
 from mesh.worknode.view import kind_of
 
-#: The period of background indexing. A task that changes often within it is indexed only once.
-PERIOD_S: Final = 5.0
 #: How long a pass gives way to calls and peers, before it takes turns with them.
 PATIENCE_S: Final = 1.0
 #: The longest wait for a change. A first query or a discarded file calls for work without one.
@@ -104,7 +102,6 @@ class Index:
         self.wants_history = False
         self.shelving = Shelving()
         self._checked_n = 0
-        self._queued = 0
         #: How many items were indexed since the node started.
         self.written = 0
         #: Called after each write, with the Worknode, its item and the row that it replaced.
@@ -204,14 +201,17 @@ class Index:
 
     # -- updating -------------------------------------------------------------------------------
 
-    def note_query(self) -> None:
-        """Have the background service complete the index, since a caller needs all of it."""
-        self.wants_history = True
-        self.shelving.note_query(self.node.now().mono_ms / 1_000)
+    def note_query(self, *, needs_history: bool = True) -> None:
+        """Stop shelving for a while. With *needs_history*, have the service complete a rebuild."""
+        self.wants_history |= needs_history
+        self.shelving.note_query(self._now_s())
 
     @property
     def is_shelving(self) -> bool:
-        return self.shelving.is_on(self.node.now().mono_ms / 1_000)
+        return self.shelving.is_on(self._now_s())
+
+    def _now_s(self) -> float:
+        return self.node.now().mono_ms / 1_000
 
     def _open_quickly(self) -> bool:
         """Open the index and fill its queue, without yielding. Return False if much is left."""
@@ -349,7 +349,7 @@ class Index:
         return tables.last_seq
 
     def _enqueue_changed(self) -> None:
-        self._queued += len(self._changed)
+        self.shelving.note_changes(len(self._changed), self._now_s())
         self._open_tables().enqueue(self._changed)
         self._changed.clear()
 
@@ -606,11 +606,6 @@ class Index:
         return not is_ready or bool(self.rows("SELECT 1 FROM due LIMIT 1"))
 
     @property
-    def changes(self) -> int:
-        """How many changes of items the index has been told of since the node started."""
-        return self._queued + len(self._changed)
-
-    @property
     def has_history(self) -> bool:
         """Whether items of a rebuild, or shelved ones, are left to index."""
         return bool(self.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"))
@@ -697,7 +692,7 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
 
 async def ready_index(node: Node) -> Index | None:
     """Update and return *node*'s search index, or return None if that would take over a second."""
-    index_of(node).shelving.note_query(node.now().mono_ms / 1_000)
+    index_of(node).note_query(needs_history=False)
     return index_of(node) if await _refresh(node, if_short=True) else None
 
 
@@ -719,7 +714,7 @@ async def index_for(context: Context) -> Index | None:
     """Return `ready_index` to a caller's operation, and `lagging_index` to the node's own jobs."""
     if not context.operation:
         return await lagging_index(context.node, history=False)
-    index_of(context.node).wants_history = True
+    index_of(context.node).note_query()
     return await ready_index(context.node)
 
 
@@ -746,11 +741,11 @@ async def keep_indexed(
     index = index_of(node)
     index.is_maintained = not only_if_used
     index.is_followed = True
-    written, queued = index.written, index.changes
+    written = index.written
     calm_s = -inf
 
     async def step() -> float | None:
-        nonlocal written, queued, calm_s
+        nonlocal written, calm_s
         began_s = trio.current_time()
         is_member = node.replica.entry_store.ledger.is_member(node.node_key)
         if is_member and not only_if_used and not is_ephemeral(node.replica, node.node_key):
@@ -761,8 +756,6 @@ async def keep_indexed(
             elif index.exists or not only_if_used:
                 slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
                 index.shelving.is_allowed = may_shelve()
-                changes, queued = index.changes - queued, index.changes
-                index.shelving.note_changes(changes, node.now().mono_ms / 1_000)
                 # Changes keep coming, whereas the history can wait.
                 await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
                 if index.is_shelving:

@@ -14,8 +14,9 @@ from typing import Final
 
 from crdt.classes import define
 
-#: A node is busy if a pass of the index finds more changes than this, and for so long afterwards.
-#: Guesses.
+#: The period of background indexing. A task that changes often within it is indexed only once.
+PERIOD_S: Final = 5.0
+#: A node is busy if more items than this change in a period, and for so long afterwards. Guesses.
 CALM_ITEMS: Final = 250
 CALM_S: Final = 30.0
 #: After a query, a node keeps its whole index up to date for this long. A guess.
@@ -27,12 +28,16 @@ class Shelving:
     """Decides whether to shelve. Times come from a monotonic clock."""
 
     is_allowed: bool = False
+    _changes: int = 0
+    _period_end_s: float = -inf
     _busy_until_s: float = -inf
     _watched_until_s: float = -inf
 
     def note_changes(self, count: int, now_s: float) -> None:
-        """Record how many items have changed since the last pass."""
-        if count > CALM_ITEMS:
+        if now_s >= self._period_end_s:
+            self._changes, self._period_end_s = 0, now_s + PERIOD_S
+        self._changes += count
+        if self._changes > CALM_ITEMS:
             self._busy_until_s = now_s + CALM_S
 
     def note_query(self, now_s: float) -> None:
