@@ -80,7 +80,7 @@ def test_the_readme_lands_a_task_and_shows_the_four_uses(reader: Reader) -> None
     reader.type_in_shop(re.sub(r"(?m)^(pipx|cd) .*\n", "", BLOCK.findall(page)[1]))
     assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
 
-    # The simulation is a program, which `test_transcripts.py` runs from its guide.
+    # The simulation is a program, which `test_transcripts.py` runs.
     uses = page.partition("| To | Run |")[2].partition("\n\n")[0]
     join, invite, create, steal, up = re.findall(r"`(mesh [^`]+)`", uses)
     reader.type(invite)

@@ -35,8 +35,15 @@ def test_the_simulations_print_what_their_guide_shows(tmp_path):
     follow(manual.page("guides/simulate-partitions.md", start=start), tmp_path)
 
 
-def test_the_virtual_clusters_print_the_kinds_of_lines_that_their_guide_shows(tmp_path):
-    page = manual.page("guides/simulate-partitions.md", end="## Test that your agent works offline")
+@pytest.mark.parametrize(
+    ("name", "start", "end"),
+    [
+        ("guides/simulate-partitions.md", "## Split your", "## Test that your agent works offline"),
+        ("../README.md", "## A split of two regions", "## A night of coding agents"),
+    ],
+)
+def test_the_virtual_clusters_print_the_kinds_of_lines_that_are_shown(tmp_path, name, start, end):
+    page = manual.page(name, start=start, end=end)
 
     def blurred(block):
         # A seed repeats a run only of the same code, so which task meets the cut may change.

@@ -43,7 +43,7 @@ def function(name):
 
 @pytest.mark.quick
 def test_the_readmes_swarm_runs(capsys):
-    swarm, _ = BLOCK.findall((ROOT / "README.md").read_text())
+    swarm, *_ = BLOCK.findall((ROOT / "README.md").read_text())
     exec(swarm.replace("* 300", "* 1").replace("sleep(1)", "sleep(0)"), {"__name__": "__main__"})
     expected = ["Fast delivery {'words': 2}", "It broke in a day {'words': 5}"]
     assert sorted(capsys.readouterr().out.splitlines()) == expected
