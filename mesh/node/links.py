@@ -155,7 +155,9 @@ class Links:
     def connect(self, address: Address, node: NodeKey | None) -> None:
         """Dial a peer in the background; the outcome is queued as `LinkOpened` or `DialFailed`."""
         assert self._nursery is not None, "links are not running"
-        self._nursery.start_soon(self._dial, address, node)
+        # A node that is stopping may finish one more batch after its links have ended.
+        with contextlib.suppress(RuntimeError):
+            self._nursery.start_soon(self._dial, address, node)
 
     def try_also(
         self, addresses: Sequence[Address], node: NodeKey, *, routes: Routes | None = None
