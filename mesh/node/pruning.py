@@ -104,7 +104,8 @@ class Pruner:
         try:
             if attempt.pruning is None:
                 attempt.pruning = await self.work(fetch_manifest(attempt.order))
-            await self._prune(attempt.pruning, None)
+            if not attempt.postpone_if_ahead(system_now()):
+                await self._prune(attempt.pruning, None)
         except Exception as error:  # noqa: BLE001 - the node keeps its data, and goes on
             if self.driver.engine.machines.prunings.attempt() not in (attempt, None):
                 return  # The peer has moved on to a later order, which is followed instead.

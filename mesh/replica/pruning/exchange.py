@@ -19,10 +19,11 @@ from crdt.classes import define, field, frozen
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
 from mesh.core.compression import inflate
+from mesh.core.durations import span
 from mesh.core.effects import Effect, Reply, Send
 from mesh.core.errors import MeshError, NotHereYet, ProtocolViolation, Unavailable
 from mesh.core.inputs import FetchKept, Now, Wanted
-from mesh.core.limits import CONGESTED_MS_MAX, MESSAGE_BYTES_MAX
+from mesh.core.limits import CONGESTED_MS_MAX, MESSAGE_BYTES_MAX, SKEW_MS_MAX
 from mesh.core.ports import Peer
 from mesh.replica.pruning.safeguards import PruningRefused
 from mesh.replica.replica import Replica
@@ -37,6 +38,7 @@ ANSWER_MS: Final = 20_000
 #: The pause after a failed attempt, which doubles up to the maximum. A refusal gets the maximum.
 RETRY_MS_MIN: Final = 1_000
 RETRY_MS_MAX: Final = 3_600_000
+CLOCK_RETRY_MS: Final = 5_000
 
 
 @frozen
@@ -115,6 +117,24 @@ class Attempt:
         self.error, self.failures = error, self.failures + 1
         is_refused = isinstance(error, PruningRefused)
         self.retry_ms = now.mono_ms + (RETRY_MS_MAX if is_refused else pause_ms)
+
+    def postpone_if_ahead(self, now: Now) -> bool:
+        """
+        Wait for this node's clock if the order is too far ahead of it, and return whether it is.
+
+        A pruning restates what it keeps in entries of its own time. They would be parked, and until
+        they are due, this node would have an empty tree.
+        """
+        ahead_ms = self.order.at_ms - now.wall_ms
+        if ahead_ms <= SKEW_MS_MAX:
+            return False
+        self.error = Unavailable(
+            f"the pruning is dated {span(ahead_ms // 1_000)} ahead of this node's clock",
+            hint="correct the clock of this machine or of the keeper; the node then follows it",
+        )
+        self.failures += 1
+        self.retry_ms = now.mono_ms + CLOCK_RETRY_MS
+        return True
 
 
 @define
