@@ -19,6 +19,7 @@ WAITS_FOR_PEERS = "before it writes again it waits"
 class Operator:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
+        self._revoked: list[str] = []
 
     async def watch(self) -> None:
         dice = self.lab.dice("operator")
@@ -47,10 +48,19 @@ class Operator:
         return (await host.mesh("status")).get("data", {})
 
     async def revoke(self, node_id: str) -> None:
+        self._revoked.append(node_id)
         for _ in range(30):
             if "data" in await self.lab.founder.mesh("revoke", node_id, "--yes"):
                 return
             await asyncio.sleep(10)
+
+    async def repeat_lost_revocations(self) -> None:
+        """A restore of the founder loses a revocation that had reached no peer."""
+        founder = self.lab.founder
+        faults = History(read_ledger(self.lab.out)).faults
+        if any(fault.kind == "restore" and founder.name in fault.hosts for fault in faults):
+            for node_id in self._revoked:
+                await founder.mesh("revoke", node_id, "--yes")
 
     async def retire(self, host: Host) -> None:
         await host.stop(signal.SIGTERM)

@@ -81,6 +81,7 @@ async def _go_through_phases(lab: Lab, plan: Plan) -> None:
             lab.leap(DAY_S)
         await _load(lab, plan, users, nemesis, day)
 
+    await operator.repeat_lost_revocations()
     await asyncio.wait_for(users.wind_down(), 60)
     await observing.settle(lab, users, operator, SETTLE_S_MAX)
     # An alert ends at its node's next look.
