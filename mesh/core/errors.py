@@ -86,6 +86,9 @@ class Denied(LocalError):
 class Unavailable(LocalError):
     """A temporary failure, such as no reachable peer or a disk error. Nothing was changed."""
 
+    #: The id of the attached file, if the failure is that no reachable peer has that file.
+    file: str | None = None
+
     code = "unavailable"
     exit_code = 7
     retryable = True

@@ -1673,6 +1673,10 @@ class WorkerClaimArgs(TypedDict):
     skip: tuple[str, ...]
 
 
+class WorkerFileAwayArgs(TypedDict):
+    node: str
+
+
 class WorkerFinishArgs(TypedDict):
     node: str
     attempt: int

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from capability.errors import CapabilityError
-from mesh.core.errors import Denied, MeshError, StorageError, Unknown
+from mesh.core.errors import Denied, MeshError, StorageError, Unavailable, Unknown
 from mesh.operations.version import SCHEMA_VERSION
 
 #: HTTP statuses by exit code.
@@ -30,6 +30,8 @@ def failure(error: MeshError) -> dict[str, Any]:
         "hint": error.hint,
         "retryable": error.retryable,
     }
+    if isinstance(error, Unavailable) and error.file is not None:
+        described["file"] = error.file
     return {"schema_version": SCHEMA_VERSION, "error": described}
 
 

@@ -78,6 +78,8 @@ class WaitReason(Enum):
     APART = auto()
     #: Another node's claim or result is parked here, since that node's clock is ahead of this one.
     CLOCK = auto()
+    #: Under `share_by=region`, one of its attached files is out of reach.
+    FILE_AWAY = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.

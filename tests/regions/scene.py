@@ -3,6 +3,7 @@
 import time
 from collections import Counter, defaultdict
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from itertools import combinations
 
 from mesh.testing import Cluster
@@ -27,17 +28,19 @@ class Scene:
         self.starts[task.title][task.id].append(node)
 
     def serve(self, *names, handler=None, **options):
-        """Start a loop on each of these nodes. A *handler* runs before the start is noted."""
+        """Start a loop on each of these nodes. `handler(m, task)` runs before a start is noted."""
+
+        def handle(name, m, task):
+            if handler is not None:
+                handler(m, task)
+            self.note(name, task)
+            time.sleep(task.input if isinstance(task.input, int | float) else 0)
+
         options = {"under": "/Docs", "jobs": 2, **options}
         for name in names:
-
-            def handle(task, name=name):
-                if handler is not None:
-                    handler(task)
-                self.note(name, task)
-                time.sleep(task.input if isinstance(task.input, int | float) else 0)
-
-            self.cluster.start(name, lambda m, handle=handle: m.serve(handle, **options))
+            self.cluster.start(
+                name, lambda m, name=name: m.serve(partial(handle, name, m), **options)
+            )
 
     def create(self, title, count=1, region=None, *, on=None, input=1, every_s=0, **fields):  # noqa: A002
         m = self.on[on] if on else self.m

@@ -17,7 +17,7 @@ def after(seconds):
     return datetime.fromtimestamp(time.time() + seconds, UTC)
 
 
-def wait_as_told(task):
+def wait_as_told(m, task):
     match task.input:
         case "sleep":
             task.sleep(30)
@@ -82,6 +82,18 @@ def test_each_kind_of_task_in_a_split_of_two_regions():
         causes = [calls[-1].cause for calls in verdict.repeated.values()]
         assert causes == 2 * ["partition_with_share_by_region"]
         assert "2 in spite of share_by=region" in str(verdict)
+
+
+@pytest.mark.parametrize("skew", tiered(["20s", "-20s"], quick=0, full=1))
+def test_a_schedule_runs_once_although_the_sides_clocks_differ(skew):
+    with regional(TWO, BY_REGION) as scene:
+        scene.cluster.skew("ohio", skew)
+        scene.serve(*TWO)
+        scene.m.schedule("* * * * *", "cron", key="cron", under="/Docs")
+        settle(scene)
+        scene.cluster.partition("eu", "us")
+        scene.cluster.sleep(140)
+        assert scene.ran("cron") in ({"paris": 2}, {"ohio": 2})
 
 
 def test_a_side_takes_its_oldest_tasks_first():

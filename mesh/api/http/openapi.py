@@ -54,6 +54,7 @@ _ERROR: Final[Schema] = {
                 "message": {"type": "string"},
                 "hint": {"type": "string"},
                 "retryable": {"type": "boolean"},
+                "file": {"type": "string"},
             },
         },
     },

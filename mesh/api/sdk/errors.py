@@ -178,6 +178,8 @@ def error_of(response: Mapping[str, Any]) -> MeshError:
     code = str(details.get("code", "error"))
     kind = _BY_CODE.get(code) or _BY_STATUS.get(int(response.get("status", 500)), MeshError)
     error = kind(str(details.get("message", "")), hint=str(details.get("hint", "")))
+    if isinstance(error, Unavailable) and "file" in details:
+        error.file = str(details["file"])
     if error.code != code:
         # These are normally class attributes.
         error.code = code  # type: ignore[misc]

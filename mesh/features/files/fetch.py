@@ -19,6 +19,7 @@ from mesh.operations.context import Context
 from mesh.worknode.files import ERASED_BODY, FileRecord, file_record
 from mesh.worknode.reading import register
 from mesh.worknode.result_logs import log_from_result
+from mesh.worknode.text import id_text
 
 #: The interval of progress reports, and the pause between two searches for a holder.
 _POLL_S: Final = 0.5
@@ -118,7 +119,9 @@ def _unreachable(context: Context, record: FileRecord, cause: str, hint: str) ->
         context.views().author_name(key) for key in holders(node, record) if key != node.node_key
     ]
     where = f"it is stored on {', '.join(names)}" if names else "no other member has a copy"
-    return Unavailable(
+    error = Unavailable(
         f"cannot fetch {record.name!r:.200}: {cause}; {where}",
         hint=hint if names else "attach it again, or restore a backup that contains it",
     )
+    error.file = id_text(record.id)
+    return error

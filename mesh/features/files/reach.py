@@ -13,6 +13,8 @@ from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.files import FROM_AGENT, INTERNAL_ROLES, FileRecord, files_of
+from mesh.worknode.gates import lineage
+from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.view import kind_of
 
@@ -35,7 +37,9 @@ def _given(node: Node, item: WorknodeId) -> list[FileRecord]:
 
 
 def _online(node: Node) -> set[NodeKey]:
-    return {*node.beats.alive(node.now()), *node.hellos()} - {node.node_key}
+    now = node.now()
+    heard = (key for key in node.beats.alive(now) if not node.beats.is_cut_off(key, now))
+    return {*heard, *node.hellos()} - {node.node_key}
 
 
 async def await_copies(context: Context, item: WorknodeId) -> None:
@@ -61,3 +65,15 @@ def out_of_reach(node: Node, item: WorknodeId) -> FileRecord | None:
     """Return a file of *item* that agents need, and that no running machine has."""
     absent = (record for record in _given(node, item) if not FileStorage.of(node).has(record))
     return next((record for record in absent if record.holders.isdisjoint(_online(node))), None)
+
+
+def file_obstacle(context: Context, task: WorknodeId) -> Obstacle | None:
+    """Return why a task under `share_by=region` waits, if one of its files is out of reach."""
+    node = context.node
+    if not (context.is_running and node.tasks.is_shared_by_region(task)):
+        return None
+    for item in lineage(node.replica.store, task):
+        if (record := out_of_reach(node, item)) is not None:
+            why = "waits for a file that is out of reach:"
+            return Obstacle(WaitReason.FILE_AWAY, why, (record.id,))
+    return None

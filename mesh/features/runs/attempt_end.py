@@ -11,11 +11,13 @@ from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.core.workers import ClaimState
 from mesh.features.agents.attempt_notes import note_writes, notes_of
 from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.run_ends import end_writes, recorded_ends
 from mesh.features.runs import worker_queue
 from mesh.features.runs.claim_status import finished_state
 from mesh.features.runs.worker_queue import WorkerClaim
-from mesh.operations.args import WorkerFinishArgs, WorkerNoteArgs
+from mesh.features.tasks.outcomes.reruns import FILE_AWAY, FILE_DEFERRAL_S, rerun_writes
+from mesh.operations.args import WorkerFileAwayArgs, WorkerFinishArgs, WorkerNoteArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
@@ -49,6 +51,12 @@ class Finished(TypedDict):
     next: WorkerClaim | None
 
 
+class Deferral(TypedDict):
+    """For how long a run is to defer its task; None if its error counts as a failure."""
+
+    seconds: int | None
+
+
 async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
     """Perform an attempt's last calls and claim the next task. The first refusal is raised."""
     _require_ending(args["calls"])
@@ -72,6 +80,22 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
                 if claim is not None and args["begin"]:
                     await _begin(context, claim, args["begin"])
     return {"is_performed": is_held, "state": state, "next": claim}
+
+
+async def file_away(context: Context, args: WorkerFileAwayArgs) -> Deferral:
+    """Count that the caller's run could not fetch a file, if its task may still wait for it."""
+    replica = context.node.replica
+    task = resolve_run(replica, args["node"])
+    holder = replica.store.task_state(task).holder
+    is_held = holder is not None and Caller.of(context).has_made(replica, holder)
+    # An exclusive task's run may have had effects, so only its own retries repeat it.
+    if holder is None or not is_held or replica.store.worknodes[task].is_exclusive:
+        return {"seconds": None}
+    # Without WRITE there are no writes, and the task could not be deferred either.
+    if not (writes := rerun_writes(context, task, FILE_AWAY, holder.attempt)):
+        return {"seconds": None}
+    await context.submit(writes)
+    return {"seconds": FILE_DEFERRAL_S}
 
 
 async def note(context: Context, args: WorkerNoteArgs) -> None:

@@ -54,7 +54,7 @@ _PASS_S: Final = 1.0
 #: The most workers that one machine publishes, so that they fit in one field.
 _WORKERS_MAX: Final = 64
 #: A machine publishes its latest posts that fit in this many characters: about a hundred.
-_POSTS_CHARACTERS_MAX: Final = 8_000
+POSTS_CHARACTERS_MAX: Final = 8_000
 
 
 class Allowance(TypedDict):
@@ -115,7 +115,7 @@ async def note_worker(
         )
     subtree = context.subtree(under)
     post = Post(process.text(), subtree, context.node.beats.region, skills)
-    is_new = post not in posts and len(str(post.row())) <= _POSTS_CHARACTERS_MAX
+    is_new = post not in posts and len(str(post.row())) <= POSTS_CHARACTERS_MAX
     if is_new:
         posts.append(post)
     known = workers.get(process.text())
@@ -177,7 +177,7 @@ async def _publish_workers(node: Node) -> None:
 def _latest(posts: list[Post]) -> list[Post]:
     """Return the last of *posts* that fit in the field."""
     lengths = accumulate(len(str(post.row())) for post in reversed(posts))
-    count = sum(length <= _POSTS_CHARACTERS_MAX for length in lengths)
+    count = sum(length <= POSTS_CHARACTERS_MAX for length in lengths)
     return posts[len(posts) - count :]
 
 

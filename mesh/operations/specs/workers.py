@@ -174,6 +174,18 @@ FAMILY: Final = Family(
             errors=(_MISSING,),
         ),
         Operation(
+            "worker_file_away",
+            "mesh.features.runs.attempt_end:file_away",
+            (_TASK,),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Record that the caller's run could not fetch a file, if its task may wait.",
+            answer="`seconds`, for which to defer the task; null if the error counts as a failure",
+            needs="WRITE",
+            errors=(_MISSING,),
+        ),
+        Operation(
             "worker_note",
             "mesh.features.runs.attempt_end:note",
             (

@@ -21,6 +21,7 @@ from mesh.features.agents.claim_views import (
     describe_obstacle,
     is_lease_expired,
 )
+from mesh.features.files.reach import file_obstacle
 from mesh.features.policy.when_apart import absences, apart_obstacle
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.claiming import hiccups
@@ -64,7 +65,13 @@ def offers(context: Context, task_filter: TaskFilter) -> Offers:
     """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
     node = context.node
     eligibility = Eligibility(context, task_filter)
-    wanted = eligibility.accepts, node.distances(), eligibility.under
+
+    def is_wanted(task: WorknodeId) -> bool:
+        if not eligibility.accepts(task):
+            return False
+        return task_filter.includes_later or file_obstacle(context, task) is None
+
+    wanted = is_wanted, node.distances(), eligibility.under
     refused = eligibility.refusals.sets if eligibility.refusals else ()
     shares = partial(node.services.get(Claimants).shares, node.replica, node.beats, node.now())
     return Offers(
@@ -96,7 +103,7 @@ async def list_ready(
 
 def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
     """
-    Warn if a clock, a budget or an absent member holds back the next ready task.
+    Warn if a clock, a budget, or an absent member or file holds back the next ready task.
 
     Reports count such a task as ready, so an empty list needs an explanation.
     """
@@ -106,7 +113,9 @@ def _warn_if_held_back(context: Context, task_filter: TaskFilter) -> None:
     task = next(filter(eligibility.selects, ready), None)
     if task is None:
         return
-    obstacle = parked_obstacle(context, task) or over_budget(context, task)
+    obstacle = (
+        parked_obstacle(context, task) or over_budget(context, task) or file_obstacle(context, task)
+    )
     if obstacle is None and (reserved := absences(node).reserved(node.tasks, task)):
         obstacle = apart_obstacle(context, reserved)
     if obstacle is not None:
@@ -125,6 +134,7 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
     explained: list[ExplainedTask] = []
     for task_id in [*free, *rest][:limit]:
         obstacle = None if len(explained) < len(free) else eligibility.obstacle(task_id)
+        obstacle = obstacle or file_obstacle(context, task_id)
         is_ready = obstacle is None
         hiccup = hiccups.awaited_hiccup(context.node) if is_ready else None
         if hiccup is not None and hiccups.waits(context.node, hiccup, task_id):
@@ -176,7 +186,7 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     Count the unfinished tasks by state: ready, claimed, later (deferred), waiting or stuck.
 
     With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
-    waits only for a rate, a parked entry or an absent member is counted as `later`.
+    waits only for a rate, a parked entry, or an absent member or file is counted as `later`.
     """
     return counts_of(columns(context, task_filter))
 
@@ -209,6 +219,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
                     rates.obstacle(task_id)
                     or parked_obstacle(context, task_id)
                     or away.reserved(backlog, task_id)
+                    or file_obstacle(context, task_id)
                 )
                 column = "later" if is_later else "ready"
             else:

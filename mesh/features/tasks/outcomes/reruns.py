@@ -2,6 +2,7 @@
 Counting and limiting reruns: further runs of a task that use no attempt.
 
 A task is rerun after it has waited for new subtasks, or after its worker was interrupted or died.
+It is also rerun, after a deferral, if its handler could not fetch a file.
 """
 
 from __future__ import annotations
@@ -23,11 +24,20 @@ from mesh.worknode.task_state import FREE, is_status_change
 SUBTASKS: Final = "subtasks"
 INTERRUPTED: Final = "interrupted"
 CRASHED: Final = "crashed"
+FILE_AWAY: Final = "file_away"
+#: How long a task is deferred each time that a file is out of reach, and how long in all. Guesses.
+FILE_DEFERRAL_S: Final = 60
+FILE_WAIT_S_MAX: Final = 1_800
 #: Marks the attempt that finished its task although it had open subtasks.
 _CUT_OFF: Final = "cut_off"
 #: The most reruns for each cause. Guesses. Interruptions need a limit too, because the task itself
 #: may cause them: systemd, for example, terminates a worker whose task exhausts the memory.
-RERUNS_MAX: Final = {SUBTASKS: 49, INTERRUPTED: 10, CRASHED: 2}
+RERUNS_MAX: Final = {
+    SUBTASKS: 49,
+    INTERRUPTED: 10,
+    CRASHED: 2,
+    FILE_AWAY: FILE_WAIT_S_MAX // FILE_DEFERRAL_S,
+}
 #: The most reruns after identical subtasks. This is low, because a script that adds the same
 #: subtasks again repeats its other effects too.
 REPEATS_MAX: Final = 2
