@@ -14,6 +14,7 @@ from tests.acceptance.joining import HEAL_S_MAX, form_mesh
 from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
 from tests.acceptance.workers import JOBS, wait_done, workers
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(240)]
 
@@ -98,3 +99,42 @@ def test_partition_costs_at_most_one_extra_start_and_loses_no_task(
             times = Counter(starts_in(log)[task].total() for task in todo)
             print(f"cut after {cut_s} s: {times[2]} of {len(todo)} tasks were begun twice")
             assert set(times) <= {1, 2}, starts_in(log)
+
+
+def test_with_share_by_region_each_side_of_a_split_runs_its_own_tasks_once(
+    network: Networks, tmp_path: Path
+) -> None:
+    hosts, log = network(REGIONS), tmp_path / "begun"
+    up_in_regions(hosts)
+    first, _, far = hosts
+    shares = [["when_apart", "share"], ["share_by", "region"]]
+    docs = first.call("create", title="Docs", kind="swarm", set=shares)["id"]
+    parts = {
+        name: first.call("create", title=name, kind="swarm", under=docs, set=[["region", name]])[
+            "id"
+        ]
+        for name in ("eu", "us-east")
+    }
+    wait_equal(hosts, within_s=HEAL_S_MAX)
+    with workers(hosts, work_command(log), "--under", docs):
+        wait_until(lambda: all(len(it.call("worker_list")) == 3 for it in hosts), "all are listed")
+        for _ in range(3):
+            (single,) = tasks_in(first, parts["eu"], 1)
+            wait_done(first, [single])
+            assert starts_in(log)[single] == {"eu": 1}
+
+        first.call("pause", node=docs)
+        tasks = {name: tasks_in(first, part, 4 * JOBS) for name, part in parts.items()}
+        wait_equal(hosts, within_s=HEAL_S_MAX)
+        far.drop()
+        # Both sides begin at the moment of the cut, before either can have noticed it.
+        for host in (first, far):
+            host.call("resume", node=docs)
+        todo = [*tasks["eu"], *tasks["us-east"]]
+        wait_until(lambda: starts_in(log).keys() >= {*todo}, "all start while apart", within_s=90)
+        far.pass_all()
+        wait_done(first, todo)
+        wait_equal(hosts, within_s=HEAL_S_MAX)
+    starts = starts_in(log)
+    assert all(starts[task] == {"eu": 1} for task in tasks["eu"]), starts
+    assert all(starts[it] in ({"us-east": 1}, {"us-west": 1}) for it in tasks["us-east"]), starts

@@ -41,9 +41,11 @@ def started(
 
 
 @contextmanager
-def workers(hosts: Sequence[Host], command: str) -> Iterator[list[subprocess.Popen[bytes]]]:
+def workers(
+    hosts: Sequence[Host], command: str, *options: str
+) -> Iterator[list[subprocess.Popen[bytes]]]:
     """Run `mesh work` on each host for the duration of the block."""
-    arguments = ("work", "--jobs", str(JOBS), "--", "sh", "-c", command)
+    arguments = ("work", "--jobs", str(JOBS), *options, "--", "sh", "-c", command)
     running = [
         subprocess.Popen(
             [*host.prefix, sys.executable, "-m", "cli", *arguments],

@@ -58,6 +58,22 @@ def test_no_task_is_left_to_a_worker_that_would_not_take_it_now():
         assert starts_at_once("is cut off", on="ohio")
 
 
+def test_no_task_is_left_to_a_worker_that_has_paused_itself():
+    def fail(m, task):
+        raise ConnectionError("the scanner is down")
+
+    with regional() as scene:
+        scene.serve("paris", handler=fail)
+        scene.serve("ohio")
+        scene.cluster.sleep(3)
+        scene.create("first", 6, "eu", input=0, every_s=1)
+        scene.cluster.sleep(20)
+        states = {it["node"]: it["state"] for it in scene.on["ohio"].ask("worker_list")}
+        assert states == {"paris": "paused", "ohio": "idle"}
+        scene.create("second", 3, "eu", input=0, every_s=1)
+        assert scene.ran("second") == {"ohio": 3}
+
+
 def test_a_task_that_an_idle_worker_passes_over_is_taken_after_three_heartbeats():
     with regional() as scene:
         # This loop never asks for its second task.
