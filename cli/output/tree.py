@@ -115,6 +115,7 @@ def show(item: FullWorknodeDetails | FullTaskDetails) -> str:
         # Older nodes do not send `subitems`.
         f"  children  {item.get('subitems', item['children'])}",
     ]
+    lines += _part_lines(item)
     if "input_preview" in item:
         lines += _field("input", item["input_preview"])
     lines += map(by_machine, _task_state(item) + _wait(item) + outcome_lines(item))
@@ -127,6 +128,14 @@ def show(item: FullWorknodeDetails | FullTaskDetails) -> str:
     if "work_log" in item:
         lines += _work_log(item["work_log"])
     return "\n".join(lines)
+
+
+def _part_lines(task: Mapping[str, Any]) -> list[str]:
+    if part := task.get("part"):
+        return [f"  part      {part['number']:,} ({part['short']}), since its last restart"]
+    if place := task.get("part_of"):
+        return [f"  part      {place['number']:,} of the restarted task {place['address']}"]
+    return []
 
 
 def _work_log(entries: list[LogEntry]) -> list[str]:

@@ -16,6 +16,8 @@ _MESSAGE_PREFIX: Final = "message "
 RUN_KEY: Final = "run"
 #: The note that says why a person should look at the task.
 FLAG_KEY: Final = "flag"
+#: The note with the input of a part; see `mesh.worknode.parts`.
+START_KEY: Final = "start"
 
 
 def error_key(step_key: str) -> str:
@@ -46,7 +48,7 @@ def is_ticket(key: str) -> bool:
 
 
 def is_note(key: str) -> bool:
-    return is_error(key) or is_ticket(key) or is_beginning(key) or key == FLAG_KEY
+    return is_error(key) or is_ticket(key) or is_beginning(key) or key in {FLAG_KEY, START_KEY}
 
 
 def step_key_of(note_key: str) -> str:

@@ -913,6 +913,7 @@ class LoopTakeArgs(TypedDict):
     count: int
     until_empty: bool
     handler: bool
+    parts: bool
     request: str | None
     probe: float | None
     skip: tuple[str, ...]
@@ -1333,6 +1334,7 @@ class StepsLookArgs(TypedDict):
     node: str
     receiving: bool
     taken: str
+    start: str | None
 
 
 class StepsQuestionArgs(TypedDict):
@@ -1347,6 +1349,14 @@ class StepsQuestionArgs(TypedDict):
     own_questions: tuple[str, ...] | None
 
 
+class StepsRestartArgs(TypedDict):
+    node: str
+    attempt: int
+    input: str
+    taken: str
+    start: str | None
+
+
 class StepsSuspendArgs(TypedDict):
     node: str
     attempt: int
@@ -1356,6 +1366,7 @@ class StepsSuspendArgs(TypedDict):
     until_ms: int | None
     receiving: bool
     taken: str
+    start: str | None
     renew_retries: bool
 
 

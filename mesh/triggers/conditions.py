@@ -11,6 +11,7 @@ from mesh.triggers.cron import zone_of
 from mesh.triggers.trigger import Trigger
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.parsing import ParseContext
+from mesh.worknode.parts import current_part
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -54,7 +55,8 @@ def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:
     It counts the task's failed attempts since it was last requeued by hand.
     """
     view = views.view(node)
-    failures = views.replica.store.task_state(node).failures
+    store = views.replica.store
+    failures = store.task_state(current_part(store, node)).failures
     return {**view, "fields": {**view["fields"], "failures": failures}}
 
 

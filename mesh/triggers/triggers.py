@@ -26,7 +26,9 @@ from mesh.triggers.due import delays_next_task, due_causes, lacking_effects
 from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
+from mesh.worknode.markers import OF_RESTART
 from mesh.worknode.names import ancestors_of, is_archived
+from mesh.worknode.parts import address_of, current_part
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -165,6 +167,10 @@ class Triggers:
         watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
         for _ in range(min(len(self._candidates), EVALUATIONS_MAX)):
             node = self._candidates.pop()
+            # A restarted task is one task, so a change of a part is one of its address.
+            node = address_of(self.store, node)
+            if kind_of(self.store, node) == OF_RESTART:
+                continue
             ancestors = set(ancestors_of(self.store, node))
             updated_ms = self._updated_ms(node)
             for trigger in watching:
@@ -187,8 +193,8 @@ class Triggers:
             )
 
     def _updated_ms(self, node: WorknodeId) -> int:
-        record = self.store.worknodes.get(node)
-        return 0 if record is None else milliseconds(record.updated[0])
+        records = map(self.store.worknodes.get, {node, current_part(self.store, node)})
+        return max((milliseconds(record.updated[0]) for record in records if record), default=0)
 
     # -- firing ---------------------------------------------------------------------------------
 
@@ -313,13 +319,15 @@ class Triggers:
         The result is (unique name of the firing, time to fire, deadline), or None if the task has
         no claim or no estimate. The name differs for each attempt.
         """
-        claim = self.store.task_state(node).holder
+        part = current_part(self.store, node)
+        claim = self.store.task_state(part).holder
         estimate_s = read_fields(self._evaluator.view.replica, node).register(NS_PLAIN, "estimate")
         if claim is None or type(estimate_s) is not int:
             return None
         percent = 100 + int(trigger.schedule.removesuffix("%"))
         at_ms = milliseconds(claim.hlc) + 10 * estimate_s * percent
-        return f"attempt {claim.attempt}", at_ms, at_ms
+        where = "" if part == node else f" of {id_text(part)}"
+        return f"attempt {claim.attempt}{where}", at_ms, at_ms
 
     def _state_since(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
@@ -332,5 +340,5 @@ class Triggers:
         if record is None:
             return None
         resets = sum(is_status_change(step) and step.value in FREE for step in record.steps)
-        at_ms = milliseconds(record.updated[0])
+        at_ms = self._updated_ms(node)
         return str(resets), at_ms, at_ms

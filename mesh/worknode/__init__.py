@@ -55,6 +55,8 @@ Claims and runs:
 - `inputs` and `batches`: a task's input, and the `m.map` to which the task belongs.
 - `steps`: stored steps, and the line that a run continues.
 - `mailbox` and `suspension`: the messages of `m.send`, and what a task's handler waits for.
+- `parts` and `part_mailboxes`: the subtasks in which a task goes on after `task.restart`, and their
+  messages.
 - `made_tasks`: the items that a task's runs have created, and will look for again.
 - `task_messages`: the messages of `mesh tell` for a task.
 - `error_fingerprint`: whether two messages describe the same error.

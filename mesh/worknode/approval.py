@@ -13,6 +13,7 @@ from crdt.cells import REGISTER, Dot, RegisterCell
 from mesh.worknode.delivery import ATTESTED, REVIEWED, Verdict
 from mesh.worknode.gates import Gate, checked_task, gates_over
 from mesh.worknode.lifecycle.history import history_of, is_plain
+from mesh.worknode.parts import part_of
 from mesh.worknode.record import Worknode
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import TaskState
@@ -49,7 +50,7 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
         and gate.hlc < completion[0]
         and not all(delivery and name in delivery.approvals for name in verdicts_required_by(gate))
     ]
-    if not gates or checked_task(store, task_id) is not None:
+    if not gates or checked_task(store, task_id) or part_of(store, task_id):
         return None
     history = history or history_of(store, task_id)
     if history.is_waived or history.is_done_by_subtasks:

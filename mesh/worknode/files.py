@@ -18,6 +18,8 @@ from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
 from crdt.cells import SET, Cell, DotCell, dot_entry
 from crdt.classes import statically_frozen
 from crdt.hlc import milliseconds
+from mesh.worknode.markers import OF_RESTART
+from mesh.worknode.parts import part_of
 from mesh.worknode.reading import FieldReader
 from mesh.worknode.store import Store
 
@@ -122,9 +124,17 @@ def logs_of(store: Store, task: WorknodeId) -> dict[tuple[NodeKey, int], FileRec
 
 
 def is_internal(store: Store, node: WorknodeId) -> bool:
-    """Return whether an item is a file attached automatically, such as a run's log or a patch."""
-    record = file_record(store, node)
-    return record is not None and record.role in INTERNAL_ROLES
+    """
+    Return whether lists leave an item out, unless they are asked for its kind.
+
+    That holds for a file attached automatically, such as a run's log or a patch, and for the parts
+    and the marker of a restarted task.
+    """
+    if (record := file_record(store, node)) is not None:
+        return record.role in INTERNAL_ROLES
+    creation = store.creation(node)
+    is_marker = creation is not None and creation[1].kind == OF_RESTART
+    return is_marker or part_of(store, node) is not None
 
 
 def _text(value: Value) -> str:

@@ -70,11 +70,11 @@ def input_of(replica: Readable, task: WorknodeId) -> str | None:
 def input_preview(replica: Readable, task: WorknodeId) -> str | None:
     """Return a task's input, or the start of a long one with an ellipsis. Cost: O(1)."""
     first_part = register(replica, task, NS_PLAIN, INPUT)
-    if not isinstance(first_part, str):
-        return None
-    if len(first_part) <= PREVIEW_CHARACTERS_MAX:
-        return first_part
-    return first_part[:PREVIEW_CHARACTERS_MAX] + "…"
+    return preview_of(first_part) if isinstance(first_part, str) else None
+
+
+def preview_of(text: str) -> str:
+    return text if len(text) <= PREVIEW_CHARACTERS_MAX else text[:PREVIEW_CHARACTERS_MAX] + "…"
 
 
 def with_input(task: WorknodeId, creation: Sequence[Write], text: str) -> list[list[Write]]:

@@ -24,7 +24,7 @@ from mesh.core.writes import Append, Write
 from mesh.worknode.reading import Readable, log
 from mesh.worknode.steps import Step
 from mesh.worknode.store import Store
-from mesh.worknode.text import from_json, to_json
+from mesh.worknode.text import Json, from_json, id_text, to_json
 
 MAILBOX: Final[CellKey] = (NS_WORK, "_mailbox", LOG)
 _ID_BYTES: Final = 12
@@ -42,8 +42,10 @@ def message_id(key: str) -> str:
     return hashlib.blake2b(key.encode(), digest_size=_ID_BYTES).hexdigest()
 
 
-def message_write(task: WorknodeId, key: str, text: str) -> Write:
-    return Append(task, *MAILBOX[:2], from_json({"id": message_id(key), "text": text}))
+def message_write(task: WorknodeId, key: str, text: str, before: WorknodeId | None = None) -> Write:
+    """Return the write that adds a message. For *before*, see `mesh.worknode.part_mailboxes`."""
+    link = {} if before is None else {"before": id_text(before)}
+    return Append(task, *MAILBOX[:2], from_json({"id": message_id(key), "text": text, **link}))
 
 
 def has_messages(store: Store, task: WorknodeId) -> bool:
@@ -54,23 +56,29 @@ def messages_of(replica: Readable, task: WorknodeId) -> dict[str, Message]:
     """Return a task's messages by id, the oldest first. Cost: O(the task's messages)."""
     messages: dict[str, Message] = {}
     for hlc, _, value in log(replica, task, *MAILBOX[:2]):
-        match to_json(value):
-            case {"id": str(name), "text": str(text)} if _is_id(name):
-                messages.setdefault(name, Message(name, text, hlc))
+        if (message := message_in(to_json(value), hlc)) is not None:
+            messages.setdefault(message.id, message)
     return messages
+
+
+def message_in(record: Json, hlc: int) -> Message | None:
+    """Return the message in a record of a mailbox; None if the record is malformed."""
+    match record:
+        case {"id": str(name), "text": str(text)} if _is_id(name):
+            return Message(name, text, hlc)
+    return None
 
 
 def _is_id(name: str) -> bool:
     return len(name) == 2 * _ID_BYTES and name.isascii() and name.isalnum()
 
 
-def unread_by(replica: Readable, task: WorknodeId, line: Iterable[Step]) -> list[Message]:
-    """Return the messages that no step of *line* has taken, the oldest first."""
+def taken_by(line: Iterable[Step]) -> set[str]:
+    """Return the ids of the messages that the steps of *line* have taken, and not given back."""
     by_step: dict[str, str | None] = {}
     for step in line:
         if step_keys.is_error(step.key):
             by_step.pop(step_keys.step_key_of(step.key), None)
         else:
             by_step[step.key] = step_keys.taken_message(step.arguments)
-    taken = set(by_step.values())
-    return [it for it in messages_of(replica, task).values() if it.id not in taken]
+    return set(filter(None, by_step.values()))

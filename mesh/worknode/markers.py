@@ -1,8 +1,9 @@
 """
-Markers: items that keep a task from the workers of nodes up to version 0.3.0.
+Markers: items that keep a task from the workers of older nodes.
 
-A marker is below its task and blocks it. Later versions ignore what a marker blocks. Older ones
-would complete a judged goal without a verdict, and run any command for a revert.
+A marker is below its task and blocks it. A node ignores what a marker blocks if it knows its kind.
+Up to version 0.3.0, workers would complete a judged goal without a verdict, and run any command for
+a revert. Up to 0.9.0, they would run a restarted task from its beginning.
 """
 
 from __future__ import annotations
@@ -18,24 +19,33 @@ from mesh.worknode.text import node_value
 
 OF_GOAL: Final = "judgement"
 OF_REVERT: Final = "revert"
+OF_RESTART: Final = "restart"
 #: The title of each kind of marker.
 MARKER_KINDS: Final = {
     OF_GOAL: "This goal ends with a judgement",
     OF_REVERT: "This revert is for workers newer than 0.3.0",
+    OF_RESTART: "This task has restarted, and is for workers newer than 0.9.0",
 }
+
+
+def marker_id(task: WorknodeId, kind: str) -> WorknodeId:
+    return worknode_id(task, CLASS_SHARED, _key(kind))
+
+
+def _key(kind: str) -> bytes:
+    # It is not valid UTF-8, so no `--key` can produce it.
+    return b"\xff" + kind.encode()
 
 
 def marker_writes(store: Store, task: WorknodeId, kind: str, *, is_wanted: bool) -> list[Write]:
     """Return the writes that set or lift a marker of *task*; none if it is as wanted."""
-    # It is not valid UTF-8, so no `--key` can produce it.
-    key = b"\xff" + kind.encode()
-    marker = worknode_id(task, CLASS_SHARED, key)
+    marker = marker_id(task, kind)
     status = SetRegister(marker, *STATUS, "active" if is_wanted else "closed")
     if store.exists(marker):
         cell = store.cell(marker, (*STATUS, REGISTER))
         return [] if isinstance(cell, RegisterCell) and cell.value == status.value else [status]
     creation: list[Write] = [
-        Create(task, kind, shared_key=key),
+        Create(task, kind, shared_key=_key(kind)),
         SetRegister(marker, NS_PLAIN, "title", MARKER_KINDS[kind]),
         AddToSet(marker, NS_PLAIN, "blocks", node_value(task)),
         status,

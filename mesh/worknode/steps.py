@@ -28,14 +28,14 @@ from typing import Final, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
-from crdt.cells import LOG, CellKey, dot_entry
+from crdt.cells import LOG, REGISTER, CellKey, RegisterCell, dot_entry
 from crdt.classes import define, field, frozen
 from mesh.core import step_keys
 from mesh.core.writes import Append, SetRegister, Write
 from mesh.worknode.delivery import reopened_hlc
 from mesh.worknode.lifecycle.facts import Delivered
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.reading import Readable, log, read_fields, register
+from mesh.worknode.reading import Readable, log, register
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import CANCELLED, is_status_change
 from mesh.worknode.text import Json, from_json, to_json
@@ -207,22 +207,27 @@ def fresh_start_write(task: WorknodeId) -> Write:
 
 
 def era_of(replica: Readable, task: WorknodeId) -> str:
+    """Return `fresh_start_hlc` in hexadecimal."""
+    return f"{fresh_start_hlc(replica.store, task):x}"
+
+
+def fresh_start_hlc(store: Store, task: WorknodeId) -> int:
     """
-    Return the timestamp of a task's last fresh start, in hexadecimal.
+    Return the timestamp of a task's last fresh start; 0 without one.
 
     Apart from an explicit one, a task starts afresh whenever it runs again after it was completed,
     delivered or cancelled. So an older node's reopening or rejection counts too.
     """
-    store = replica.store
     record = store.worknodes.get(task)
+    explicit = store.cell(task, (NS_PLAIN, _FRESH, REGISTER))
     changes = filter(is_status_change, record.steps if record else ())
     starts = [
-        read_fields(replica, task).stamp(NS_PLAIN, _FRESH),
+        explicit.hlc if isinstance(explicit, RegisterCell) else 0,
         reopened_hlc(store.task_state(task)),
         *(fact.hlc for fact in history_of(store, task).of(Delivered)),
         *(change.hlc for change in changes if change.value == CANCELLED),
     ]
-    return f"{max(0, *starts):x}"
+    return max(0, *starts)
 
 
 def continued_line(replica: Readable, task: WorknodeId, confirmations: Container[str]) -> Line:
@@ -231,7 +236,12 @@ def continued_line(replica: Readable, task: WorknodeId, confirmations: Container
 
     *confirmations* has the keys of the steps that are confirmations.
     """
-    return _best_line(_runs(replica, task), era_of(replica, task), confirmations)
+    return line_in(replica, task, era_of(replica, task), confirmations)
+
+
+def line_in(replica: Readable, task: WorknodeId, era: str, confirmations: Container[str]) -> Line:
+    """Return the line that wins in *era*."""
+    return _best_line(_runs(replica, task), era, confirmations)
 
 
 def final_line(replica: Readable, task: WorknodeId, confirmations: Container[str]) -> Line:

@@ -235,12 +235,14 @@ def is_status_change(step: Step) -> bool:
     return step.code == OP_REGISTER
 
 
-def token_of(claim: Step, order: EntryOrder) -> str:
+def token_of(claim: Step, order: EntryOrder, part: int = 0) -> str:
     """
     Return the fencing token of a claim on a task: 40 hex digits that can be compared as text.
 
     The winning claim has the greatest token, so an external system can reject former holders. A
-    higher attempt number wins, then the earlier timestamp, then the lower author key.
+    higher attempt number wins, then the earlier timestamp, then the lower author key. Attempts
+    begin again in each *part* of a restarted task, so its number comes before them.
     """
     author = int.from_bytes(order(dot_entry(claim.at))[0][:4], "big")
-    return f"{claim.attempt:016x}{2**64 - 1 - claim.hlc:016x}{2**32 - 1 - author:08x}"
+    attempt = (part << 32) + claim.attempt
+    return f"{attempt:016x}{2**64 - 1 - claim.hlc:016x}{2**32 - 1 - author:08x}"

@@ -58,7 +58,7 @@ Steps:
 - `step_errors` stores and rebuilds a step's error, and `step_responses` its HTTP response.
   `classes` finds a class by its stored name.
 - `step_questions` has `task.ask` and `task.confirm`, and `step_maps` has `task.map`.
-- `step_waits` has `task.sleep` and `task.receive`.
+- `step_waits` has `task.sleep` and `task.receive`, and `step_restarts` has `task.restart`.
 - `step_points` is where a test may see or interrupt a run.
 - `journal` lets a framework keep its own records among the steps.
 """

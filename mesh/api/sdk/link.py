@@ -17,7 +17,7 @@ from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.events import Events
 from mesh.api.sdk.helpers import RETRY_S, BackgroundTasks
 from mesh.core import sessions
-from mesh.core.errors import BackPressure, NotFound, Unknown
+from mesh.core.errors import BackPressure, NotFound, Unknown, UsageError
 from mesh.observe.processes import inspect_process
 from mesh.operations.specs import OPERATIONS
 
@@ -95,6 +95,7 @@ class Link:
         self._has_loops: bool | None = False if home is None else None
         self._has_runs = False
         self._has_reruns: bool | None = None
+        self._has_parts: bool | None = None
 
     @property
     def caller(self) -> Caller:
@@ -149,14 +150,22 @@ class Link:
         """Whether the node suspends tasks and takes messages. Those came with `has_reruns`."""
         return await self.has_reruns()
 
+    async def has_parts(self) -> bool:
+        """Whether there is a node of 0.10.0 or later, which lets a task restart."""
+        if self.root is not self:
+            return await self.root.has_parts()
+        if self._has_parts is None:
+            self._has_parts = await self.has_runs() and await self._knows("steps_restart")
+        return self._has_parts
+
     async def has_values(self) -> bool:
         """Whether inputs and the types of results can be stored."""
         return self.home is None or await self.has_loops()
 
     async def _knows(self, operation: str) -> bool:
         try:
-            # Only a node that knows the operation can be too busy for it.
-            with suppress(BackPressure):
+            # Only a node that knows the operation can be too busy for it, or miss an argument.
+            with suppress(BackPressure, UsageError):
                 await self.ask(operation)
         except NotFound:
             return False

@@ -267,10 +267,11 @@ class NodeQueue:
     ) -> list[Claim] | None:
         link = self.link
         request = os.urandom(8).hex()
+        parts = await link.has_parts() or None
         try:
             taken = await link.ask(
                 "loop_take", **wanted.filters, count=most, until_empty=wanted.until_empty,
-                handler=wanted.is_served, request=request, owner=link.caller.owner,
+                handler=wanted.is_served, parts=parts, request=request, owner=link.caller.owner,
                 **{"seconds": _WAIT_S, **more},
             )  # fmt: skip
         except (Unknown, anyio.get_cancelled_exc_class()):

@@ -208,7 +208,12 @@ class Waits:
                 return seen
 
     def _mailbox_arguments(self, is_receiving: bool) -> dict[str, Any]:  # noqa: FBT001
-        return {"receiving": True, "taken": " ".join(self._taken())} if is_receiving else {}
+        start = self._steps.line.start_name
+        return (
+            {"receiving": True, "start": start, "taken": " ".join(self._taken())}
+            if is_receiving
+            else {}
+        )
 
     def _taken(self) -> list[str]:
         return self._steps.receipts.taken(self._steps.line)

@@ -39,6 +39,7 @@ from mesh.api.sdk.run import CURRENT, STOPPED_HINT, Origin, Run
 from mesh.api.sdk.spans import NO_SPAN
 from mesh.api.sdk.step_maps import Maps
 from mesh.api.sdk.step_questions import PendingConfirmation, Questions, Terms
+from mesh.api.sdk.step_restarts import restarting
 from mesh.api.sdk.step_waits import Waits
 from mesh.api.sdk.steps import Steps, check_name
 from mesh.api.sdk.values import Duration, seconds_of
@@ -102,9 +103,9 @@ class ClaimedTask(Worknode):
         run.loop = loop
         run.until_empty = until_empty
         self._has_values = await run.link.has_values()
-        if text is None and self.get("has_input"):
+        if text is None and (self.get("has_input") or self.get("part_of")):
             try:
-                text = await run.patiently(partial(run.link.repeated, "values_input", node=self.id))
+                text = await run.patiently(self._load_input)
             except anyio.get_cancelled_exc_class() as error:
                 if origin is not Origin.SERVE:
                     await run.settle(error, None)
@@ -115,9 +116,22 @@ class ClaimedTask(Worknode):
             self._input = Fail(f"its input is incomplete or damaged: {error}", retry=True)
         return self
 
+    async def _load_input(self) -> str | None:
+        if not self.get("part_of"):
+            text: str | None = await self._run.link.repeated("values_input", node=self.id)
+            return text
+        # A part's input comes with its line of steps, since another line may have another input.
+        await self._steps.load(self._run.scope)
+        return self._steps.line.start_text or ""
+
+    @property
+    def address(self) -> str:
+        """The id under which others know the task. It stays, while `id` changes at a `restart`."""
+        return self._run.address
+
     @property
     def input(self) -> Any:
-        """The value with which the task was created; None without one."""
+        """The value with which the task was created, or last restarted; None without one."""
         if not self._has_values:
             raise Unsupported.of("task.input")
         if isinstance(self._input, Fail):
@@ -438,6 +452,14 @@ class Task(ClaimedTask):
         """
         return self._halting(self._waits.receiving(timeout, default, name), at_once=True)
 
+    def restart(self, input: Any = None) -> Coroutine[Any, Any, None]:  # noqa: A002 - as `task.input`
+        """
+        End the run, and run the handler anew with *input*, no steps, and the unread messages.
+
+        Others keep knowing the task by its `address`. This ends the run as `confirm` does.
+        """
+        return self._halting(restarting(self._run, self._steps, input), at_once=True)
+
     @overload
     def step(
         self,
@@ -659,6 +681,10 @@ class BlockingTask(ClaimedTask):
     ) -> Any:
         """Return the value of the task's next message; see `Task.receive`."""
         return self._perform(self._waits.receiving(timeout, default, name), at_once=True)
+
+    def restart(self, input: Any = None) -> None:  # noqa: A002 - as `task.input`
+        """End the run, and run the handler anew with *input*; see `Task.restart`."""
+        return self._perform(restarting(self._run, self._steps, input), at_once=True)
 
     @overload
     def step(

@@ -24,6 +24,7 @@ from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle
+from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import HOLDS, Step, TaskState, is_ok, token_of
@@ -65,8 +66,16 @@ class ResultView(TypedDict):
     document: str | None
 
 
-class _InputFlag(TypedDict, total=False):
+class PartOf(TypedDict):
+    """The id of the restarted task to which a part belongs, and the part's number, from 1."""
+
+    address: str
+    number: int
+
+
+class _Optional(TypedDict, total=False):
     has_input: bool
+    part_of: PartOf
 
 
 class Results(TypedDict):
@@ -76,7 +85,7 @@ class Results(TypedDict):
     alternates: list[ResultView]
 
 
-class WorkView(WorknodeSummary, _InputFlag, Results):
+class WorkView(WorknodeSummary, _Optional, Results):
     """A task with its claim and its results."""
 
     claim: ClaimView | None
@@ -187,13 +196,14 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
     author = replica.author_of(claim.at)
     agent = agent_of(replica, author, claim.session)
     is_over = claim is not state.holder
+    part = part_of(replica.store, task_id)
     return {
         "agent": agent_record_id(replica, agent),
         "name": holder_name(context, claim),
         "session": session_name(replica, agent) or None,
         "node_id": author.hex(),
         "attempt": claim.attempt,
-        "token": token_of(claim, replica.store.order),
+        "token": token_of(claim, replica.store.order, part.number if part else 0),
         "since": iso(milliseconds(claim.hlc)),
         "lease": "over" if is_over else "silent" if is_lease_expired(context, task_id) else "held",
         "away": not is_over and is_unresponsive(context, author),
@@ -225,10 +235,13 @@ def claim_outcome(state: TaskState, claim: Step) -> str | None:
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     """Describe a task for output, with its current claim (or the caller's last) and its results."""
-    flag: _InputFlag = {"has_input": True} if has_input(context.node.replica, task_id) else {}
+    replica = context.node.replica
+    optional: _Optional = {"has_input": True} if has_input(replica, task_id) else {}
+    if (part := part_of(replica.store, task_id)) is not None:
+        optional["part_of"] = {"address": id_text(part.address), "number": part.number}
     return {
         **context.response(task_id),
-        **flag,
+        **optional,
         "claim": claim_view(context, task_id, Caller.of(context)),
         **results_of(context, task_id),
     }
@@ -304,7 +317,7 @@ def last_failure(replica: Replica, task: WorknodeId) -> str | None:
 
 def standing_failure(replica: Replica, task: WorknodeId) -> str | None:
     """Return the reason of the task's last result if that is a failure, never of an earlier one."""
-    record = replica.store.worknodes.get(task)
+    record = replica.store.worknodes.get(current_part(replica.store, task))
     results = (step for step in (record.steps if record else ()) if step.code == OP_RESULT)
     last = max(results, key=lambda step: step.hlc, default=None)
     if last is None or is_ok(last) or not isinstance(last.value, tuple):

@@ -22,7 +22,9 @@ from mesh.worknode.reading import log
 LOG: Final = "_reruns"
 DETAIL_CHARACTERS_MAX: Final = 300
 
-EndCause = Literal["error", "waiting", "deferred", "subtasks", "interrupted", "crashed"]
+EndCause = Literal[
+    "error", "waiting", "deferred", "subtasks", "interrupted", "crashed", "restarted"
+]
 _EXPLANATIONS: Final[dict[EndCause, str]] = {
     "error": "the error used no attempt, since the worker seemed at fault",
     "waiting": "its handler began to wait for {detail}",
@@ -30,6 +32,7 @@ _EXPLANATIONS: Final[dict[EndCause, str]] = {
     "subtasks": "it left subtasks to wait for",
     "interrupted": "its worker was stopped",
     "crashed": "its worker died",
+    "restarted": "its handler called task.restart",
 }
 
 

@@ -20,6 +20,7 @@ from crdt.hlc import milliseconds
 from mesh.core.writes import Append
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import checked_task
+from mesh.worknode.parts import is_closing
 from mesh.worknode.reading import log
 from mesh.worknode.review_claims import USAGE, delivering_claims, review_claims
 from mesh.worknode.task_state import LOST, Step, TaskState, is_ok, sort_key
@@ -309,13 +310,15 @@ def is_counted(replica: Replica, task_id: WorknodeId, run: Run) -> bool:
     """
     Return whether an attempt at a task is included in usage totals and budgets.
 
-    All are, except two kinds if they reported no usage: claims that lost a race for the task, and
-    attempts at a task that only checks another task's work.
+    All are, except three kinds if they reported no usage: claims that lost a race for the task,
+    attempts at a task that only checks another task's work, and those that pass on a part's result.
     """
     if run.reported.at_ms:
         return True
     has_lost = not run.result and replica.store.task_state(task_id).outcomes[run.claim.at] == LOST
-    return not has_lost and not checked_task(replica.store, task_id)
+    if has_lost or is_closing(replica.store, task_id, run.claim.attempt):
+        return False
+    return not checked_task(replica.store, task_id)
 
 
 def took_s(replica: Replica, task: WorknodeId) -> int | None:

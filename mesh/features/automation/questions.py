@@ -56,6 +56,7 @@ from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode import stops
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
+from mesh.worknode.parts import address_of, current_part
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -110,9 +111,9 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     The task must be unclaimed, or claimed by the caller, whose claim is then released. Repeating
     the same question has no effect.
     """
-    task_id = _task(context, args["node"])
-    text = _require_text(args["text"], "question")
     replica = context.node.replica
+    task_id = current_part(replica.store, _task(context, args["node"]))
+    text = _require_text(args["text"], "question")
     task_state = replica.store.task_state(task_id)
     own = Caller.of(context).last_claim(replica, task_state)
     is_holder = own is not None and own is task_state.holder
@@ -247,7 +248,8 @@ def question_writes(
 async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     node = context.node
     replica = context.node.replica
-    parent = replica.store.parent(task_id)
+    # Below an open address, the alert would keep the part from being pruned.
+    parent = replica.store.parent(address_of(replica.store, task_id))
     assert parent is not None, "a task is never the root"
     short = short_id(replica, task_id)
     title = title_from(f"Question on {short}: {text}")
@@ -294,7 +296,7 @@ def _escalation(
 
 async def answer(context: Context, args: AnswerArgs) -> Answered:
     """Answer a task's open questions, and unblock the task so that it can be claimed again."""
-    task_id = _task(context, args["node"])
+    task_id = current_part(context.node.replica.store, _task(context, args["node"]))
     text = _require_text(args["text"], "answer")
     replica = context.node.replica
     is_answered = all(question["answer"] for question in questions_of(context, task_id))

@@ -37,6 +37,7 @@ from mesh.storage import attempt_logs
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.worknode.files import FileRecord, logs_of
 from mesh.worknode.names import short_id
+from mesh.worknode.parts import last_part
 from mesh.worknode.resolve import resolve
 from mesh.worknode.result_logs import log_from_result
 from mesh.worknode.text import id_text
@@ -145,7 +146,7 @@ class LogSource:
 
 
 async def task_log(context: Context, args: TaskLogArgs) -> LogChunk:
-    task = resolve(context.node.replica, args["node"])
+    task = last_part(context.node.replica, resolve(context.node.replica, args["node"]))
     return await read_log(context, task, args)
 
 

@@ -11,6 +11,7 @@ The guards, which see a write whichever operation makes it:
 - `protected_effects` decides who may say yes, lift the brake, or change a hard budget or a rate.
 - `transitions` keeps a change of a task's state from bypassing gates, plans or landing. It also
   decides who may move tasks out of a budget.
+- `addresses` passes an edit of a restarted task on to its current part.
 - `authorship` records where a task's text came from, and tells who wrote it.
 - `edits` marks whether a person or an agent has changed an open task's text.
 

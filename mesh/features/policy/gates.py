@@ -30,6 +30,7 @@ from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at,
 from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.parts import part_of
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -80,10 +81,12 @@ def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
     """
     Return the gates that a task must pass before it is completed.
 
-    A task that exists only to run another task's gates has none of its own.
+    A task that exists only to run another task's gates has none of its own. Nor has a part, since
+    only the final result of a restarted task passes its gates.
     """
     store = context.node.replica.store
-    gates = [] if checked_task(store, task_id) else gates_over(store, task_id)
+    is_exempt = checked_task(store, task_id) or part_of(store, task_id)
+    gates = [] if is_exempt else gates_over(store, task_id)
     if not any(gate.rules.get("where") for gate in gates):
         return gates
     return matching(context, gates, context.view(task_id))

@@ -12,6 +12,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import BackPressure, Precondition
 from mesh.operations.context import Context
 from mesh.worknode.names import ancestors_of, short_id, title_of
+from mesh.worknode.parts import part_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.view import kind_of
@@ -26,7 +27,9 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         Precondition: The item would be nested deeper than the swarm allows.
     """
     store = context.node.replica.store
-    for depth, swarm in enumerate([parent, *ancestors_of(store, parent)], 1):
+    # A restarted task and its parts count as one task, on one level.
+    levels = [it for it in (parent, *ancestors_of(store, parent)) if not part_of(store, it)]
+    for depth, swarm in enumerate(levels, 1):
         if kind_of(store, swarm) != "swarm":
             continue
         depth_max = _limit(context, swarm, "depth_max")
@@ -39,7 +42,7 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         if tasks_max is None or kind not in CLAIMABLE:
             continue
         backlog = context.node.tasks
-        count = sum(swarm in ancestors_of(store, task) for task in backlog.open())
+        count = sum(swarm in ancestors_of(store, task) for task in backlog.open(with_parts=False))
         if count >= tasks_max:
             raise BackPressure(
                 f"{_label(context, swarm)} has {count} open tasks, and its limit is {tasks_max}",

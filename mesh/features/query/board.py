@@ -23,7 +23,13 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.index.items import FINISHED_STAGES, storable, tag
 from mesh.features.index.service import Index, current_index
-from mesh.features.index.subtrees import FINISHED, Where, latest_ended, latest_with_displaced
+from mesh.features.index.subtrees import (
+    FINISHED,
+    NOT_INTERNAL,
+    Where,
+    latest_ended,
+    latest_with_displaced,
+)
 from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
@@ -160,7 +166,7 @@ async def _finished(
     index: Index, under: WorknodeId, args: BoardArgs
 ) -> tuple[int, list[_SortableTask]]:
     """Count the finished tasks that pass the filters, and return the latest of them."""
-    where = FINISHED
+    where = FINISHED & NOT_INTERNAL
     if args["priority"] is not None:
         where &= Where("priority = ?", (args["priority"],))
     for name, value in (("labels", args["label"]), ("assignees", args["assignee"])):
@@ -204,8 +210,10 @@ def _columns(
     names = ("stuck", "waiting", "ready", "claimed", *(["review"] if has_review else []))
     columns: dict[str, list[_SortableTask]] = {name: [] for name in names}
     ready = set(backlog.ready(now_ms))
-    for task_id, row in rows.items():
-        if task_id in ready:
+    for task_id, own_row in rows.items():
+        current = backlog.current(task_id)
+        row = backlog.row(current) or own_row
+        if current in ready:
             columns["ready"].append((backlog.urgency(task_id), task_id))
         elif has_review and row.parked in {Stage.REVIEW, Stage.LANDING}:
             columns["review"].append((row.ended_ms, task_id))
@@ -214,7 +222,7 @@ def _columns(
         elif row.status in FREE and not backlog.has_expired(task_id, now_ms):
             columns["waiting"].append((backlog.urgency(task_id), task_id))
         else:
-            obstacle = backlog.obstacle(task_id, now_ms)
+            obstacle = backlog.obstacle(current, now_ms)
             name = "stuck" if column_of(obstacle) == "stuck" else "waiting"
             # A task marked as started by hand is being worked on, and needs no attention.
             name = "claimed" if obstacle is not None and obstacle.is_marked else name
@@ -225,17 +233,19 @@ def _columns(
 def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     replica = context.node.replica
     backlog = context.node.tasks
-    row = backlog.row(task_id)
-    state = replica.store.task_state(task_id)
+    current = backlog.current(task_id)
+    row = backlog.row(current)
+    state = replica.store.task_state(current)
+    parent = backlog.parent(task_id)
     assert row is not None, "a task is never removed"
     holder = state.holder
     result = state.result
     claim = holder
     if result is not None:
-        claim = claim_for_result(replica, task_id, result)
+        claim = claim_for_result(replica, current, result)
     reader = read_fields(replica, task_id)
     obstacle = (
-        None if holder or not row.is_open else backlog.obstacle(task_id, context.node.now().wall_ms)
+        None if holder or not row.is_open else backlog.obstacle(current, context.node.now().wall_ms)
     )
     return {
         "id": id_text(task_id),
@@ -244,17 +254,17 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         "status": row.status or "pending",
         "stage": backlog.stage(task_id, context.node.now().wall_ms),
         "priority": row.priority,
-        "parent": title_of(replica, row.parent) if row.parent and row.parent != under else None,
+        "parent": title_of(replica, parent) if parent and parent != under else None,
         "progress": reader.register(NS_WORK, "progress"),
         "at": iso(milliseconds(holder.hlc) if holder else row.ended_ms or row.since_ms),
         "who": None if claim is None else holder_name(context, claim),
-        "is_silent": holder is not None and is_lease_expired(context, task_id),
+        "is_silent": holder is not None and is_lease_expired(context, current),
         "due": to_json(reader.register(NS_PLAIN, "due")),
         "assignees": [to_json(assignee) for assignee in reader.members(NS_PLAIN, "assignees", SET)],
         "labels": sorted(map(str, reader.members(NS_PLAIN, "labels", SET))),
         "question": stops.last_question(row.stops),
         "result": None if result is None else result_summary(replica, result),
-        **_wait_details(context, task_id, obstacle),
+        **_wait_details(context, current, obstacle),
     }
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from itertools import accumulate
-from typing import Final, NotRequired, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
@@ -158,9 +158,8 @@ class _Summary:
     tallies: list[Tally] = field(factory=list)
     _programs: dict[int, tuple[NodeKey, str]] = field(factory=dict)
 
-    def add(
-        self, task: WorknodeId, state: int, ended_ms: int, batch: str | None, data: bytes
-    ) -> None:
+    def add(self, task: WorknodeId, state: int, *columns: Any) -> None:
+        ended_ms, batch, data, is_part = columns
         period = self.period
         stage = FINISHED_STAGES.get(state)
         if stage is None and (row := self.context.node.tasks.row(task)) and not row.parked:
@@ -168,8 +167,9 @@ class _Summary:
         if stage is not None and ended_ms < period.since_ms:
             return
         facts = self.index.facts(data)
-        self.amounts["open", period.step_of(facts.since_ms)] += 1
-        if stage is not None:
+        # A restarted task counts once, by its address.
+        self.amounts["open", period.step_of(facts.since_ms)] += not is_part
+        if stage is not None and not is_part:
             self.ended[stage].add(ended_ms, task, batch)
             self.checks_done += facts.is_check and stage is Stage.DONE
             self.amounts["open", period.step_of(ended_ms)] -= 1
@@ -241,7 +241,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     await refresh_backlog(context.node, query_slices(context.node))
     summary = _Summary(context, index, period)
     recent = TASKS & (UNFINISHED | Where("ended_ms >= ?", (period.since_ms,)))
-    columns = "id, state, ended_ms, batch, facts"
+    columns = "id, state, ended_ms, batch, facts, is_internal"
     await scan_tallied(index, root, columns, recent, take=summary.add, take_tally=summary.add_tally)
     summary.add_latest_of_tallies()
     totals = _totals(context, summary.groups)

@@ -17,7 +17,7 @@ from mesh.features.agents.usage import Usage, UsageSum
 from mesh.features.index.items import FINISHED_STAGES, Completion, RunFacts, State
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import TASKS, Where
-from mesh.features.index.tables import MAY_HAVE_AMOUNT
+from mesh.features.index.tables import MAY_HAVE_AMOUNT, Facts
 from mesh.features.index.tallies import Tally, latest_tallies, scan_tallied
 from mesh.features.query.latest import Latest
 from mesh.features.query.work_totals import Contribution, ModelTotals, WorkTotals
@@ -114,11 +114,12 @@ class _Task(NamedTuple):
     parent: WorknodeId | None
     place: bytes
     batch: str | None
+    is_part: bool
 
 
 #: Gives the sort key of an item in the tree, from its parent and its `place`.
 _Position: TypeAlias = Callable[[WorknodeId | None, bytes], list[bytes]]
-_COLUMNS: Final = "state, facts, id, parent, place, batch"
+_COLUMNS: Final = "state, facts, id, parent, place, batch, is_internal"
 _ROOT: Final = f"SELECT {_COLUMNS} FROM item WHERE id = ?"  # noqa: S608 - constants only
 
 
@@ -159,20 +160,25 @@ class _Totals:
             self.sums["amount"] += facts.amount
         if state == State.OTHER:
             return
-        node = self.context.node
         task = _Task(*columns)
-        self.statuses[facts.status] += 1
-        stage = FINISHED_STAGES.get(state) or node.tasks.stage(task.id, node.now().wall_ms)
-        self.stages[stage] += 1
-        self.work.stages[stage] += not facts.is_check
-        if stage == Stage.FAILED:
-            self.failed.append(task)
         for run in facts.runs:
             if self._is_in_period(run.at_ms):
                 self._add_runs(run, UsageSum.of(run.used))
         if facts.duplication and self._is_in_period(facts.duplication[1]):
             self.duplicated[task] = Duplication(facts.duplication[0])
             self.with_discarded_steps += facts.duplication[2]
+        # A restarted task counts once, by its address.
+        if not task.is_part:
+            self._count(state, facts, task)
+
+    def _count(self, state: int, facts: Facts, task: _Task) -> None:
+        node = self.context.node
+        self.statuses[facts.status] += 1
+        stage = FINISHED_STAGES.get(state) or node.tasks.stage(task.id, node.now().wall_ms)
+        self.stages[stage] += 1
+        self.work.stages[stage] += not facts.is_check
+        if stage == Stage.FAILED:
+            self.failed.append(task)
         done = facts.completion
         is_in_batch = task.batch is not None
         if state == State.DONE and done and self._is_in_period(done.at_ms):

@@ -15,5 +15,5 @@ async def open_tasks_under(context: Context, root: WorknodeId) -> dict[WorknodeI
     await refresh_backlog(node, TimeSlices(node))
     is_inside = inside(node.replica.store, root)
     backlog = node.tasks
-    rows = ((task, backlog.row(task)) for task in backlog.open())
+    rows = ((task, backlog.row(task)) for task in backlog.open(with_parts=False))
     return {task: row for task, row in rows if row is not None and is_inside(row.parent)}

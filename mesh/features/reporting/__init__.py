@@ -24,6 +24,7 @@ How far the work is:
 - `swarm_summary` shows a swarm's workers, queue, errors and run times.
 - `ready_times` says since when a task has been ready.
 - `failure_groups` groups the failures of both by cause, and `overdue_runs` finds runs that hang.
+- `part_views` shows a restarted task with its current part.
 - `step_views` lists a task's steps and the children of its maps.
 
 Finished work:

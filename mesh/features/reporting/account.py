@@ -35,6 +35,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.batches import batch_of, first_with_displaced
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.parts import part_of
 from mesh.worknode.stage import Stage
 from mesh.worknode.task_state import CANCELLED, COMPLETED
 from mesh.worknode.text import id_bytes, iso
@@ -163,7 +164,7 @@ async def account(
             batches_land |= batch_of(node.replica, task) is not None
         if outcome["judgement"]:
             goals += _goals(node.replica, [task])
-        elif not checked_task(node.replica.store, task):
+        elif not (checked_task(node.replica.store, task) or part_of(node.replica.store, task)):
             work.add(node.replica, task, ended_ms, outcome)
         if outcome["flags"]:
             flagged.append(_flagged(node.replica, task, outcome["flags"]))

@@ -35,6 +35,7 @@ from mesh.features.reporting.discarded_runs import Repeats, repeats
 from mesh.features.reporting.late_writes import late_results
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
+from mesh.features.reporting.part_views import PartView, input_keys, with_part
 from mesh.features.reporting.pruned_work import PrunedWork, pruned_work
 from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.staleness import Staleness, staleness
@@ -67,6 +68,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.parts import last_part
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -74,11 +76,12 @@ from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
 from mesh.worknode.view import kind_of
 
 
-class _OnRequest(TypedDict, total=False):
+class _Optional(TypedDict, total=False):
     work_log: list[LogEntry]
+    part: PartView
 
 
-class TaskDetails(items.TaskDetails, DeliveryOutcome, StepDetails, _OnRequest):
+class TaskDetails(items.TaskDetails, DeliveryOutcome, StepDetails, _Optional):
     """A task in `mesh show`. `summary` describes its whole change, with any repairs."""
 
     wait: Wait | None
@@ -193,8 +196,18 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
         return StubDetails(**plain, wait=wait, late_results=results)
     if kind_of(replica.store, item) not in CLAIMABLE:
         return await items.show(context, args)
-    details = cast("items.TaskDetails", await items.show(context, args))
-    more: _OnRequest = {"work_log": await work_log(context, item)} if args["work_log"] else {}
+    details = await _task_details(context, item, args)
+    part = last_part(context.node.replica, item)
+    if part == item or not context.node.replica.store.exists(part):
+        return details
+    of_part = await _task_details(context, part, {**args, "node": id_text(part), "work_log": False})
+    return cast("TaskDetails", with_part(context, details, part, of_part))
+
+
+async def _task_details(context: Context, item: WorknodeId, args: ShowArgs) -> TaskDetails:
+    replica = context.node.replica
+    details = cast("items.TaskDetails", await items.show(context, args) | input_keys(context, item))
+    more: _Optional = {"work_log": await work_log(context, item)} if args["work_log"] else {}
     waits = Waits(context)
     return {
         **details,

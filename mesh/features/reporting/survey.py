@@ -13,6 +13,7 @@ from mesh.features.tasks.goals.breakdown import proposing_goal
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, read_children, refresh_backlog
 from mesh.worknode.gates import checked_task
+from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.view import kind_of
 
 
@@ -43,7 +44,8 @@ class Survey:
         slices = query_slices(context.node)
         await refresh_backlog(node, slices)
         store = node.replica.store
-        survey = cls(Waits(context), list(filter(inside(store, root), node.tasks.open())))
+        tasks = node.tasks.open(with_parts=part_of(store, root) is not None)
+        survey = cls(Waits(context), list(filter(inside(store, root), tasks)))
         # Whether a ready task waits for a file depends on the files of the tasks above it.
         for parent in {store.parent(task) for task in survey.tasks}:
             if parent is not None and kind_of(store, parent) == "task":
@@ -54,7 +56,7 @@ class Survey:
         for task in todo:
             if found := survey.waits.of(task):
                 survey.found[task] = found
-            awaited = node.tasks.prerequisites(task)
+            awaited = node.tasks.prerequisites(current_part(store, task))
             if (
                 found
                 and found.wait["code"] == "breakdown"

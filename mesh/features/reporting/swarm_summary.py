@@ -13,7 +13,7 @@ from mesh.features.agents.run_ends import recorded_ends
 from mesh.features.agents.usage import runs_of
 from mesh.features.index.items import State
 from mesh.features.index.service import Index, current_index
-from mesh.features.index.subtrees import Where, inside, latest_ended
+from mesh.features.index.subtrees import NOT_INTERNAL, Where, inside, latest_ended
 from mesh.features.query.reports import parse_period_start
 from mesh.features.reporting.failure_groups import FailureGroups, Failures
 from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
@@ -70,7 +70,7 @@ async def swarm_summary(context: Context, args: SwarmSummaryArgs) -> SwarmSummar
     await refresh_backlog(node, slices)
     now_ms = node.now().wall_ms
     since_ms = parse_period_start(args["since"], now_ms, LocalZone())
-    done = Where(f"state = {State.DONE} AND ended_ms >= ?", (since_ms,))
+    done = Where(f"state = {State.DONE} AND ended_ms >= ?", (since_ms,)) & NOT_INTERNAL
     done_count, latest = await latest_ended(index, root, done, READ_MAX)
     times_ms, rerun = _last_runs(index, [task for _, task in latest])
     ready = list(node.tasks.ready(now_ms, under=root))

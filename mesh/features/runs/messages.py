@@ -17,17 +17,19 @@ from mesh.core.json_values import MESSAGE_BYTES_MAX, checked_input, is_same_inpu
 from mesh.features.agents.authority import permission_filter
 from mesh.operations.args import SendArgs
 from mesh.operations.context import Context
-from mesh.worknode.mailbox import Message, message_id, message_write, messages_of
+from mesh.worknode.mailbox import Message, message_id
 from mesh.worknode.names import path_of, short_id
+from mesh.worknode.part_mailboxes import KeyCache, Mailboxes, positions_of
+from mesh.worknode.parts import address_of, current_part
 from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import differs_in_case, resolve
 from mesh.worknode.stage import END_STAGES
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
 
-#: The limits on the number and total size of one task's messages. Each run replays the messages
-#: that the task has taken. They are stored as steps, and these limits leave half of the room for
-#: other steps. Guesses.
+#: The limits on the number and total size of one task's messages, apart from those that it has read
+#: before a restart. Each run replays the messages that the task has taken. They are stored as
+#: steps, and these limits leave half of the room for other steps. Guesses.
 MESSAGES_MAX: Final = 1_000
 MAILBOX_CHARACTERS_MAX: Final = 8 * 1024 * 1024
 
@@ -47,7 +49,12 @@ class _Locks:
 
 def lock_of(context: Context, task: WorknodeId) -> trio.Lock:
     """Return the lock under which one call at a time reads a task's messages, and then writes."""
-    return context.services.get(_Locks).by_task.setdefault(task, trio.Lock())
+    address = address_of(context.node.replica.store, task)
+    return context.services.get(_Locks).by_task.setdefault(address, trio.Lock())
+
+
+def mailboxes_of(context: Context, task: WorknodeId) -> Mailboxes:
+    return Mailboxes.of(context.node.replica, task, context.services.get(KeyCache))
 
 
 async def send(context: Context, args: SendArgs) -> Sent:
@@ -57,12 +64,13 @@ async def send(context: Context, args: SendArgs) -> Sent:
     task = _recipient(context, args["node"])
     async with lock_of(context, task):
         await node.settled()
-        messages = messages_of(node.replica, task)
-        known = messages.get(message_id(key))
+        mailboxes = mailboxes_of(context, task)
+        known = mailboxes.find(message_id(key))
         if known is None:
             _require_open(context, task)
-            _require_room(context, task, messages.values(), text)
-            await context.submit([message_write(task, key, text)])
+            position = positions_of(node.replica, current_part(node.replica.store, task))[0]
+            _require_room(context, task, mailboxes.after(position).values(), text)
+            await context.submit(mailboxes.writes(key, text))
         elif not _is_same(known.text, text):
             context.warn(f"the task has another value under the key {key!r:.60}, and keeps that")
     return {"id": id_text(task), "short": short_id(node.replica, task), "is_new": known is None}
@@ -95,7 +103,8 @@ def _is_same(known: str, text: str) -> bool:
 
 def _recipient(context: Context, name: str) -> WorknodeId:
     replica = context.node.replica
-    task = resolve(replica, name)
+    named = resolve(replica, name)
+    task = address_of(replica.store, named)
     require_unpruned(replica.store, task)
     short = short_id(replica, task)
     if context.node.tasks.stage(task, context.node.now().wall_ms) is None:
@@ -109,7 +118,7 @@ def _recipient(context: Context, name: str) -> WorknodeId:
             hint="ask an administrator of the mesh for the permission WRITE there",
         )
     # Providers' ids can differ in case alone, so the message may be meant for another task.
-    if differs_in_case(replica, name, task):
+    if differs_in_case(replica, name, named):
         context.warn(
             f"no task has the path {name!r:.200}, so the message is for {path_of(replica, task)}, "
             "which differs in letter case; to rule that out, send to the task's id"
@@ -138,5 +147,5 @@ def _require_room(
         return
     raise Precondition(
         f"task {short_id(context.node.replica, task)} has reached the limit of {limit}",
-        hint="let its handler create a new task that goes on, and send further messages there",
+        hint="let its handler call task.restart, after which read messages no longer count",
     )

@@ -26,6 +26,7 @@ from mesh.operations.specs.steps import STEP
 from mesh.operations.token_scope import is_within
 from mesh.worknode import made_tasks
 from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.parts import part_of, start_of
 from mesh.worknode.pruned import is_stub, require_unpruned
 from mesh.worknode.reading import register
 from mesh.worknode.resolve import resolve, resolve_run
@@ -48,6 +49,7 @@ class Loaded(TypedDict):
         doubtful: The steps whose keys another run could have given to other calls.
         recovered: The steps whose result is newer than their error.
         older_members: The connected members whose workers know nothing of notes.
+        start: For a part, the name of the line's start, and its input as JSON.
         is_measured: Whether metrics need the name of each step's function.
     """
 
@@ -61,6 +63,7 @@ class Loaded(TypedDict):
     era: str
     fork: Fork | None
     older_members: list[str]
+    start: tuple[str, str] | None
     is_measured: bool
 
 
@@ -87,7 +90,10 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
             f"you may not store steps on task {short_id(replica, task)}",
             hint="ask an administrator of the mesh for the permission WRITE there",
         )
-    line = continued_line(replica, task, confirmation_steps(replica, task))
+    confirmations = confirmation_steps(replica, task)
+    line = continued_line(replica, task, confirmations)
+    start = start_of(replica, task, line, confirmations) if part_of(replica.store, task) else None
+    notes = [it for it in line.steps if step_keys.is_note(it.key) and it is not start]
     steps = [it for it in line.steps if not step_keys.is_note(it.key)]
     members: dict[str, dict[str, str]] = {}
     for step in line.steps:
@@ -96,7 +102,7 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
     hellos = context.node.hellos().values()
     return {
         "results": {it.key: it.text for it in steps},
-        "notes": {it.key: it.text for it in line.steps if step_keys.is_note(it.key)},
+        "notes": {it.key: it.text for it in notes},
         "arguments": {it.key: it.arguments for it in steps if it.arguments},
         "ticket_arguments": {
             step_keys.step_key_of(it.key): it.arguments
@@ -109,6 +115,7 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
         "era": line.era,
         "fork": line.end,
         "older_members": sorted(it.name for it in hellos if it.is_older_than(*_NOTES_VERSION)),
+        "start": None if start is None else (start.run, start.text),
         "is_measured": context.services.get(RunTimes).wanted.is_set(),
     }
 

@@ -11,15 +11,15 @@ from mesh.core.workers import ClaimState
 from mesh.core.writes import ReleaseTask, Write
 from mesh.features.agents.claim_views import writer_for
 from mesh.features.agents.run_ends import end_writes
-from mesh.features.runs.messages import lock_of
+from mesh.features.runs.messages import lock_of, mailboxes_of
 from mesh.features.tasks.outcomes.claim_outcomes import claim_state
 from mesh.features.tasks.outcomes.renewal import has_recovered
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.args import StepsLookArgs, StepsSuspendArgs
 from mesh.operations.context import Context
-from mesh.replica.replica import Replica
-from mesh.worknode.mailbox import Message, messages_of
+from mesh.worknode.mailbox import Message
 from mesh.worknode.names import short_id
+from mesh.worknode.part_mailboxes import position_at
 from mesh.worknode.resolve import resolve
 from mesh.worknode.steps import Fork, Line, continued_line
 from mesh.worknode.suspension import (
@@ -57,16 +57,20 @@ async def look(context: Context, args: StepsLookArgs) -> Look:
     replica = context.node.replica
     task = resolve(replica, args["node"])
     now_ms = context.node.now().wall_ms
-    message = _next_message(replica, task, args["taken"]) if args["receiving"] else None
+    message = _next_message(context, task, args) if args["receiving"] else None
     if message is None:
         return {"now_ms": now_ms, "message": None}
     view = MessageView(id=message.id, text=message.text, at_ms=milliseconds(message.hlc))
     return {"now_ms": now_ms, "message": view}
 
 
-def _next_message(replica: Replica, task: WorknodeId, taken: str) -> Message | None:
-    ids = set(taken.split())
-    return next((it for it in messages_of(replica, task).values() if it.id not in ids), None)
+def _next_message(
+    context: Context, task: WorknodeId, args: StepsLookArgs | StepsSuspendArgs
+) -> Message | None:
+    taken = set(args["taken"].split())
+    position = position_at(context.node.replica, task, args["start"])
+    messages = mailboxes_of(context, task).after(position)
+    return next((it for it in messages.values() if it.id not in taken), None)
 
 
 async def suspend(context: Context, args: StepsSuspendArgs) -> Suspended:
@@ -87,7 +91,7 @@ async def _suspend(context: Context, task: WorknodeId, args: StepsSuspendArgs) -
             f"your claim on task {short_id(replica, task)} has ended", hint="stop working on it"
         )
     until_ms = ENDLESS_MS if args["until_ms"] is None else min(args["until_ms"], ENDLESS_MS)
-    has_message = args["receiving"] and _next_message(replica, task, args["taken"]) is not None
+    has_message = args["receiving"] and _next_message(context, task, args) is not None
     is_due = has_message or until_ms <= node.now().wall_ms
     if is_due and claim is ClaimState.HELD:
         return {"is_suspended": False}

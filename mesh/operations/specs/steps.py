@@ -17,6 +17,7 @@ _TAKEN: Final = Argument(
     bytes_max=512 * 1024,
     help="The ids of the messages that the caller's line has taken, separated by spaces.",
 )
+_START: Final = Argument("start", bytes_max=64, help="In a part, the name of the line's start.")
 
 #: What `loop_report` takes for a run's `step`. A run's first step says which line it continues.
 STEP: Final = (
@@ -50,7 +51,7 @@ FAMILY: Final = Family(
             answer=(
                 "`results` and `notes`, each as JSON by its key; the `era` and `fork` of that "
                 "line; and `arguments, ticket_arguments, members, doubtful, recovered, "
-                "older_members, is_measured`"
+                "older_members, start, is_measured`"
             ),
             needs="WRITE",
             errors=(MISSING,),
@@ -111,6 +112,7 @@ FAMILY: Final = Family(
                 _TASK,
                 Argument("receiving", "flag", default=False, help="Look for a message too."),
                 _TAKEN,
+                _START,
             ),
             effect="read",
             acts=True,
@@ -131,6 +133,7 @@ FAMILY: Final = Family(
                 Argument("until_ms", "int", least=0, help="The earliest deadline, in Unix ms."),
                 Argument("receiving", "flag", default=False, help="A message ends the wait."),
                 _TAKEN,
+                _START,
                 Argument(
                     "renew_retries",
                     "flag",
@@ -145,6 +148,24 @@ FAMILY: Final = Family(
             answer="`is_suspended`, which is false if the run is to go on",
             needs="WRITE",
             errors=(MISSING, (4, "the claim has ended")),
+        ),
+        Operation(
+            "steps_restart",
+            "mesh.features.runs.restarts:restart",
+            (
+                _TASK,
+                _ATTEMPT,
+                Argument("input", required=True, bytes_max=MESSAGE_BYTES_MAX, help="As JSON."),
+                _TAKEN,
+                _START,
+            ),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Go on with the caller's task in a new part, which has a new input and no steps.",
+            answer="nothing",
+            needs="CREATE and WRITE",
+            errors=(MISSING, (4, "the claim has ended"), (5, "the task is exclusive")),
         ),
         Operation(
             "send",

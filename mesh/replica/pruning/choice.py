@@ -12,6 +12,7 @@ from capability.lane import LaneKey
 from crdt.classes import field, frozen
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
+from mesh.worknode.parts import part_of
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
 
@@ -81,7 +82,8 @@ def prunable(
 
     An item stays if an entry beyond the floors names it, or an invalid one, which may be adopted.
     An item that stays keeps every parent that it has had, since its writes were authorized through
-    them. A task that stays keeps its subtree. *ties* gives what else an item keeps.
+    them. A task that stays keeps its subtree, except its parts. *ties* gives what else an item
+    keeps.
     """
     store = entry_store.store
     gone = set(candidates)
@@ -125,6 +127,8 @@ def _needed_by(store: Store, node: WorknodeId) -> list[WorknodeId]:
     parents = [] if origin is None else [origin.parent]
     parents += [move.parent for move in record.moves.values()] if record else []
     below = list(store.tree.family(node)) if is_task(store, node) else []
+    # `Ties` keeps those parts of a restarted task that it still needs.
+    below = [child for child in below if part_of(store, child) is None]
     for child in below:
         # A subtask brings its own subtree when its turn comes.
         if not is_task(store, child):

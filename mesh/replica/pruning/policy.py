@@ -22,7 +22,7 @@ from mesh.worknode import files
 from mesh.worknode.delivery import LAND
 from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
-from mesh.worknode.markers import MARKER_KINDS
+from mesh.worknode.markers import MARKER_KINDS, OF_RESTART
 from mesh.worknode.names import is_archived
 from mesh.worknode.node_profile import folder_of
 from mesh.worknode.reading import read_fields
@@ -106,6 +106,7 @@ def select(
     staying[Stays.NEEDED] += sum(found.kinds[it] in CLAIMABLE for it in found.kinds.keys() - gone)
     # Other items' old values are read from the log: by merges of texts, landers and `mesh history`.
     records = {it for it in store.tree.family(folder_of(store.root)) if machine_of(store, it)}
+    records |= found.restart_markers
     choice = evolve(choice, items=gone, keys=found.keyed & gone, thinned=records - gone)
     sizes = (size for (_, size), items in found.contents.items() if gone.issuperset(items))
     kinds = Counter(map(found.kinds.__getitem__, gone))
@@ -128,6 +129,8 @@ class _Candidates:
     keyed: set[WorknodeId] = field(factory=set)
     unfinished: set[WorknodeId] = field(factory=set)
     failed: list[WorknodeId] = field(factory=list)
+    #: Each gets a write for each part and sender, and lasts as long as its task.
+    restart_markers: set[WorknodeId] = field(factory=set)
     #: All files, by hash and size.
     contents: dict[tuple[bytes, int], list[WorknodeId]] = field(factory=dict)
     #: By target. A new clone learns from it that the branch has existed.
@@ -139,6 +142,8 @@ class _Candidates:
             self.contents.setdefault((file.digest, file.size), []).append(item)
         if kind in CLAIMABLE and not is_plain(store.worknodes[item]):
             self._note_landing(item)
+        if kind == OF_RESTART:
+            self.restart_markers.add(item)
         if reason is Stays.FAILED:
             self.failed.append(item)
         if reason is None:

@@ -16,6 +16,8 @@ from mesh.replica.replica import Replica
 from mesh.worknode.batches import batch_of
 from mesh.worknode.inputs import INPUT
 from mesh.worknode.node_profile import NO_SESSION, folder_of
+from mesh.worknode.part_mailboxes import Mailboxes
+from mesh.worknode.parts import has_ever_restarted, part_of
 from mesh.worknode.reading import FieldReader, read_fields
 from mesh.worknode.record import CLAIMABLE, CLOSED, STUB
 from mesh.worknode.store import STATUS
@@ -51,7 +53,8 @@ class Ties:
             owners.append(self.batch(candidate, fields))
             # The subtasks of a rejected breakdown are archived, but its goal's history names them.
             creator = store.origins[candidate].parent
-            if candidate != self.subtree and kind_of(store, creator) in CLAIMABLE:
+            is_subtask = kind_of(store, creator) in CLAIMABLE and not part_of(store, candidate)
+            if candidate != self.subtree and is_subtask:
                 owners.append(creator)
         elif kind == "alert":
             owners += [it for it in _linked(fields, "related") if kind_of(store, it) in CLAIMABLE]
@@ -79,6 +82,8 @@ class Ties:
             yield from _linked(fields, "related")
         if kind in CLAIMABLE:
             yield from self._tied.pop(self.batch(item, fields), ())
+            if has_ever_restarted(store, item):
+                yield from Mailboxes.of(self.replica, item).needed_parts()
             if fields.register(*STATUS) not in CLOSED:
                 yield from _linked(fields, "discovered_from")
             for (author, _), claim in store.task_state(item).claims.items():

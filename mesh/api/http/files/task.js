@@ -216,6 +216,8 @@ function properties(task) {
   const rows = [
     [task.stage ? 'Stage' : 'Status', [stageBadge(task), task.archived && h('span.warn', {}, ' (archived)')]],
     ['Reason', ['waiting', 'paused'].includes(task.stage) && task.why && sentence(task.why.replace(/^is /, ''))],
+    ['Part', task.part && [h('a', { href: toTask(task.part.id) }, task.part.number.toLocaleString()), ', since its last restart']],
+    ['Part', task.part_of && [`${task.part_of.number.toLocaleString()} of `, h('a', { href: toTask(task.part_of.address) }, 'a restarted task')]],
     ['Priority', PRIORITIES[task.priority]],
     ['Labels', fields.labels && h('span.tags', {}, [fields.labels].flat().map(plain).map(label))],
     ['Claimed by', isHeld && [claim.name, ' ', time(claim.since),

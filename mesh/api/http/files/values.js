@@ -26,7 +26,7 @@ export const resultText = (text) => (isJson(text) ? json(text) : markdown(text))
 
 export const inputSection = (task) => task.has_input && h('div.description', { 'data-key': 'input' },
   h('h3', {}, 'Input'),
-  island('div', `input ${task.id}`, async (element) => draw(element, json(await call('values_input', { node: task.id }) ?? ''))));
+  island('div', `input ${(task.part ?? task).id}`, async (element) => draw(element, json(await call('values_input', { node: (task.part ?? task).id }) ?? ''))));
 
 export const stepSection = ({ steps, step_count: count }) => steps?.length > 0 && h('div.description', { 'data-key': 'steps' },
   h('h3', {}, count > steps.length ? `The last ${steps.length} of ${count.toLocaleString()} steps` : 'Steps'),

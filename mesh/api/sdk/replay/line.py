@@ -96,6 +96,8 @@ class Line:
         ticket_arguments: The argument with which each unnamed sleep has stored its deadline.
         messages: The id of the message that each `receive` has taken, by step key.
         given_back: The keys of the `receive` calls whose stored message is unread again.
+        start_name: In a part, the name of the start with which the line begins.
+        start_text: In a part, the input as JSON.
         is_from_older_node: The node is of 0.7.0, and stores no arguments, doubts or flags.
         can_renew: The node is of 0.10.0 or later, and knows `renew_retries`.
         older_members: The names of the connected members of 0.7.0 or earlier.
@@ -103,6 +105,9 @@ class Line:
 
     def __init__(self, loaded: Mapping[str, Any]) -> None:
         self.era: str = loaded["era"]
+        self.start_name: str | None
+        self.start_text: str | None
+        self.start_name, self.start_text = loaded.get("start") or (None, None)
         self.is_from_older_node = "notes" not in loaded
         self.can_renew = "ticket_arguments" in loaded
         self.older_members: list[str] = loaded.get("older_members", [])

@@ -18,6 +18,7 @@ from mesh.features.tasks.batches.item_watch import ItemWatch
 from mesh.features.tasks.batches.mapped_tasks import reopen_passed_on
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
 from mesh.features.tasks.outcomes.results import whole_result
+from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.features.tree.made_items import maker_of, note_made
 from mesh.operations.args import (
     ValuesCreateArgs,
@@ -30,15 +31,18 @@ from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import failure, status_of
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.replica.replica import Replica
 from mesh.worknode import stops
 from mesh.worknode.batches import cancelled_batches, stored_key
 from mesh.worknode.compose import shared_key
 from mesh.worknode.inputs import input_of
 from mesh.worknode.names import short_id
+from mesh.worknode.parts import part_of, start_of
 from mesh.worknode.pruned import is_spent, require_unpruned
 from mesh.worknode.record import STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import END_STAGES, Stage
+from mesh.worknode.steps import continued_line
 from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import kind_of
 
@@ -166,9 +170,18 @@ def _is_too_late(context: Context, arguments: Any) -> bool:
 async def input_(context: Context, args: ValuesInputArgs) -> str | None:
     replica = context.node.replica
     task = resolve(replica, args["node"])
-    if (text := input_of(replica, task)) is None:
+    if (text := input_of(replica, task) or input_of_part(replica, task)) is None:
         require_unpruned(replica.store, task)
     return text
+
+
+def input_of_part(replica: Replica, task: WorknodeId) -> str | None:
+    """Return the input with which a part's next run begins; None for any other task."""
+    if part_of(replica.store, task) is None:
+        return None
+    confirmations = confirmation_steps(replica, task)
+    start = start_of(replica, task, continued_line(replica, task, confirmations), confirmations)
+    return None if start is None else start.text
 
 
 async def offset(_: Context, args: ValuesOffsetArgs) -> int:

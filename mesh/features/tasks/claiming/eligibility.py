@@ -67,6 +67,7 @@ class TaskFilter:
         runs_agent: Whether the caller runs a coding agent, and so can plan and review.
         repairs: Whether an agent also takes the repair tasks that landers create, and the
             reverts that they return.
+        parts: Whether the caller takes the parts of restarted tasks, as a Python loop does.
         stack: A target on whose waiting deliveries the caller may stack a task.
         trust: Whose instructions the caller takes; empty for anyone's.
         conditions: The filters of `mesh list` that the caller has given, by their names.
@@ -84,6 +85,7 @@ class TaskFilter:
     repository: str | None = None
     repairs: bool = False
     runs_agent: bool = False
+    parts: bool = True
     stack: str | None = None
     trust: tuple[str, ...] = ()
     conditions: tuple[tuple[str, object], ...] = ()
@@ -107,6 +109,7 @@ class TaskFilter:
             repository=repository if isinstance(repository, str) else None,
             repairs=args.get("repairs") is True,
             runs_agent=args.get("runs_agent") is True,
+            parts=args.get("parts") is True,
             stack=stack if isinstance(stack := args.get("stack"), str) else None,
             conditions=tuple((it.name, args[it.name]) for it in FILTERS if args.get(it.name)),
         )
@@ -276,6 +279,9 @@ class Eligibility:
         is_takeover = row is not None and row.holder is not None
         if is_takeover and (obstacle := node.tasks.held_back(task_id, node.now().wall_ms)):
             return obstacle
+        if row is not None and row.part is not None and not self.task_filter.parts:
+            why = "is a part of a restarted task, for Python loops of 0.10.0 or later"
+            return Obstacle(WaitReason.ROLE, why)
         return (
             self._role(task_id)
             or self._repository(task_id)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAN
+from capability.ops import NS_PLAIN, NS_PLAN
+from crdt.codec import INT_MAX
 from crdt.hlc import milliseconds
+from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import counted_runs
 from mesh.features.policy.budget_registers import per_task_micros
@@ -22,13 +24,16 @@ from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.gates import check_id, checked_task
 from mesh.worknode.names import reference
 from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_bytes
+from mesh.worknode.text import from_json, id_bytes, to_json
 
 #: The register that `mesh resume` writes on a task that has used a whole limit by itself. The
 #: task's own usage is then counted from that write.
 ALLOWED: Final = (NS_PLAN, "_budget_allowed")
+#: On a part: what the address and the earlier parts have used, as `_used_by` counts it.
+_USED_BEFORE: Final = (NS_PLAIN, "_used_before")
 #: A task is *costly* once it has used this fraction of a limit, or of its machine's budget share. A
 #: costly task lets other tasks go first.
 COSTLY_SHARE: Final = 0.25
@@ -67,12 +72,31 @@ def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
     ended = sum(
         run.end is not None and not (run.reported.stopped and run.reported.tokens) for run in runs
     )
-    return dict(zip(UNITS, (ended, tokens, cost), strict=True))
+    used = dict(zip(UNITS, (ended, tokens, cost), strict=True))
+    before = None if since > 0 else to_json(read_fields(node.replica, task).register(*_USED_BEFORE))
+    for unit, amount in before.items() if isinstance(before, dict) else ():
+        if unit in used and type(amount) is int:
+            used[unit] += max(0, amount)
+    return used
+
+
+def carrying_write(node: Node, task: WorknodeId, successor: WorknodeId) -> Write:
+    """Return the write by which the next part counts what *task* has used, with its present run."""
+    used = _used_by(node, task)
+    used["runs"] += 1
+    bounded = {unit: min(amount, INT_MAX) for unit, amount in used.items()}
+    return SetRegister(successor, *_USED_BEFORE, from_json(bounded))
+
+
+def _has_run(node: Node, task: WorknodeId) -> bool:
+    store = node.replica.store
+    return bool(store.task_state(task).claims) or part_of(store, task) is not None
 
 
 def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
     """Return the hard budgets of which *task* alone has used a whole limit, or `--per-task`."""
-    budgets = hard_spending(node, task) if node.replica.store.task_state(task).claims else []
+    task = current_part(node.replica.store, task)
+    budgets = hard_spending(node, task) if _has_run(node, task) else []
     used = _used_by(node, task) if budgets else {}
     return tuple(
         spending.subtree
@@ -110,7 +134,7 @@ def is_costly(node: Node, task: WorknodeId) -> bool:
 
 def costly_for(node: Node, task: WorknodeId) -> list[WorknodeId]:
     """Return the hard budgets of which *task* has used `COSTLY_SHARE`."""
-    budgets = hard_spending(node, task) if node.replica.store.task_state(task).claims else []
+    budgets = hard_spending(node, task) if _has_run(node, task) else []
     used = _used_by(node, task) if budgets else {}
     found = []
     for spending in budgets:

@@ -209,6 +209,9 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
     by_task: dict[WorknodeId, Column] = {}
     for task_id in filter(eligibility.selects, backlog.open()):
         row = backlog.row(task_id)
+        if row is not None and row.restarted_era is not None and row.parked is None:
+            # Its current part is counted.
+            continue
         is_held = row is not None and row.holder is not None
         column: Column
         if task_id in free and is_settling(context, task_id):

@@ -7,8 +7,8 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
-from mesh.core.errors import Conflict, Precondition
-from mesh.core.writes import FinishTask, ReleaseTask, Write
+from mesh.core.errors import Conflict, MeshError, Precondition
+from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
@@ -24,6 +24,7 @@ from mesh.features.tasks.claiming.claims import (
     ClaimOptions,
     already_claimed_error,
     claim_best,
+    lease_ms,
     prepare_claim,
     require_claim_not_lost,
     submit_as_agent,
@@ -55,11 +56,20 @@ from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, reopened_hlc
 from mesh.worknode.gates import checked_task, lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
+from mesh.worknode.parts import (
+    Part,
+    address_of,
+    closing_write,
+    current_part,
+    is_given_up,
+    part_of,
+    restarted_era,
+)
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import COMPLETED, FAILED, Step
+from mesh.worknode.task_state import COMPLETED, FAILED, FREE, Step
 from mesh.worknode.text import id_text
 
 #: The longest comment in which a result is kept while its task waits for subtasks.
@@ -89,7 +99,56 @@ class FailResult(WorkView):
 
 async def done(context: Context, args: DoneArgs) -> DoneResult:
     """Finish the caller's task, or submit it for review. An unclaimed task is claimed first."""
-    task_id = resolve(context.node.replica, args["node"])
+    store = context.node.replica.store
+    task_id = current_part(store, resolve(context.node.replica, args["node"]))
+    part = part_of(store, task_id)
+    if part is not None and context.node.tasks.is_open(task_id) and not is_given_up(store, part):
+        return await _done_in_part(context, part, args)
+    return await _done(context, task_id, args)
+
+
+async def _done_in_part(context: Context, part: Part, args: DoneArgs) -> DoneResult:
+    """
+    Finish a restarted task with the result of its current part.
+
+    The address comes first. If the node stops in between, the part is merely left over.
+    """
+    node = context.node
+    _reject_blocked(context, part.id)
+    if args["override"] is None:
+        if waiting := await _waiting_writes(context, part.id, args["result"]):
+            await context.submit(waiting)
+            none: _FollowUp = {}
+            return {**work_view(context, part.address), **none}
+        if not _may_deliver(context, part.id):
+            await submit_claim(context, prepare_claim(context, part.id, args["offline"]))
+    async with node.one_entry():
+        await _claim_address(context, part.address)
+        try:
+            result = await _done(context, part.address, {**args, "claim_next": False})
+        except MeshError:
+            await node.submit([ReleaseTask(part.address)], session=context.session)
+            raise
+        if _may_deliver(context, part.id):
+            await submit_as_agent(context, part.id, [FinishTask(part.id, ok=True)])
+    return {**result, **await _claim_next(context, args)} if args["claim_next"] else result
+
+
+async def _claim_address(context: Context, address: WorknodeId) -> None:
+    """Claim an address for its result. Limits do not apply, since the work has been paid for."""
+    node = context.node
+    node.tasks.refresh()
+    row = node.tasks.row(address)
+    if row is not None and row.holder is None and row.status not in FREE:
+        await node.submit(writer_for(context, address).marked("pending"))
+    holder = node.replica.store.task_state(address).holder
+    claim = ClaimTask(address, lease_ms(context, None), over=holder.at if holder else None)
+    await context.submit([claim])
+    attempt = node.replica.store.task_state(address).highest_attempt
+    await context.submit([closing_write(address, attempt)])
+
+
+async def _done(context: Context, task_id: WorknodeId, args: DoneArgs) -> DoneResult:
     follow_up: _FollowUp = {}
     if args["override"] is not None:
         await _override(context, task_id, args["override"], args["result"])
@@ -169,6 +228,10 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
         return []
     if store.task_state(task_id).is_ended or current_delivery(context.node.replica, task_id):
         return []
+    if restarted_era(store, task_id) is not None:
+        # Its last part has waited for them.
+        return []
+    parents = {task_id, address_of(store, task_id)}
     awaited = context.node.tasks.prerequisites(task_id)
     # If the task is stacked on a delivered subtask, that subtask lands first in any case, so the
     # task need not wait for it here.
@@ -176,7 +239,7 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     return [
         other
         for other in awaited
-        if store.parent(other) == task_id
+        if store.parent(other) in parents
         and not checked_task(store, other)
         and id_text(other) not in stacked
     ]
@@ -352,7 +415,7 @@ def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
 async def fail(context: Context, args: FailArgs) -> FailResult:
     """Record that the caller's attempt at a task failed; it is retried after a backoff."""
     replica = context.node.replica
-    task_id = resolve(replica, args["node"])
+    task_id = current_part(replica.store, resolve(replica, args["node"]))
     require_claim_not_lost(context, task_id)
     if Caller.of(context).last_claim(replica, replica.store.task_state(task_id)) is None:
         short = short_id(replica, task_id)

@@ -25,6 +25,7 @@ from mesh.features.policy import budget_registers
 from mesh.features.policy.plan_alerts import end_plan_alerts
 from mesh.features.tasks.batches import batches
 from mesh.features.tasks.batches.mapped_tasks import pass_cancellation_on
+from mesh.features.tasks.finishing import restarted_tasks
 from mesh.features.tasks.goals import breakdown, file_requests, follow_ups, rival_plans
 from mesh.features.tasks.goals.replanning import replanning_writes
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
@@ -132,7 +133,9 @@ async def settle(node: Node, task: WorknodeId) -> None:
         await pass_cancellation_on(context, task)
     if row.is_task and row.is_open and row.parent is not None:
         await batches.cancel_if_late(context, task, row.parent)
-    may_lack_writes = _may_lack_writes(row) or _checks_stub(node.replica.store, task, row)
+    store = node.replica.store
+    may_lack_writes = _may_lack_writes(row) or _checks_stub(store, task, row)
+    may_lack_writes |= row.is_task and bool(node.tasks.given_up_parts(task))
     for _ in range(_STEPS_MAX if may_lack_writes else 0):
         await node.settled()
         node.tasks.refresh()
@@ -146,7 +149,8 @@ async def settle(node: Node, task: WorknodeId) -> None:
 
 def _may_lack_writes(row: Row) -> bool:
     has_mirror = row.has_race or row.has_stop_marks or row.has_budget
-    return has_mirror or row.is_goal or row.parked is Stage.REVIEW
+    has_parts = row.restarted_era is not None or (row.part is not None and row.is_open)
+    return has_mirror or has_parts or row.is_goal or row.parked is Stage.REVIEW
 
 
 def _checks_stub(store: Store, task: WorknodeId, row: Row) -> bool:
@@ -176,6 +180,8 @@ def due(context: Context, task: WorknodeId) -> list[Write]:
         return writes
     if _checks_stub(store, task, row):
         return writer_for(context, task).decided(CANCELLED, "the task that it checks was pruned")
+    if not is_archived(store, task) and (writes := restarted_tasks.due_writes(context, task, row)):
+        return writes
     if is_archived(store, task):
         return rival_plans.rescue_writes(store, task) if row.status == COMPLETED else []
     if row.is_goal and row.is_open:

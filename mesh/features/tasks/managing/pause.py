@@ -15,6 +15,7 @@ from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.parts import current_part
 from mesh.worknode.resolve import resolve
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -69,7 +70,9 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
         require_may_lift_brake(context, target)
     writes = stops.lift(writer_for(context, target), *lifted)
     if is_person and not writes and whole_limits(context.node, target):
-        writes.append(SetRegister(target, *ALLOWED, context.node.now().wall_ms))
+        writes.append(
+            SetRegister(current_part(replica.store, target), *ALLOWED, context.node.now().wall_ms)
+        )
     if writes:
         await context.submit(writes)
     _warn_if_still_paused(context, target)

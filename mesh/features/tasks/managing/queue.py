@@ -27,6 +27,8 @@ from mesh.operations.context import Context
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.parts import address_of as address_of_part
+from mesh.worknode.parts import current_part
 from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -106,17 +108,18 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     """Requeue the failed or expired tasks at and below an item."""
     replica = context.node.replica
     backlog = context.node.tasks
-    root = context.subtree(args["node"])
+    root = address_of_part(replica.store, context.subtree(args["node"]))
     batch = None if args["batch"] is None else await batches.find(context, root, args["batch"])
     now_ms = context.node.now().wall_ms
     requeued = []
-    tasks = backlog.open() if batch is None else sorted({*batch.unfinished()} & {*backlog.open()})
-    for task_id in tasks:
+    open_tasks = backlog.open(with_parts=False)
+    for task_id in open_tasks if batch is None else sorted({*batch.unfinished()} & {*open_tasks}):
         row = backlog.row(task_id)
         assert row is not None, "it is open"
-        has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
+        current = backlog.row(current_part(replica.store, task_id)) or row
+        has_expired = backlog.has_expired(task_id, now_ms) and current.holder is None
         is_below = task_id == root or root in ancestors_of(replica.store, task_id)
-        if is_below and (has_expired or row.status in {"failed", "expired"}):
+        if is_below and (has_expired or current.status in {"failed", "expired"}):
             requeued.append((task_id, has_expired, row.since_ms))
     if not requeued and (row := backlog.row(root)) and row.is_task:
         raise Precondition(
@@ -126,11 +129,12 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     if args["fresh"] and not args["node"] and batch is None:
         _warn_of_lost_steps(context, [task_id for task_id, *_ in requeued])
     for task_id, *_ in list(requeued):
+        part = current_part(replica.store, task_id)
         if args["fresh"]:
-            await context.submit([fresh_start_write(task_id)])
-            await withdraw_other_lines(context, task_id)
+            await context.submit([fresh_start_write(part)])
+            await withdraw_other_lines(context, part)
         # Requeue failed children before their task, which would otherwise fail on them again.
-        children = [] if args["fresh"] else failed_children(context, task_id)
+        children = [] if args["fresh"] else failed_children(context, part)
         for child in sorted(set(children) - {it for it, *_ in requeued}) if children else ():
             row = context.node.tasks.row(child)
             has_expired = context.node.tasks.has_expired(child, now_ms)

@@ -37,6 +37,7 @@ from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.parts import address_of, current_part
 from mesh.worknode.pruned import is_stub, review_write
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, STUB
@@ -134,7 +135,7 @@ async def _close_duplicate(
 async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSummary:
     replica = context.node.replica
     backlog = context.node.tasks
-    item = resolve(replica, name)
+    item = address_of(replica.store, resolve(replica, name))
     short = short_id(replica, item)
     if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
         raise Precondition(
@@ -144,8 +145,12 @@ async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSum
     writes = _decision_writes(context, item, _CANCELLED, reason)
     if kind_of(replica.store, item) == "swarm":
         writes += cancelled_swarms.put(replica.store.worknodes[item], item)
+    part = current_part(replica.store, item)
+    if part != item and backlog.is_open(part):
+        writes += writer_for(context, part).cancelled(reason)
     await context.submit(writes)
-    await pass_cancellation_on(context, item)
+    for task in dict.fromkeys((item, part)):
+        await pass_cancellation_on(context, task)
     backlog = context.node.tasks
     claimed = [task for task in backlog.claimed() if item in ancestors_of(replica.store, task)]
     for task in claimed[:_CLAIMS_NAMED_MAX]:
@@ -177,6 +182,7 @@ async def reopen(
     context: Context, item: WorknodeId, reason: str | None
 ) -> WorknodeSummary | StillOpen:
     replica = context.node.replica
+    item = address_of(replica.store, item)
     fields = read_fields(replica, item)
     short = short_id(replica, item)
     writes = reopen_writes(context, item, reason)
@@ -214,8 +220,9 @@ def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> lis
     # from its history. But reopening a failed task looks like a redrive there, which keeps them, so
     # record the fresh start explicitly.
     has_failed = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.FAILED
-    if has_failed and has_progress(replica.store, item):
-        writes.append(fresh_start_write(item))
+    part = current_part(replica.store, item)
+    if has_failed and has_progress(replica.store, part):
+        writes.append(fresh_start_write(part))
     return writes
 
 

@@ -26,6 +26,7 @@ from mesh.worknode import stops, task_state
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import is_archived, short_id
+from mesh.worknode.parts import restarted_era
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -47,6 +48,8 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
     ):
         return ClaimState.COMPLETED
     stage = context.node.tasks.stage(task, context.node.now().wall_ms)
+    if restarted_era(replica.store, task) is not None:
+        return ClaimState.SUPERSEDED
     is_withdrawn = is_archived(replica.store, task) or stage is Stage.CANCELLED
     if is_withdrawn or state.status in task_state.ENDED - {"completed"}:
         return ClaimState.WITHDRAWN

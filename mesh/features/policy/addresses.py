@@ -1,0 +1,54 @@
+"""
+The guard that passes an edit of a restarted task on to its current part.
+
+People and programs edit the address, while claims and retries go by the part's fields. A restart
+copies those fields again, so an edit that has crossed a restart takes effect at the next one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.values import Value
+from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
+from mesh.features.agents.claim_views import writer_for
+from mesh.operations.context import Context
+from mesh.worknode.parts import COPIED_REGISTERS, COPIED_SETS, current_part
+from mesh.worknode.record import CLOSED
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import FREE
+
+_COPIED = frozenset((NS_PLAIN, name) for name in (*COPIED_REGISTERS, *COPIED_SETS))
+
+
+async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
+    """Return the writes that repeat *writes* on the current parts. It refuses nothing."""
+    store = context.node.replica.store
+    added: list[Write] = []
+    for write in writes:
+        if not isinstance(write, SetRegister | AddToSet | RemoveFromSet):
+            continue
+        field = (write.ns, write.name)
+        if field != STATUS and field not in _COPIED:
+            continue
+        if (part := current_part(store, write.node)) == write.node:
+            continue
+        if field != STATUS:
+            added.append(evolve(write, node=part))
+        elif isinstance(write, SetRegister):
+            added += _status_writes(context, part, write.value)
+    return added
+
+
+def _status_writes(context: Context, part: WorknodeId, status: Value) -> list[Write]:
+    """Return the writes for a status such as `pending`. One that closes the address needs none."""
+    context.node.tasks.refresh()
+    row = context.node.tasks.row(part)
+    if row is None or not row.is_open or row.parked is not None or status in CLOSED:
+        return []
+    is_same = status == row.status or ((status or "") in FREE and row.status in FREE)
+    return [] if is_same else writer_for(context, part).decided(status)

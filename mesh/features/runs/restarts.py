@@ -1,0 +1,111 @@
+"""The node's side of `task.restart`. `mesh.worknode.parts` has the rules."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from typing import Final, cast
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.permissions import CREATE
+from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.core.json_values import checked_input
+from mesh.core.workers import ClaimState
+from mesh.core.writes import AddToSet, FinishTask, ReleaseTask, Write
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.claim_views import WorkView
+from mesh.features.agents.run_ends import end_writes
+from mesh.features.runs.messages import lock_of, mailboxes_of
+from mesh.features.tasks.claiming.hard_budgets import carrying_write
+from mesh.features.tasks.outcomes.claim_outcomes import claim_state
+from mesh.operations.args import StepsRestartArgs
+from mesh.operations.context import Context
+from mesh.worknode.names import short_id
+from mesh.worknode.part_mailboxes import position_at, position_write
+from mesh.worknode.parts import Part, creation_writes, place_of
+from mesh.worknode.pruned import was_created
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import node_value
+
+#: The open subtasks of a part that the next part waits for. They must fit in the restart's entry.
+AWAITED_MAX: Final = 500
+#: The keys of a view that describe a task, and not its run.
+_OF_ADDRESS: Final = ("kind", "title", "parent", "path", "priority", "fields", "created")
+
+
+async def restart(context: Context, args: StepsRestartArgs) -> None:
+    """End the caller's part and create the next one, in one entry. Repeating this is safe."""
+    task = resolve(context.node.replica, args["node"])
+    text = checked_input(args["input"])
+    async with lock_of(context, task):
+        await context.node.settled()
+        _require_restartable(context, task)
+        claim = claim_state(context, task, args["attempt"])
+        if claim.is_lost:
+            short = short_id(context.node.replica, task)
+            raise Conflict(f"your claim on task {short} has ended", hint="stop working on it")
+        if claim is ClaimState.HELD:
+            await context.submit(_restart_writes(context, task, text, args))
+
+
+def _require_restartable(context: Context, task: WorknodeId) -> None:
+    replica = context.node.replica
+    short = short_id(replica, task)
+    record = replica.store.worknodes.get(task)
+    if record is not None and record.is_exclusive:
+        raise Precondition(
+            f"task {short} is exclusive, so it cannot restart",
+            hint="let its handler create a new task that goes on, and return",
+        )
+    if not permission_filter(context, CREATE)(task):
+        raise Denied(
+            f"you may not restart task {short}, since its next part is a new subtask",
+            hint="ask an administrator of the mesh for the permission CREATE there",
+        )
+
+
+def _restart_writes(
+    context: Context, task: WorknodeId, text: str, args: StepsRestartArgs
+) -> list[Write]:
+    replica = context.node.replica
+    place = place_of(replica.store, task)
+    successor = place.shifted(1)
+    writes: list[Write] = []
+    if not was_created(replica.store, successor.id):
+        mailboxes = mailboxes_of(context, task)
+        position = position_at(replica, task, args["start"])
+        start_name = os.urandom(6).hex()
+        writes = [
+            *creation_writes(replica.store, successor, start_name, text),
+            position_write(
+                successor.id, start_name, mailboxes.advanced(position, args["taken"].split())
+            ),
+            carrying_write(context.node, task, successor.id),
+            *_awaiting_writes(context, place),
+        ]
+    if place.number:
+        return [*writes, FinishTask(task, ok=True)]
+    return [*writes, ReleaseTask(task), *end_writes(context, task, "restarted", args["attempt"])]
+
+
+def _awaiting_writes(context: Context, place: Part) -> Iterator[Write]:
+    """Let the next part wait for the open subtasks of this one, as its next run would have."""
+    backlog = context.node.tasks
+    awaited = backlog.prerequisites(place.id) if place.number else []
+    subtasks = [it for it in awaited if backlog.parent(it) == place.id]
+    if len(subtasks) > AWAITED_MAX:
+        raise Precondition(
+            f"the task has {len(subtasks):,} open subtasks, and can restart with {AWAITED_MAX:,}",
+            hint="create them under task.address",
+        )
+    for subtask in subtasks:
+        yield AddToSet(place.shifted(1).id, NS_PLAIN, "depends_on", node_value(subtask))
+
+
+def as_handler_sees_it(context: Context, view: WorkView) -> WorkView:
+    """Return a claimed task's view; a part's with the title, place and fields of its address."""
+    if "part_of" not in view:
+        return view
+    address = dict(context.view(resolve(context.node.replica, view["part_of"]["address"])))
+    return cast("WorkView", {**view, **{key: address[key] for key in _OF_ADDRESS if key in view}})
