@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import anyio
+from attrs import evolve
 
 from crdt.classes import frozen
 from mesh.api.embedded import Node
@@ -14,12 +15,14 @@ from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.run import RUNNING
 from mesh.api.sdk.session import Session
+from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
 from mesh.testing.virtual.turns import Turns
+from mesh.worknode.parts import current_part
 from mesh.worknode.stage import Stage
 from mesh.worknode.suspension import ENDLESS_MS
-from mesh.worknode.text import id_text
+from mesh.worknode.text import id_text, parse_nanoseconds
 
 #: A task is stuck if it has snoozed this often in a row without beginning a step. A guess.
 IDLE_SNOOZES_MAX: Final = 20
@@ -73,7 +76,7 @@ class Attendant:
         session: Session,
         task: Worknode,
         interrupter: Interrupter,
-        answer: Callable[[str], str],
+        answer: Callable[[str], str | None],
         *,
         turns: Turns | None,
     ) -> None:
@@ -83,6 +86,8 @@ class Attendant:
         self._task = task
         self._interrupter = interrupter
         self._answer = answer
+        #: The deadline of each question that is left to time out, by its task and its id.
+        self._timeouts_ms: dict[tuple[str, str], int] = {}
         self._idle_snoozes = 0
         self._steps_at_last_snooze = 0
 
@@ -93,7 +98,7 @@ class Attendant:
             await anyio.sleep(pause_s)
             tasks = self._node.call(_open_tasks)
             # A run goes on for a while after it has asked a question, or has ended its claim.
-            running = {run.id for run in RUNNING.copy()}
+            running = {run.address for run in RUNNING.copy()}
             is_slow = self._turns is not None and self._task.id in running
             pause_s = min(1.1 * pause_s, _VIRTUAL_POLL_S_MAX) if is_slow else _POLL_S
             if self._task.id not in tasks and self._task.id not in running:
@@ -101,9 +106,11 @@ class Attendant:
             resting = {name: it for name, it in tasks.items() if name not in running}
             asking = [name for name, it in resting.items() if it.stage is Stage.NEEDS_ANSWER]
             waiting = {name: it for name, it in resting.items() if it.stage is Stage.WAITING}
-            if asking:
-                await self._answer_questions(asking[0])
-            elif waiting and waiting.keys() >= tasks.keys() - {self._task.id}:
+            for name in asking:
+                if (timeout_ms := await self._answer_questions(name)) is not None:
+                    waiting[name] = evolve(tasks[name], ready_ms=timeout_ms, is_deferred=False)
+            is_answered = not waiting.keys() >= set(asking)
+            if waiting and not is_answered and waiting.keys() >= tasks.keys() - {self._task.id}:
                 await self._end_first_wait(waiting)
 
     async def _outcome(self) -> Worknode:
@@ -112,12 +119,24 @@ class Attendant:
             return shown
         if shown.stage != Stage.FAILED:
             raise RehearsalFailed("failed", f"it is {shown.stage}")
+        if "part" in shown:
+            shown = await self._session.show(shown["part"]["id"])
         reason = shown["attempts"][-1]["reason"] or ""
         raise RehearsalFailed("failed", reason) from self._interrupter.last_error
 
-    async def _answer_questions(self, task: str) -> None:
-        for question in await self._session.questions(under=task):
-            await self._session.answer(question, self._answer(question["text"]))
+    async def _answer_questions(self, task: str) -> int | None:
+        """Answer a task's new questions. If all are left to time out, return the first deadline."""
+        deadlines_ms = []
+        questions = await self._session.questions(under=task)
+        for question in questions:
+            key = question["task"]["id"], question["id"]
+            if key not in self._timeouts_ms:
+                if (answer := self._answer(question["text"])) is not None:
+                    await self._session.answer(question, answer)
+                    continue
+                self._timeouts_ms[key] = _deadline_ms(question)
+            deadlines_ms.append(self._timeouts_ms[key])
+        return min(deadlines_ms) if 0 < len(deadlines_ms) == len(questions) else None
 
     async def _end_first_wait(self, waiting: dict[str, _OpenTask]) -> None:
         """Set the clock forward to the next time at which a task becomes ready."""
@@ -145,19 +164,29 @@ class Attendant:
             )
 
 
+def _deadline_ms(question: Mapping[str, Any]) -> int:
+    if not question.get("deadline"):
+        raise RehearsalFailed(
+            "stuck", f"its question has neither an answer nor a timeout: {question['text']:.200}"
+        )
+    # The text may have lost the fraction of a second.
+    return parse_nanoseconds(question["deadline"]) // 1_000_000 + 1_000
+
+
 async def _open_tasks(node: Node) -> dict[str, _OpenTask]:
     await node.settled()
     now_ms = node.now().wall_ms
     found = {}
-    for task in node.tasks.open():
-        stage = node.tasks.stage(task, now_ms)
+    for address in node.tasks.open(with_parts=False):
+        task = current_part(node.replica.store, address)
+        stage = node.tasks.stage(address, now_ms)
         if stage is Stage.FAILED:
             continue
         row = node.tasks.row(task)
         assert row is not None
         ready_ms = max(row.retry_ms, row.wakes_ms)
         obstacle = node.tasks.obstacle(task, now_ms)
-        found[id_text(task)] = _OpenTask(
+        found[id_text(address)] = _OpenTask(
             stage=stage,
             ready_ms=ready_ms if now_ms < ready_ms < ENDLESS_MS else None,
             is_deferred=row.retry_ms > now_ms,
@@ -172,3 +201,5 @@ async def _advance_clock(to_ms: int, turns: Turns | None, node: Node) -> None:
         THREAD_OFFSET.ms += by_ms
     else:
         turns.leap(by_ms / 1_000)
+    # The node would do this only at its next poll.
+    await close_overdue(node)

@@ -47,7 +47,7 @@ class Interrupter:
     Interrupts one task once, at *point*. It implements `step_points.Points`.
 
     Attributes:
-        begun: The kind of each step that has been begun, such as `step` or `map`.
+        begun: The kind of each step that has been begun, such as `step`, `map` or `restart`.
         step_name: The name of the step at *point*, once a run has got there.
         last_error: What the latest run has ended with.
     """
@@ -77,7 +77,7 @@ class Interrupter:
         """Only `before_outcome` can change how a run ends."""
 
     async def before_step(self, run: Run, traffic: Traffic, step: Scope) -> None:
-        if run.id != self._task:
+        if run.address != self._task:
             return
         if run is not self._stopping:
             run.raise_if_stopped()
@@ -99,7 +99,7 @@ class Interrupter:
         raise _stop(run)
 
     def before_outcome(self, run: Run, error: Exception | None) -> Exception | None:
-        if run.id != self._task:
+        if run.address != self._task:
             return error
         self.last_error = error
         if run.attempt.has_concluded or run.attempt.is_interrupted:

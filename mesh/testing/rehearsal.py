@@ -35,6 +35,7 @@ from mesh.testing.attendant import Attendant, RehearsalFailed
 from mesh.testing.points import Interrupter, Point
 from mesh.testing.virtual.patches import virtual_time
 from mesh.testing.virtual.turns import REAL, Turns, patiently
+from mesh.worknode.parts import KIND as PART_KIND
 
 #: The default of `limit`: about half a minute for a handler whose steps take no time.
 POINTS_MAX: Final = 100
@@ -56,7 +57,7 @@ class _Script:
     handler: Handler
     input: Any
     title: str
-    answer: Callable[[str], str]
+    answer: Callable[[str], str | None]
     messages: list[Any]
     error: Callable[[], Exception] | None
     workers: Mapping[str, Handler]
@@ -78,7 +79,7 @@ def rehearsals(
     *,
     input: Any = None,  # noqa: A002 - as `task.input`
     title: str = "Rehearsal",
-    answer: str | Callable[[str], str] = "yes",
+    answer: str | Callable[[str], str | None] = "yes",
     messages: Iterable[Any] = (),
     error: Exception | type[Exception] | None = None,
     workers: Mapping[str, Handler] | None = None,
@@ -96,15 +97,16 @@ def rehearsals(
             rehearsal.run()
             assert payments == [(17, 30)], rehearsal
 
-    The points are before each step and before the result. The handler is served with
-    `replay=True`, and really calls its steps' functions, so give it fake providers. Sleeps,
-    timeouts and retries take no time.
+    The points are before each step, before each restart and before the result. The handler is
+    served with `replay=True`, and really calls its steps' functions, so give it fake providers.
+    Sleeps, timeouts and retries take no time.
 
     Args:
         handler: As for `serve`.
         input: The task's input.
         title: The task's title.
         answer: The answer to each question, or a function from a question's text to its answer.
+            If the function returns None, the question times out.
         messages: What `task.receive` returns, in this order. After the last, each timeout passes.
         error: Add a rehearsal for each step, in which the step raises this once, without its
             function being called.
@@ -177,8 +179,10 @@ def _spread(points: list[Point], most: int) -> list[Point]:
     return [points[(number + 1) * len(points) // most - 1] for number in range(most)]
 
 
-def _answer_to(answer: str | Callable[[str], str], question: str) -> str:
+def _answer_to(answer: str | Callable[[str], str | None], question: str) -> str | None:
     given = answer(question) if callable(answer) else answer
+    if given is None and callable(answer):
+        return None
     if not isinstance(given, str):
         raise UsageError(
             f"invalid answer to {question!r:.80}: {given!r:.40}",
@@ -268,7 +272,9 @@ class Rehearsal:
             loops.append(partial(serve, worker, under=under, jobs=_WORKERS_JOBS))
         attendant = Attendant(node, session, task, interrupter, script.answer, turns=turns)
         done = await self._attend(attendant, loops)
-        for flag in done.get("flags") or ():
+        parts = await session.list(under=task, kind=PART_KIND) if "part" in done else []
+        views = [done, *[await session.show(part) for part in parts]]
+        for flag in (flag for view in views for flag in view.get("flags") or ()):
             if not script.allows(flag["code"]):
                 raise RehearsalFailed("flagged", f"{flag['code']}: {flag['message']}")
         return await session.result(task)
