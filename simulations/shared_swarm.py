@@ -89,7 +89,9 @@ class SharedSwarm:
         if run is not host.running:
             contacts = Contacts(contacts.by_member)
             self._contacts[host.number] = contacts, host.running
-        return contacts.observe(host.running.replica, host.running.machines.beats, host.now)
+        running = host.running
+        unlisted = running.reconcile.catch_ups.unlisted(host.now.mono_ms)
+        return contacts.observe(running.replica, running.machines.beats, host.now, None, unlisted)
 
     def _observe_all(self) -> None:
         for host in self.world.up:

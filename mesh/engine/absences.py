@@ -330,17 +330,26 @@ class Contacts:
     _estimated: set[NodeKey] = field(factory=set)
 
     def observe(
-        self, replica: Replica, beats: Beats, now: Now, stops: Mapping[NodeKey, int] | None = None
+        self,
+        replica: Replica,
+        beats: Beats,
+        now: Now,
+        stops: Mapping[NodeKey, int] | None = None,
+        unlisted: Collection[NodeKey] = (),
     ) -> Absences:
         """
         Update the contacts, and return the current absences. Cost: O(members × shares).
 
         *stops* has the peers whose last link closed because they shut down, each with the wall
-        time.
+        time. *unlisted* has the peers that have connected, and have yet to list their entries.
         """
         self._read(replica, now)
         # A node that hangs may keep its link open.
         linked = {key for key in beats.links.values() if not _is_silent(beats, key, now)}
+        # A member that returns has run its share meanwhile. Claims wait for those results only once
+        # it has listed them, so until then it stays absent.
+        were_absent = {key for key, it in self.by_member.items() if it.absent_ms is not None}
+        linked -= were_absent.intersection(unlisted)
         marks = forgotten(replica)
         # Another author's clock may be ahead of this node's wall clock. The logical clock is at
         # least as late as the creation of every task that this node knows.

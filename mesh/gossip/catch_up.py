@@ -115,6 +115,11 @@ class CatchUps:
         self.refresh()
         return [peer for peer, it in self._unfinished.items() if it.holds_claims(now_ms)]
 
+    def unlisted(self, now_ms: int) -> set[NodeKey]:
+        """Return the peers that have just connected, and have yet to list their entries."""
+        pending = self._unfinished.items()
+        return {peer for peer, it in pending if not it.is_listed and now_ms < it.stalls_ms}
+
     def missing(self, peer: NodeKey) -> int:
         """Count the entries still to come from an awaited peer; 0 until its rows have arrived."""
         return sum(self._lacks(*target) for target in self._unfinished[peer].targets.items())

@@ -148,6 +148,25 @@ def test_a_new_swarm_does_not_miss_the_members_that_are_heard_through_others():
     assert [it.absent_ms for it in contacts.by_member.values()] == [None] * 3
 
 
+def test_a_member_that_returns_is_absent_until_it_has_said_what_it_wrote_meanwhile():
+    run = Run(3, tasks=0)
+    run.load.is_stopped = True
+    here, _, there = run.hosts
+    key = there.signer.public
+    run.world.partition({0, 1}, {2})
+    run.wait(30)
+    tasks = run.create(there, 3)
+    run.wait(10)
+    run.world.heal()
+    while key not in here.running.machines.beats.links.values():
+        run.wait(0.0002)
+    # This node has kept another link, so nothing else holds back its claims.
+    assert not any(map(here.running.replica.store.exists, tasks))
+    assert key in run.swarm.absences(here).absent
+    run.wait(1)
+    assert key in run.swarm.absences(here).present
+
+
 def free_on(run, host, tasks):
     absences = run.swarm.absences(host)
     return {task for task in tasks if not absences.reserved(run.load.backlog(host), task)}

@@ -128,7 +128,8 @@ def absences(node: Node) -> Absences:
             for view in node.known_peers()
             if view.parting == CLOSED_BY_PEER + NODE_STOPS
         }
-        notes.absences = notes.contacts.observe(node.replica, node.beats, now, stops)
+        unlisted = node.catch_ups.unlisted(now.mono_ms)
+        notes.absences = notes.contacts.observe(node.replica, node.beats, now, stops, unlisted)
         notes.save_if_due(now.mono_ms)
     return notes.absences
 
