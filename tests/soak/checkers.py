@@ -33,7 +33,7 @@ CLOCK_DIFFERENCE_S_MAX = 11 * 60
 #: These faults can lose the record of what a host has spent.
 FORGETFUL_FAULTS = {"kill", "kill_worker", "restore", "clone", "revoke"}
 #: The ways in which the mesh ends a sound handler's run.
-SOUND_OUTCOMES = {"done", "Halted", "Stopped", "CancelledError"}
+SOUND_OUTCOMES = {"done", "restarted", "Halted", "Stopped", "CancelledError"}
 #: The errors with which a program may end, since only a person can help it.
 LAST_WORDS = {
     "revoked read and write access": Allowance.REVOKED_LOOP,

@@ -86,6 +86,9 @@ class Worker:
     async def handle(self, task: Any) -> Result:
         with self._run(task) as run:
             run.result = await getattr(run, run.job["type"])()
+        # The run's end is noted first, as for a result, since the next part may begin at once.
+        if run.next_job is not None:
+            await task.restart(run.next_job)
         return run.result
 
     def handle_in_thread(self, task: Any) -> Result:
@@ -102,7 +105,10 @@ class Worker:
         except BaseException as error:
             run.note("end", outcome=type(error).__name__, message=str(error)[:300])
             raise
-        run.note("end", outcome="done", digest=digest(run.result), got=run.result.get("got"))
+        if run.next_job is not None:
+            run.note("end", outcome="restarted")
+        else:
+            run.note("end", outcome="done", digest=digest(run.result), got=run.result.get("got"))
 
 
 class Run:
@@ -117,6 +123,8 @@ class Run:
         self.key = self.job["key"]
         self.seconds = self.job.get("seconds", 0.2)
         self.result: Result = {}
+        #: The input with which the task is to restart, instead of ending with `result`.
+        self.next_job: Result | None = None
 
     def note(self, event: str, **facts: Any) -> None:
         self.worker.ledger.note(event, run=self.name, key=self.key, **facts)
@@ -177,6 +185,14 @@ class Run:
         for _ in MESSAGES:
             got.append(await self.task.receive())
             await self.step(f"use {got[-1]}")
+        return {"got": got}
+
+    async def chat(self) -> Result:
+        """Like `inbox`, with each message in a part of its own."""
+        got = [*self.job.get("got", ()), await self.task.receive(name="message")]
+        await self.step(f"use {got[-1]}")
+        if len(got) < len(MESSAGES):
+            self.next_job = {**self.job, "got": got}
         return {"got": got}
 
     async def refund(self) -> Result:

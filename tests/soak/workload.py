@@ -35,6 +35,7 @@ MIX = {
     "parent": 5,
     "sleeper": 8,
     "inbox": 9,
+    "chat": 7,
     "refund": 9,
     "large": 3,
     "paid": 8,
@@ -153,7 +154,7 @@ class Users:
             self.note("ack", what="task", host=host.name, key=key, task=task["id"])
         if creations:
             host, task = creations[0]
-            if task_type == "inbox":
+            if task_type in {"inbox", "chat"}:
                 for message in MESSAGES:
                     self.service.spawn(self._send(key, task["id"], message))
             if dice.random() < 0.15:
