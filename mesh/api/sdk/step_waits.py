@@ -141,14 +141,19 @@ class Waits:
     async def _result(self, wait: _Wait) -> str:
         """Return the stored outcome of a wait as JSON. Without one, end the wait or the run."""
         steps = self._steps
+        link = self._run.link
         with steps.ending(wait.scope):
-            if not await self._run.link.has_waits():
-                raise Unsupported.of(f"task.{wait.scope.kind}", "0.9.0")
+            if not await link.has_runs():
+                raise _unsupported(wait)
             text = await steps.begin(wait.scope)
             steps.checks.check_sleep(wait.argument, steps.line.ticket_arguments.get(wait.scope.key))
             if text is None:
                 self._open.append(wait)
                 try:
+                    # This may ask the node. Before `begin`, that would let a stored wait fall
+                    # behind one that it has beaten in an earlier run.
+                    if not await link.has_waits():
+                        raise _unsupported(wait)
                     text = await self._outcome(wait)
                 finally:
                     # Once the run has ended, keep this wait open. A branch that waits later
@@ -332,6 +337,10 @@ class Waits:
             self._run.conclude(ClaimState.RELEASED)
             self._steps.traffic.has_asked = True
         return is_suspended
+
+
+def _unsupported(wait: _Wait) -> Unsupported:
+    return Unsupported.of(f"task.{wait.scope.kind}", "0.9.0")
 
 
 def _seconds(duration: object, name: str) -> float:

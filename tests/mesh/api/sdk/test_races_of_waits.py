@@ -7,6 +7,7 @@ import anyio
 import pytest
 
 import mesh
+from mesh.api.sdk.link import Link
 from mesh.api.sdk.run import Run
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.waiter import Waiter, first_in_group, first_of
@@ -183,3 +184,25 @@ def test_a_race_logs_only_the_handlers_own_errors(waiter, caplog, has_bug):
     gc.collect()
     logged = [type(it.exc_info[1]) for it in caplog.records if it.name == "asyncio"]
     assert (waiter.shown.stage, logged) == ("waiting", [KeyError] * has_bug)
+
+
+def test_the_winner_stays_although_a_new_session_must_first_probe_its_node(waiter, monkeypatch):
+    async def slowly(link):
+        probes.append(link)
+        await anyio.sleep(0.2 if len(probes) == 2 else 0)
+        return await has_waits(link)
+
+    async def handler(task):
+        won = await first_of(timer=task.sleep("1h"), message=task.receive())
+        await task.sleep("2h")
+        return won
+
+    waiter.run(handler)
+    waiter.send("cancel")
+    waiter.run(handler)
+    waiter.wait(hours=2)
+    probes = []
+    has_waits = Link.has_waits
+    monkeypatch.setattr(Link, "has_waits", slowly)
+    waiter.run(handler)
+    assert waiter.outcome == (["message", "cancel"], [])
