@@ -2,8 +2,6 @@
 
 import asyncio
 import logging
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import telemetry  # noqa: F401 - it sets the tracer provider
 
@@ -14,19 +12,14 @@ log = logging.getLogger("documents")
 
 async def read(task: mesh.Task, file: str) -> str:
     """Return the text of a file, which another machine may have attached."""
-    with TemporaryDirectory() as folder:
-        path = await task.session.file_get(file, Path(folder, "file"), wait=60)
-        return await asyncio.to_thread(path.read_text, errors="replace")
+    return (await task.mesh.file_read(file)).decode(errors="replace")
 
 
 async def extract(task: mesh.Task) -> str:
     """Attach the upload's text as a file, and return that file's id."""
-    upload = (await task.session.file_list(task))[0]
+    upload = (await task.mesh.file_list(task))[0]
     text = " ".join((await read(task, upload["id"])).split())
-    with TemporaryDirectory() as folder:
-        path = Path(folder, "text.txt")
-        await asyncio.to_thread(path.write_text, text)
-        (file,) = await task.session.attach(task, path)
+    (file,) = await task.mesh.attach(task, data=text.encode(), name="text.txt")
     return file["id"]
 
 
@@ -40,7 +33,7 @@ async def document(task: mesh.Task) -> dict:
     text_file = await task.step("extract", extract, task)
     summary = await task.step("summarise", summarise, task, text_file)
     await task.step("request a scan", log.info, "asking the scanner about %s", name)
-    scan = await task.receive(timeout="1d")
+    scan = await task.receive(timeout="1d", name="scan")
     if not (scan and scan["clean"]):
         raise mesh.Fail("the scanner has not cleared the document")
     is_approved = await task.confirm(f"Publish {name} as {summary!r}?", timeout="3d")
@@ -50,7 +43,7 @@ async def document(task: mesh.Task) -> dict:
 
 
 async def digest(task: mesh.Task) -> dict:
-    return await task.session.backlog(under="/Documents")
+    return await task.mesh.backlog(under="/Documents")
 
 
 async def handle(task: mesh.Task) -> dict:
@@ -60,7 +53,9 @@ async def handle(task: mesh.Task) -> dict:
 
 async def main() -> None:
     async with mesh.connect() as m:
-        await m.serve(handle, under="/Documents", jobs=8, grace="25s", replay=True)
+        await m.serve(
+            handle, under="/Documents", jobs=8, grace="25s", replay=True, renew_retries=True
+        )
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 import anyio
 import anyio.to_thread
 
+from crdt.classes import frozen
 from mesh.api.sdk.errors import Stopped, log_warning
 from mesh.api.sdk.handler_context import HANDLING
 from mesh.api.sdk.replay.branches import task_or_thread
@@ -136,6 +137,27 @@ class _TwinInSessionsLoop(_Twin, Task):
     """The task of a synchronous handler, such as a lambda, that has returned a coroutine."""
 
 
+@frozen
+class _SessionInOtherLoop:
+    """A session's coroutine methods, for an event loop that is not its own."""
+
+    _session: object
+    _wait_for: Callable[[Callable[[], Awaitable[Any]]], Awaitable[Any]]
+
+    def __getattr__(self, name: str) -> Callable[..., Awaitable[Any]]:
+        method = getattr(self._session, name)
+        if not inspect.iscoroutinefunction(method):
+            raise AttributeError(
+                f"task.mesh.{name} is not available in an event loop that is not the session's; "
+                "use mesh.current_task().mesh in a thread, as by asyncio.to_thread"
+            )
+
+        async def call(*args: Any, **more: Any) -> Any:
+            return await self._wait_for(partial(method, *args, **more))
+
+        return call
+
+
 class _TwinInOtherLoop(_Twin, Task):
     """
     A task for an event loop that is not its session's.
@@ -143,6 +165,10 @@ class _TwinInOtherLoop(_Twin, Task):
     A call that records something blocks the caller's event loop briefly, so no cancellation can
     lose the record. A call that may wait for other steps does not block that event loop.
     """
+
+    @property
+    def mesh(self) -> Any:
+        return _SessionInOtherLoop(self.session, self._wait_for)
 
     def _record(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:
         self._require_open_run()

@@ -46,6 +46,7 @@ from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core.errors import Conflict, MeshError, UsageError
 
 if TYPE_CHECKING:
+    from mesh.api.sdk.blocking import Blocking
     from mesh.api.sdk.session import Session
 
 __all__ = ["BlockingTask", "ClaimedTask", "Fail", "Snooze", "Task", "Work"]
@@ -70,6 +71,7 @@ class ClaimedTask(Worknode):
     ) -> None:
         super().__init__(found)
         #: The async session, also in a synchronous handler, which cannot await its calls.
+        #: `mesh` is the session in the form that the handler can call.
         self.session = session
         #: A string, or any value with a JSON form.
         self.result: Any = None
@@ -339,6 +341,11 @@ class Task(ClaimedTask):
 
     _block: AbstractContextManager[None]
 
+    @property
+    def mesh(self) -> Session:
+        """The session that has claimed this task."""
+        return self.session
+
     async def progress(self, percent: int, note: str | None = None) -> None:
         """Record the task's progress. Raises Conflict if this agent no longer has the claim."""
         with self._run.halting():
@@ -593,6 +600,14 @@ class BlockingTask(ClaimedTask):
     ) -> None:
         super().__init__(view, session, policy)
         self._call_loop = run
+
+    @property
+    def mesh(self) -> Blocking:
+        """The session that has claimed this task, with methods that need no `await`."""
+        require_process(self._pid)
+        if self._is_awaited():
+            return self.session  # type: ignore[return-value]
+        return self.session._blocking(self._in_callers_step)  # noqa: SLF001 - hidden only from programs
 
     def _call(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:
         return self._perform(partial(function, *args, **more))
