@@ -71,7 +71,12 @@ def _open_lines(task: Mapping[str, Any]) -> list[str]:
 
 
 def step_lines(task: Mapping[str, Any]) -> list[str]:
-    return [*_result_lines(task), *_error_lines(task), *_discarded_lines(task)]
+    return [
+        *_result_lines(task),
+        *_error_lines(task),
+        *_discarded_lines(task),
+        *_unread_lines(task),
+    ]
 
 
 def discarded_text(steps: Sequence[Mapping[str, Any]]) -> str:
@@ -90,6 +95,15 @@ def _discarded_lines(task: Mapping[str, Any]) -> list[str]:
         f"    {one_line(it['name'])}  {it['at']}  on {one_line(it['machine'])}" for it in steps
     ]
     return ["  discarded steps, which have run, but whose results the task does not use", *listed]
+
+
+def _unread_lines(task: Mapping[str, Any]) -> list[str]:
+    if not (messages := task.get("unread_messages")):
+        return []
+    count = task["unread_count"]
+    extent = f": the oldest {len(messages)} of {count:,}" if count > len(messages) else ""
+    listed = [f"    {it['at']}  {truncate(one_line(it['value_preview']))}" for it in messages]
+    return [f"  unread messages{extent}", *listed]
 
 
 def _error_lines(task: Mapping[str, Any]) -> list[str]:

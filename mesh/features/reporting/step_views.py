@@ -1,4 +1,4 @@
-"""A task's steps and the children of its maps, as `mesh show` and its page list them."""
+"""A task's steps, unread messages and mapped tasks, as `mesh show` and its page list them."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from crdt.hlc import milliseconds
 from mesh.core import step_keys
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
 from mesh.features.reporting.discarded_runs import DiscardedStep, discarded_steps
+from mesh.features.reporting.unread_messages import unread
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.worknode.made_tasks import mapped_tasks
@@ -43,6 +44,13 @@ class StepErrorView(TypedDict):
     error: str
 
 
+class UnreadView(TypedDict):
+    """A message that no `receive` has taken; `value_preview` is the start of its JSON."""
+
+    at: str
+    value_preview: str
+
+
 class Mapped(TypedDict):
     """How many tasks `task.map` has created for a task, and what they have used."""
 
@@ -58,6 +66,8 @@ class StepDetails(TypedDict, total=False):
     step_count: int
     step_errors: list[StepErrorView]
     discarded_steps: list[DiscardedStep]
+    unread_messages: list[UnreadView]
+    unread_count: int
     mapped: Mapped
 
 
@@ -66,8 +76,8 @@ def step_details(context: Context, task: WorknodeId) -> StepDetails:
     replica = context.node.replica
     now_ms = context.node.now().wall_ms
     details: StepDetails = {}
+    is_over = node.tasks.stage(task, now_ms) in _WORK_IS_OVER
     if has_steps(replica.store, task):
-        is_over = node.tasks.stage(task, now_ms) in _WORK_IS_OVER
         confirmations = confirmation_steps(replica, task)
         line = (final_line if is_over else continued_line)(replica, task, confirmations)
         steps = [step for step in line.steps if not step_keys.is_note(step.key)]
@@ -77,6 +87,12 @@ def step_details(context: Context, task: WorknodeId) -> StepDetails:
             details["step_errors"] = errors[-LISTED_MAX:]
         if discarded := discarded_steps(context, task):
             details["discarded_steps"] = discarded
+    if messages := unread(replica, task, is_over=is_over):
+        details["unread_count"] = len(messages)
+        details["unread_messages"] = [
+            {"at": iso(milliseconds(it.hlc)), "value_preview": _preview(it.text)}
+            for it in messages[:LISTED_MAX]
+        ]
     mapped = mapped_tasks(replica.store.worknodes[task])
     if children := [it for it in mapped if replica.store.exists(it) and context.can_see(it)]:
         details["mapped"] = {
@@ -101,12 +117,15 @@ def _kept_errors(line: Line) -> list[StepErrorView]:
     return errors
 
 
+def _preview(text: str) -> str:
+    return text[:_PREVIEW_CHARACTERS_MAX] + ("…" if len(text) > _PREVIEW_CHARACTERS_MAX else "")
+
+
 def _view(step: Step) -> StepView:
-    is_cut = len(step.text) > _PREVIEW_CHARACTERS_MAX
     return {
         "name": step.name,
         "attempt": step.attempt,
         "at": iso(milliseconds(step.hlc)),
         "seconds": step.duration_ms / 1_000,
-        "result_preview": step.text[:_PREVIEW_CHARACTERS_MAX] + ("…" if is_cut else ""),
+        "result_preview": _preview(step.text),
     }

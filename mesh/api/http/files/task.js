@@ -18,7 +18,7 @@ import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } f
 import { pullReason } from './pulls.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
-import { discardedStepSection, inputSection, resultText, stepErrorSection, stepSection } from './values.js';
+import { discardedStepSection, inputSection, resultText, stepErrorSection, stepSection, unreadSection } from './values.js';
 
 const sheet = document.getElementById('sheet');
 const sheetContent = document.getElementById('inside');
@@ -205,6 +205,7 @@ function activity(task) {
     stepSection(task),
     stepErrorSection(task),
     discardedStepSection(task),
+    unreadSection(task),
     timeline(task),
     composer('comment', task.id, task.stage === 'done' ? 'Leave a comment; an agent reads it only if you reopen the task' : 'Leave a comment', h('button', {}, 'Comment')),
   ];

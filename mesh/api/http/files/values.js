@@ -44,3 +44,9 @@ export const discardedStepSection = ({ discarded_steps: steps }) => steps?.lengt
   h('h3', {}, 'Discarded steps, which have run, but whose results the task does not use'),
   h('ol.steps', { tabindex: '0', 'aria-label': 'Discarded steps' }, steps.map(({ name, machine, at }) => h('li', {},
     h('p.line', {}, h('b', {}, name), h('span.meta', {}, `on ${machine}`, ' · ', time(at)))))));
+
+export const unreadSection = ({ unread_messages: messages, unread_count: count }) => messages?.length > 0 && h('div.description', { 'data-key': 'unread' },
+  h('h3', {}, count > messages.length ? `The oldest ${messages.length} of ${count.toLocaleString()} unread messages` : 'Unread messages'),
+  h('ol.steps', { tabindex: '0', 'aria-label': 'Unread messages' }, messages.map(({ at, value_preview: value }) => h('li', {},
+    h('p.line', {}, h('span.meta', {}, time(at))),
+    h('code', {}, value)))));
