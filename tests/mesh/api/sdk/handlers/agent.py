@@ -115,9 +115,15 @@ class Run:
         return self._receipts
 
     async def _handle(self):
-        await self._step("plan", "plan", "all", passing="direct")
-        items = [it for it in ITEMS if not (self.case.shrinks and self.ledger.effects["pay", it])]
+        left, self._receipts, self._messages = self.task.input or (ITEMS, {}, [])
+        if self.task.input is None:
+            await self._step("plan", "plan", "all", passing="direct")
+        due = left[:1] if self.case.restarts else left
+        items = [it for it in due if not (self.case.shrinks and self.ledger.effects["pay", it])]
         await getattr(self, f"_in_{self.case.place}")(items)
+        if self.case.restarts and left:
+            await self._point()
+            await self._sdk(self.task.restart, [left[1:], self._receipts, self._messages])
         if self._errors:
             raise ExceptionGroup("some payments have failed", self._errors)
         await self._step("report", "report", "all", passing="direct")

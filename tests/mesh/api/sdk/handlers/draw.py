@@ -50,6 +50,7 @@ class Case:
         shrinks: The list of items leaves out those that are paid, as a query would.
         report_fails: A step after the payments fails once, which causes a retry.
         passes_names: A wait with a name gets it by `name=`, and not by a step around it.
+        restarts: The task restarts after each item, and passes its receipts on.
         uses_partial: Direct arguments are bound in a `functools.partial`.
     """
 
@@ -64,6 +65,7 @@ class Case:
     report_fails: bool = False
     uses_partial: bool = False
     passes_names: bool = False
+    restarts: bool = False
     outages: dict
     cuts: tuple = ()
 
@@ -121,4 +123,8 @@ def draw(seed, *, is_plain, with_waits=False):
         return case
     is_race = not is_plain and random.random() < 0.5
     wait = random.choice(RACES) if is_race else case.wait
-    return evolve(case, wait=wait, passes_names=random.random() < 0.5)
+    passes_names = random.random() < 0.5
+    # Collected errors cannot be passed on, and parallel items have no place between them.
+    can_restart = place != "parallel" and case.control != "collect"
+    restarts = can_restart and random.random() < 0.5
+    return evolve(case, wait=wait, passes_names=passes_names, restarts=restarts)

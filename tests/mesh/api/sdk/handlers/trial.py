@@ -55,6 +55,8 @@ class Trial:
             person.create(f"Case {case.seed}", under=self._swarm, retries=0).id: Ledger(case)
             for case in cases
         }
+        #: The task of each part that has run, and the latest run of each task on each machine.
+        self._addresses = {}
         self._latest = {}
         self._given_up = {}
         self._late = []
@@ -100,7 +102,7 @@ class Trial:
             with suppress(mesh.Precondition):
                 person.ask("resume", node=place[1])
         for question in person.questions(under=self._swarm):
-            if attends(self._ledgers[question["task"]["id"]]):
+            if attends(self._ledgers[self._asker(question)]):
                 self._answer(person, question)
         is_open = False
         for task in person.list(under=self._swarm, kind="task"):
@@ -123,8 +125,11 @@ class Trial:
         ledger.trace.append(f"{event} is sent to {machine}")
         ledger.sent.add(event)
 
+    def _asker(self, question):
+        return self._addresses[question["task"]["id"]]
+
     def _answer(self, person, question):
-        ledger = self._ledgers[question["task"]["id"]]
+        ledger = self._ledgers[self._asker(question)]
         word = "yes" if ledger.random.random() < 0.85 else "no"
         draft = ledger.read[question["id"]]
         ledger.trace.append(f"a person says {word} to {question['text']} ({draft})")
@@ -145,13 +150,18 @@ class Trial:
 
     async def _serve(self, machine):
         def begin(task):
-            def pause(task):
-                with suppress(mesh.MeshError):
-                    self._people[machine].ask("pause", node=task.id, now=True)
-                    self._paused.add((machine, task.id))
+            # These handlers also run on releases that have no restarts.
+            address = getattr(task, "address", task.id)
 
-            run = Run(self._ledgers[task.id], task, is_plain=self._worker.is_plain, pause=pause)
-            self._latest[machine, task.id] = run
+            def pause(_):
+                with suppress(mesh.MeshError):
+                    self._people[machine].ask("pause", node=address, now=True)
+                    self._paused.add((machine, address))
+
+            ledger = self._ledgers[address]
+            run = Run(ledger, task, is_plain=self._worker.is_plain, pause=pause)
+            self._addresses[task.id] = address
+            self._latest[machine, address] = self._latest[machine, task.id] = run
             return run.handle()
 
         async def awaiting(task):
@@ -175,13 +185,13 @@ class Trial:
 
     def _note_read(self, machine, question):
         """A person reads the draft that the run which has asked is about."""
-        task = question["task"]["id"]
+        task = self._asker(question)
         ledger = self._ledgers[task]
         if question["id"] not in ledger.read:
             ledger.read[question["id"]] = self._latest[machine, task].asked[question["text"]]
 
     def _without_the_dead(self, machine, perform):
-        """Keep the steps, questions and waits of dead runs from the node, as a real death does."""
+        """Keep the steps and requests of dead runs from the node, as a real death does."""
 
         def passed(report):
             task, facts = report
@@ -195,8 +205,13 @@ class Trial:
         async def filtered(operation, arguments):
             if operation == "loop_report":
                 arguments = {**arguments, "runs": list(map(passed, arguments["runs"]))}
-            ends_run = operation in {"steps_question", "steps_suspend"}
-            if ends_run and self._latest[machine, arguments["node"]].is_dead:
+            ends_run = operation in {"steps_question", "steps_suspend", "steps_restart"}
+            # A call without a task only probes the node's version.
+            if (
+                ends_run
+                and "node" in arguments
+                and self._latest[machine, arguments["node"]].is_dead
+            ):
                 raise mesh.Fail("killed")
             return await perform(operation, arguments)
 
