@@ -214,12 +214,12 @@ def test_a_sleep_starts_the_handler_again(capsys):
     assert (invoice.calls, reminder.calls) == (["A"], ["A"])
 
 
-def test_parallel_sleeps_need_steps_of_their_own():
+def test_parallel_sleeps_need_names_of_their_own():
     reminder = Service()
     code = example("waiting", "def follow_up(")
     run_through(run(code, send_reminder=reminder).follow_up)
     assert sorted(reminder.calls) == ["A", "B"]
-    bare = code.replace('task.step(f"wait for {order}", task.sleep, ', "task.sleep(")
+    bare = code.replace(', name=f"wait for {order}"', "")
     with pytest.raises(RehearsalFailed, match="parallel"):
         run_through(run(bare, send_reminder=reminder).follow_up)
 
