@@ -53,6 +53,10 @@ class Allowance(Enum):
         "reference/python/failures.md",
         "with `Denied` if its member has been revoked",
     )
+    NO_MEMBER_AT_JOIN = (
+        "reference/python/sessions.md",
+        "It raises `Unavailable` if no member answers",
+    )
     HOME_RESTORED = (
         "reference/python/failures.md",
         "It ends with `Precondition` if its node has stopped writing until a person repairs",

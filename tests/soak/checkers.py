@@ -360,10 +360,15 @@ def deaths(history: History) -> Findings:
         if not death["was_ordered"]:
             words = " ".join(death["last_words"].split())
             faults = history.faults_of([death["host"]], death["t"], death["t"])
+            allowance = next((LAST_WORDS[error] for error in LAST_WORDS if error in words), None)
+            was_ready = any(line["life"] == death["life"] for line in history["ready"])
+            is_cut_off = any(fault.pairs or fault.kind == "kill_relay" for fault in faults)
+            if "join" in kinds(faults) and is_cut_off and not was_ready:
+                allowance = Allowance.NO_MEMBER_AT_JOIN
             yield Finding(
                 f"{death['life']} has ended by itself at {history.at(death['t'])} with the code "
                 f"{death['code']}; {_named(faults)}: {words[-200:]}",
-                next((LAST_WORDS[error] for error in LAST_WORDS if error in words), None),
+                allowance,
             )
 
 
@@ -449,7 +454,9 @@ def peer_alerts(history: History) -> Findings:
         if peer in CORE and not causes:
             yield Finding(f"{host} at {history.at(now)} has sent a false alert: {found}")
         later = [other["alert"] for other in alerts if other["t"] >= now]
-        if not any(alert["state"] == "over" and alert["found"] == found for alert in later):
+        # The cause may be worded otherwise by then. A guest's home is gone with its alerts.
+        ends = (it for it in later if it["state"] == "over")
+        if host in CORE and not any(it["found"].split()[:4] == found.split()[:4] for it in ends):
             yield Finding(f"{host} has never ended its alert of {history.at(now)}: {found}")
 
 

@@ -238,6 +238,11 @@ ALLOWED = {
         *fault("revoke", 105, 135, ["guest"]),
     ],
     Allowance.REVOKED_LOOP: death("a member has revoked read and write access"),
+    Allowance.NO_MEMBER_AT_JOIN: [
+        line(110, "died", host="guest", life="guest.9", code=1, was_ordered=False, last_words=""),
+        *fault("join", 50, 135, ["guest"]),
+        *fault("split", 45, 135, pairs=[("guest", "h1")]),
+    ],
     Allowance.HOME_RESTORED: death("the home is older than what its peers hold"),
 }
 
