@@ -56,13 +56,18 @@ def _claims(folder: Path, size: Size) -> Iterator[Line]:
     if shutil.which("redis-server"):
         stores["Redis"] = claims.redis
     latency_ms, rate, seconds = {}, {}, size(50) / 10
+
+    def latencies(connect: claims.Connect, think_s: float) -> list[float]:
+        return [each for agent in claims.race(connect, 100, think_s, seconds) for each in agent]
+
     for name, store in stores.items():
         (folder / name).mkdir()
         with store(folder / name, max(size(claims.TASKS), 3_000)) as connect:
-            paced, unpaced = (
-                [each for agent in claims.race(connect, 100, think_s, seconds) for each in agent]
-                for think_s in (claims.THINK_S, 0.0)
-            )
+            if name == "mesh":
+                first_ms = 1e3 * median(latencies(connect, claims.THINK_S))
+                yield Line("Claim just after a start, during the first index", "ms", first_ms, {})
+                claims.wait_for_first_index(folder / name)
+            paced, unpaced = latencies(connect, claims.THINK_S), latencies(connect, 0.0)
         latency_ms[name], rate[name] = 1e3 * median(paced), len(unpaced) / seconds
     yield Line("Claim, 100 agents once a second each", "ms", latency_ms.pop("mesh"), latency_ms)
     yield Line("Claims, 100 agents without pauses", "/s", rate.pop("mesh"), rate)

@@ -51,14 +51,14 @@ def test_the_node_copies_its_share_of_the_files_of_replayed_python_agents(tmp_pa
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_cost_of_a_replica_is_measured_for_both_versions(tmp_path):
+def test_the_cost_of_a_replica_is_measured_for_each_variant(tmp_path):
     aged = aged_home(tmp_path, CURRENT, "kilobyte", 20, recorded=4)
-    costs = compare(aged, Load(machines=3, seconds=10, slow=0.4), tmp_path)
-    assert len(costs) == 2
+    costs = compare(aged, Load(machines=3, seconds=10, slow=0.4, agents=100), tmp_path)
+    assert len(costs) == 3
     for cost in costs.values():
         # Four machines, including the node's, complete 67 tasks in that time.
         assert 40 < cost.tasks < 100
-        assert 0 < cost.task_s < cost.settled_task_s
+        assert min(cost.task_s, cost.look_s) > 0
 
 
 @pytest.mark.parametrize("limit", [0, 1, 3, 4, 40, 399, 500])

@@ -201,9 +201,9 @@ class Index:
 
     # -- updating -------------------------------------------------------------------------------
 
-    def note_query(self, *, needs_history: bool = True) -> None:
-        """Stop shelving for a while. With *needs_history*, have the service complete a rebuild."""
-        self.wants_history |= needs_history
+    def note_query(self) -> None:
+        """Have the background service complete the index, since a caller needs all of it."""
+        self.wants_history = True
         self.shelving.note_query(self._now_s())
 
     @property
@@ -692,7 +692,6 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
 
 async def ready_index(node: Node) -> Index | None:
     """Update and return *node*'s search index, or return None if that would take over a second."""
-    index_of(node).note_query(needs_history=False)
     return index_of(node) if await _refresh(node, if_short=True) else None
 
 

@@ -6,6 +6,8 @@ other links announce its entries; and the node relays everything once, to an obs
 measured there, so it includes the commit. The peers serve the files that the node wants to copy,
 confirm claims at once, and always report equal roots, so the node does no anti-entropy.
 
+Neighbours of this version are busy too, so they send their entries in bursts.
+
 The recorded confirmations of a file usually arrive before the node would copy it. In the mode
 `serve`, they are left out for the files that placement gives to the node, which must copy them.
 """
@@ -28,7 +30,8 @@ from mesh.channel import Message as Data
 from mesh.core.limits import BEAT_MS, MESSAGE_BYTES_MAX
 from mesh.engine import hello
 from mesh.engine.wire import decode_message, encode_message
-from mesh.gossip.limits import HAVE_DELAY_MS, VIEW_MAX
+from mesh.gossip.broadcast import batches
+from mesh.gossip.limits import HAVE_INTERVAL_MS, VIEW_MAX
 from mesh.gossip.messages import (
     Goodbye,
     Have,
@@ -61,6 +64,8 @@ _PING_S: Final = 2.0
 _SOURCES: Final = VIEW_MAX - 1
 #: Entries that may be on their way while a new machine skips ahead.
 _SKIPPED_MAX: Final = 500
+#: `BURST_MS`, which cannot be imported beside an earlier release.
+_BURST_S: Final = 0.1
 
 
 @define(eq=False)
@@ -114,7 +119,7 @@ class Peers:
         uncopied_s: When each file that the node has yet to copy was attached, by hash.
     """
 
-    def __init__(self, home: AgedHome, nursery: trio.Nursery) -> None:
+    def __init__(self, home: AgedHome, nursery: trio.Nursery, *, has_bursts: bool) -> None:
         self._script, self._log = Script(home.recording), Log(home.mesh_id, PREFIX_BYTES)
         self._nursery, self._random = nursery, Random(SEED)
         self._authors = [Author(signer_of(n), leaf) for n, leaf in enumerate(home.grants)]
@@ -122,6 +127,8 @@ class Peers:
         self._numbers = {author.signer.public: n for n, author in enumerate(self._authors)}
         self._players: list[Player] = []
         self._links: list[_Link] = []
+        self._has_bursts = has_bursts
+        self._gathered: dict[_Link, list[bytes]] = defaultdict(list)
         self._online = 0
         self._unannounced: dict[int, dict[int, int]] = defaultdict(dict)
         self.due_s: dict[bytes, float] = {}
@@ -155,6 +162,8 @@ class Peers:
             link.send(Relay(wanted=False, authors=keys))
             self._nursery.start_soon(self._announce, len(self._links), link)
             self._links.append(link)
+            if self._has_bursts:
+                self._nursery.start_soon(self._send_bursts, link)
         link = await self._dial(address, self._observer)
         self._nursery.start_soon(self._beat, self._observer, link)
         for source in self._links:
@@ -216,17 +225,28 @@ class Peers:
     def _write(self, player: Player, due_s: float) -> None:
         entry = player.write(wall_ms())
         number, encoded = self._numbers[entry.header.author], entry.encode()
-        self._links[number % _SOURCES].send(Push((encoded,)))
+        link = self._links[number % _SOURCES]
+        if self._has_bursts:
+            self._gathered[link].append(encoded)
+        else:
+            link.send(Push((encoded,)))
         self.due_s[encoded] = due_s
         self.written += 1
         # Of the two ends of a lazy link, only the first to get an entry announces it.
         for step in range(1, _SOURCES, 2):
             self._unannounced[(number + step) % _SOURCES][number] = entry.header.seq
 
+    async def _send_bursts(self, link: _Link) -> None:
+        await trio.sleep(self._random.uniform(0, _BURST_S))
+        while True:
+            await trio.sleep(_BURST_S)
+            for part in batches(self._gathered.pop(link, [])):
+                link.send(Push(part))
+
     async def _announce(self, source: int, link: _Link) -> None:
         unnamed = tuple(self._numbers)
         while True:
-            await trio.sleep(HAVE_DELAY_MS / 1000)
+            await trio.sleep(HAVE_INTERVAL_MS / 1000)
             if seqs := sorted(self._unannounced.pop(source, {}).items()):
                 items = tuple(HaveItem(number, LANE_DATA, seq, 1) for number, seq in seqs)
                 link.send(Have(0, unnamed, items))

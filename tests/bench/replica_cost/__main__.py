@@ -3,8 +3,10 @@ Measure a replica's CPU time per task at the pace of 10,000 agents, beside the l
 
 Both versions get the same home and the same load of `tests.bench.capacity`. Each runs the whole
 daemon on a clock that follows its own CPU time, and they take turns on the processor, so the
-machine may be busy. The time includes a search at the end, and the last snapshot. What a node does
-in the following minute, such as work that it has deferred, is given separately.
+machine may be busy. The time includes the last snapshot, and leaves out what an idle node uses
+after the load. Deferred work has two columns of its own: a first search, and the following minute.
+
+This version runs with its defaults, with `lazy_index`, and with that on each `--python`.
 
 With `--slow 1`, the lag shows whether a node keeps up on a core like this one. The ratio then means
 less, because a saturated node batches more and leaves work undone.
@@ -21,16 +23,16 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from attrs import evolve
 
 from tests.bench.capacity.history import AgedHome
 from tests.bench.capacity.homes import aged_home
-from tests.bench.capacity.nodes import CURRENT, MODES, environment
+from tests.bench.capacity.nodes import CURRENT, MODES, environment, set_lazy_index
 from tests.bench.capacity.report import markdown
 from tests.bench.measure import machine
 from tests.bench.replica_cost.node import Cost, Load
@@ -39,22 +41,36 @@ from tests.released.release import LATEST
 _AGED_TASKS: Final = 300
 _TURN_S: Final = 0.25
 _HEADER: Final = (
-    *("", "CPU per task", "Ratio", "With the following minute", "Ratio"),
+    *("", "CPU per task", "Ratio", "A first search", "The following minute", "Ratio of all"),
     *("Share of the core", "Lag, p99", "Local delay, p99", "Search", "Tasks", "Files copied"),
 )
 
 
-def compare(aged: AgedHome, load: Load, folder: Path) -> dict[str, Cost]:
-    """Return the cost of the last release and of this version, which run in turns."""
+class Variant(NamedTuple):
+    version: str = CURRENT
+    is_lazy: bool = False
+    python: str = sys.executable
+
+
+VARIANTS: Final = {LATEST: Variant(LATEST), CURRENT: Variant(), "lazy": Variant(is_lazy=True)}
+
+
+def compare(
+    aged: AgedHome, load: Load, folder: Path, variants: Mapping[str, Variant] = VARIANTS
+) -> dict[str, Cost]:
+    """Return the cost of each variant. They run in turns."""
     processes = {}
     with ExitStack() as stack:
-        for version in (LATEST, CURRENT):
-            home = evolve(aged, path=shutil.copytree(aged.path, folder / version))
-            (job := folder / f"{version}.pickle").write_bytes(pickle.dumps((home, load)))
-            command = [sys.executable, "-m", "tests.bench.replica_cost.clock", str(job)]
-            variables = environment(version) | {"PYTHONHASHSEED": "1"}
+        for number, (name, variant) in enumerate(variants.items()):
+            home = evolve(aged, path=shutil.copytree(aged.path, folder / f"home-{number}"))
+            if variant.is_lazy:
+                set_lazy_index(home.path)
+            own_load = load._replace(has_bursts=variant.version == CURRENT)
+            (job := folder / f"{number}.pickle").write_bytes(pickle.dumps((home, own_load)))
+            command = [variant.python, "-m", "tests.bench.replica_cost.clock", str(job)]
+            variables = environment(variant.version) | {"PYTHONHASHSEED": "1"}
             process = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE)
-            processes[version] = stack.enter_context(process)
+            processes[name] = stack.enter_context(process)
             stack.callback(process.kill)
             process.send_signal(signal.SIGSTOP)
         while running := [it for it in processes.values() if it.poll() is None]:
@@ -72,8 +88,8 @@ def _row(name: str, cost: Cost, base: Cost) -> tuple[str, ...]:
         name,
         f"{1e3 * cost.task_s:.2f} ms",
         f"{cost.task_s / base.task_s:.2f}",
-        f"{1e3 * cost.settled_task_s:.2f} ms",
-        f"{cost.settled_task_s / base.settled_task_s:.2f}",
+        *(f"{1e3 * seconds:.2f} ms" for seconds in (cost.look_s, cost.later_s)),
+        f"{sum(cost[:3]) / sum(base[:3]):.2f}",
         f"{cost.core:.0%}",
         *(f"{seconds:.2f} s" for seconds in (cost.lag_s, cost.delay_s, cost.search_s)),
         f"{cost.tasks:,}",
@@ -93,12 +109,19 @@ def main(arguments: Sequence[str]) -> None:
     add("--machines", type=int, default=100, metavar="N", help="of 100 agents each")
     add("--seconds", type=float, default=20.0, help="the length of the load")
     add("--slow", type=float, default=0.4, help="the node's seconds per second of CPU time")
+    add("--agents", type=int, default=0, metavar="N", help="the node's own, with a task a minute")
+    add("--python", nargs="+", default=(), metavar="PATH", help="further interpreters")
+    add("--profile", action="store_true", help="list the functions that take the most time")
     options, rows = parser.parse_args(arguments), []
-    load = Load(options.machines, options.seconds, options.slow)
+    load = Load(options.machines, options.seconds, options.slow, options.agents)
+    load = load._replace(is_profiled=options.profile)
+    variants = VARIANTS | {path: Variant(is_lazy=True, python=path) for path in options.python}
     for mode in options.modes:
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
             aged = aged_home(options.keep or Path(folder), CURRENT, mode, _AGED_TASKS)
-            costs = compare(aged, load, Path(folder))
+            costs = compare(aged, load, Path(folder), variants)
+        for name, cost in costs.items() if options.profile else ():
+            print(f"{name}, {mode}:", *cost.profile, sep="\n", file=sys.stderr)
         rows += [_row(f"{name}, {mode}", cost, costs[LATEST]) for name, cost in costs.items()]
     print(f"{machine()}.\n\n{markdown(_HEADER, rows)}")
 
