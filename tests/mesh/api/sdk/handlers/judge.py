@@ -8,6 +8,7 @@ ONCE = "with replay=True, only a step that was under way repeats"
 YES = "a yes causes one action, or the task is flagged"
 SOUND = "a sound handler finishes, without a flag"
 READ = "no wait ends early, and each message is read once or the task is flagged"
+_OF_DISCARDED_LINES = {"discarded_yes", "runs_diverged"}
 
 
 def violations(ending, worker):
@@ -33,7 +34,7 @@ def violations(ending, worker):
     if wrong := _wrong_waits(ending, worker):
         yield READ, wrong
     if _is_sound(case, worker) and not ending.was_apart:
-        is_late_flag = ending.flags == ["discarded_yes"] and _lines_may_compete(ending)
+        is_late_flag = set(ending.flags) <= _OF_DISCARDED_LINES and _lines_may_compete(ending)
         # A run is flagged if it misses a stored step, such as an undo or that of a paid item.
         misses_steps = worker.replay and (case.shrinks or case.control == "undo")
         if ending.end != "done" or (ending.flags and not is_late_flag and not misses_steps):

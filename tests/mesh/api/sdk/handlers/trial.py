@@ -222,7 +222,10 @@ class Trial:
         shown = person.show(task)
         is_done = shown.stage == "done"
         end, reason = ("done", "") if is_done else self._given_up[task]
-        flags = [flag["code"] for flag in shown.get("flags") or ()]
+        # A flag that is about a run is on that run's part.
+        parts = {part for part, address in self._addresses.items() if address == task} - {task}
+        views = [shown, *map(person.show, sorted(parts))]
+        flags = [flag["code"] for view in views for flag in view.get("flags") or ()]
         return Ending(
             ledger=self._ledgers[task],
             end=end,
