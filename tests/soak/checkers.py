@@ -354,13 +354,17 @@ def schedule(history: History) -> Findings:
 # Processes.
 
 
+def _why_refused(words: str) -> Allowance | None:
+    return next((LAST_WORDS[error] for error in LAST_WORDS if error in words), None)
+
+
 @checker
 def deaths(history: History) -> Findings:
     for death in history["died"]:
         if not death["was_ordered"]:
             words = " ".join(death["last_words"].split())
             faults = history.faults_of([death["host"]], death["t"], death["t"])
-            allowance = next((LAST_WORDS[error] for error in LAST_WORDS if error in words), None)
+            allowance = _why_refused(words)
             was_ready = any(line["life"] == death["life"] for line in history["ready"])
             is_cut_off = any(fault.pairs or fault.kind == "kill_relay" for fault in faults)
             if "join" in kinds(faults) and is_cut_off and not was_ready:
@@ -386,7 +390,7 @@ def errors(history: History) -> Findings:
             yield Finding(
                 f"{end['key']}: {end['run']} at {history.at(end['t'])} got {end['outcome']}; "
                 f"{_named(faults)}: {end['message'][:120]}",
-                Allowance.REVOKED if "revoke" in kinds(faults) else None,
+                Allowance.REVOKED if "revoke" in kinds(faults) else _why_refused(end["message"]),
             )
     for error in history["internal_error"]:
         yield Finding(f"{error['log']} has {error['count']} of {error['error']}")

@@ -296,6 +296,8 @@ class ProcessHost(Host):
         shutil.rmtree(target, ignore_errors=True)
         run("cp", "-a", str(self.home), str(target))
         self.thaw()
+        # A socket cannot be moved to another file system.
+        run("find", str(target), "-type", "s", "-delete")
 
     def resources(self) -> dict[str, dict[str, float]]:
         found = {}
