@@ -213,12 +213,10 @@ class Waits:
                 return seen
 
     def _mailbox_arguments(self, is_receiving: bool) -> dict[str, Any]:  # noqa: FBT001
+        if not is_receiving:
+            return {}
         start = self._steps.line.start_name
-        return (
-            {"receiving": True, "start": start, "taken": " ".join(self._taken())}
-            if is_receiving
-            else {}
-        )
+        return {"receiving": True, "start": start, "taken": " ".join(self._taken())}
 
     def _taken(self) -> list[str]:
         return self._steps.receipts.taken(self._steps.line)

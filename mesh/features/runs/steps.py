@@ -49,7 +49,8 @@ class Loaded(TypedDict):
         doubtful: The steps whose keys another run could have given to other calls.
         recovered: The steps whose result is newer than their error.
         older_members: The connected members whose workers know nothing of notes.
-        start: For a part, the name of the line's start, and its input as JSON.
+        start_name: For a part, the name of the line's start.
+        start_text: For a part, its input as JSON.
         is_measured: Whether metrics need the name of each step's function.
     """
 
@@ -63,7 +64,8 @@ class Loaded(TypedDict):
     era: str
     fork: Fork | None
     older_members: list[str]
-    start: tuple[str, str] | None
+    start_name: str | None
+    start_text: str | None
     is_measured: bool
 
 
@@ -115,7 +117,8 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
         "era": line.era,
         "fork": line.end,
         "older_members": sorted(it.name for it in hellos if it.is_older_than(*_NOTES_VERSION)),
-        "start": None if start is None else (start.run, start.text),
+        "start_name": None if start is None else start.run,
+        "start_text": None if start is None else start.text,
         "is_measured": context.services.get(RunTimes).wanted.is_set(),
     }
 

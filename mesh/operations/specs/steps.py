@@ -51,7 +51,7 @@ FAMILY: Final = Family(
             answer=(
                 "`results` and `notes`, each as JSON by its key; the `era` and `fork` of that "
                 "line; and `arguments, ticket_arguments, members, doubtful, recovered, "
-                "older_members, start, is_measured`"
+                "older_members, start_name, start_text, is_measured`"
             ),
             needs="WRITE",
             errors=(MISSING,),

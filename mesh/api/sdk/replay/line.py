@@ -105,9 +105,8 @@ class Line:
 
     def __init__(self, loaded: Mapping[str, Any]) -> None:
         self.era: str = loaded["era"]
-        self.start_name: str | None
-        self.start_text: str | None
-        self.start_name, self.start_text = loaded.get("start") or (None, None)
+        self.start_name: str | None = loaded.get("start_name")
+        self.start_text: str | None = loaded.get("start_text")
         self.is_from_older_node = "notes" not in loaded
         self.can_renew = "ticket_arguments" in loaded
         self.older_members: list[str] = loaded.get("older_members", [])
