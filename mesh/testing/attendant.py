@@ -15,6 +15,7 @@ from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.run import RUNNING
 from mesh.api.sdk.session import Session
+from mesh.core.errors import UsageError
 from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
@@ -166,8 +167,9 @@ class Attendant:
 
 def _deadline_ms(question: Mapping[str, Any]) -> int:
     if not question.get("deadline"):
-        raise RehearsalFailed(
-            "stuck", f"its question has neither an answer nor a timeout: {question['text']:.200}"
+        raise UsageError(
+            f"invalid answer to {question['text']!r:.80}: None",
+            hint='give text, such as "yes" or "no", since that question has no timeout',
         )
     # The text may have lost the fraction of a second.
     return parse_nanoseconds(question["deadline"]) // 1_000_000 + 1_000

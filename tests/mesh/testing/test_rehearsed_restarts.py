@@ -64,8 +64,8 @@ def test_a_question_times_out_if_its_answer_is_none(virtual):
         assert rehearsal.run() == [False, True], rehearsal
 
 
-def test_a_question_without_a_timeout_or_an_answer_is_stuck():
+def test_a_question_without_a_timeout_needs_an_answer():
     rehearsal = next(rehearsals(lambda task: task.confirm("Refund?"), answer=lambda _: None))
 
-    with pytest.raises(RehearsalFailed, match="neither an answer nor a timeout: Refund"):
+    with pytest.raises(mesh.UsageError, match=r"invalid answer to 'Refund\?': None"):
         rehearsal.run()
