@@ -665,8 +665,10 @@ def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> 
 
 async def release(context: Context, args: ReleaseArgs) -> WorkView:
     """Release the claim on a task, so that the task is offered to agents again."""
-    task_id = resolve(context.node.replica, args["node"])
     replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    if replica.store.task_state(task_id).holder is None:
+        task_id = context.node.tasks.current(task_id)
     holder = replica.store.task_state(task_id).holder
     obstacle = context.node.tasks.obstacle(task_id, context.node.now().wall_ms)
     is_marked = obstacle is not None and obstacle.is_marked

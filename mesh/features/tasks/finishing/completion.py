@@ -120,7 +120,7 @@ async def _done_in_part(context: Context, part: Part, args: DoneArgs) -> DoneRes
             await context.submit(waiting)
             none: _FollowUp = {}
             return {**work_view(context, part.address), **none}
-        if not _may_deliver(context, part.id):
+        if not _may_finish_part(context, part):
             await submit_claim(context, prepare_claim(context, part.id, args["offline"]))
     async with node.one_entry():
         await _claim_address(context, part.address)
@@ -129,9 +129,18 @@ async def _done_in_part(context: Context, part: Part, args: DoneArgs) -> DoneRes
         except MeshError:
             await node.submit([ReleaseTask(part.address)], session=context.session)
             raise
-        if _may_deliver(context, part.id):
+        if _may_finish_part(context, part):
             await submit_as_agent(context, part.id, [FinishTask(part.id, ok=True)])
     return {**result, **await _claim_next(context, args)} if args["claim_next"] else result
+
+
+def _may_finish_part(context: Context, part: Part) -> bool:
+    """Like `_may_deliver`, but not after a failure, for which the result would be refused."""
+    replica = context.node.replica
+    state = replica.store.task_state(part.id)
+    own = Caller.of(context).last_claim(replica, state)
+    has_failed = own is not None and claim_outcome(state, own) == FAILED
+    return _may_deliver(context, part.id) and not has_failed
 
 
 async def _claim_address(context: Context, address: WorknodeId) -> None:
@@ -310,6 +319,9 @@ async def _override(context: Context, task_id: WorknodeId, reason: str, text: st
     record = override_writes(context, task_id, reason)
     if read_fields(replica, task_id).register(*STATUS) == COMPLETED:
         await context.submit(record)
+    elif restarted_era(replica.store, task_id) is not None:
+        # The caller has claimed the address, whatever the stage of its part.
+        await _complete(context, task_id, text, None, *record)
     elif context.node.tasks.stage(task_id, context.node.now().wall_ms) is Stage.FAILED:
         await _complete_failed(context, task_id, text, record)
     elif current_delivery(replica, task_id) is not None:

@@ -129,6 +129,7 @@ async def settle(node: Node, task: WorknodeId) -> None:
     elif node.tasks.claims.get(node.node_key, task):
         await _stop_runs(node, [task])
     context = Context(node, is_running=True)
+    await restarted_tasks.withdraw_questions(context, task, row)
     if row.has_mapped:
         await pass_cancellation_on(context, task)
     if row.is_task and row.is_open and row.parent is not None:

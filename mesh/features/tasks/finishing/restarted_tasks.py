@@ -7,15 +7,20 @@ nodes read the address's `status`, and a worker learns of a cancellation from it
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from capability.ids import WorknodeId
+from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.writes import Write
 from mesh.features.agents.claim_views import writer_for
+from mesh.features.agents.questions import open_threads
+from mesh.features.tasks.steering.answers import record_withdrawal
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.worknode.part_mailboxes import KeyCache, Mailboxes
 from mesh.worknode.parts import current_part, is_given_up
+from mesh.worknode.stage import Stage
 from mesh.worknode.steps import continued_line
 from mesh.worknode.suspension import clearing_writes
 from mesh.worknode.task import Row
@@ -23,6 +28,15 @@ from mesh.worknode.task_state import COMPLETED, FAILED, FREE
 
 _GIVEN_UP: Final = "its task has ended, or goes on in another part"
 _PART_CANCELLED: Final = "its current part was cancelled"
+
+
+async def withdraw_questions(context: Context, task: WorknodeId, row: Row) -> None:
+    """Close the questions that a run has asked on an address, without knowing of its restart."""
+    if row.restarted_era is None or row.parked is not Stage.NEEDS_ANSWER:
+        return
+    if threads := open_threads(context.node.replica, task):
+        with suppress(Denied, Conflict, Precondition):
+            await record_withdrawal(context, task, threads)
 
 
 def due_writes(context: Context, task: WorknodeId, row: Row) -> list[Write]:

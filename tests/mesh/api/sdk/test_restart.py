@@ -10,6 +10,7 @@ import mesh
 from mesh.features.runs import messages
 from mesh.testing import Cluster
 from tests.mesh.api.sdk.waiter import Waiter, first_of
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -314,6 +315,20 @@ def test_a_person_can_finish_a_task_that_waits_in_a_part(m, waiter):
 
     assert waiter.outcome == ("by hand", [])
     assert m.show(part).stage == "done"
+
+
+def test_a_person_can_release_a_part_and_override_its_failure(m, waiter):
+    part = restarted(waiter)
+    m.ask("claim", node=part, session="holder")
+    m.ask("release", node=waiter.task.id, force=True)
+    m.ask("claim", node=part)
+    m.ask("fail", node=waiter.task.id, reason="no card")
+    assert waiter.shown.stage == "failed"
+
+    m.ask("done", node=waiter.task.id, result="paid in cash", override="by phone")
+
+    assert m.result(waiter.task, timeout_s=0) == "paid in cash"
+    wait_until(lambda: m.show(part).status == "cancelled", "the part's cancellation")
 
 
 def test_a_persons_message_that_no_handler_reads_flags_the_task_once(m, waiter):

@@ -165,6 +165,45 @@ def test_a_result_across_a_split_ends_the_parts_that_went_on(cluster, a, b, task
     assert sum(a.ask("backlog", under="/Chats").values()) == 0
 
 
+@pytest.mark.parametrize("is_first_part", [True, False])
+def test_a_question_that_has_crossed_a_restart_is_not_left_open(cluster, a, b, task, is_first_part):
+    if is_first_part:
+        a.cancel(task)
+        task = a.create("Ben", under="/Chats", input=[])
+        cluster.converge()
+    send(a, task, "2")
+    cluster.converge()
+    cluster.partition("a", "b")
+    send(a, task, "3")
+    serve(a)
+    cluster.sleep("1s")
+    serve(b, lambda task: task.receive() and task.confirm("Go on?"))
+    assert b.questions()
+    cluster.heal()
+    cluster.converge()
+    cluster.sleep("10s")
+
+    assert (a.questions(), a.show(task).stage) == ([], "waiting")
+    assert a.list(kind="alert", status="raised") == []
+    assert finish(cluster, b, task)[-2:] == ["2", "3"]
+
+
+def test_a_claim_that_has_crossed_a_restart_takes_no_slot(cluster, a, b):
+    swarm = a.create("Chats", kind="swarm", set={"agents_max": 1})
+    task = a.create("Ana", under=swarm, input=[])
+    cluster.converge()
+    cluster.partition("a", "b")
+    send(a, task, "0", "1")
+    serve(a)
+    for operation in ("claim", "release", "claim"):
+        b.ask(operation, node=task.id, session="holder")
+    cluster.heal()
+    cluster.converge()
+    cluster.kill("b")
+
+    assert finish(cluster, a, task) == ["0", "1"]
+
+
 def test_a_part_is_taken_over_from_a_killed_node(cluster, a, b, task):
     calls = []
 
