@@ -23,6 +23,7 @@ from mesh.engine.absences import Absences
 from mesh.features.agents.assignment import assignees, ownership_filter
 from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
+from mesh.features.files.reach import file_obstacle
 from mesh.features.policy.gates import is_own_delivery, review_gates
 from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import Spending, spending_on
@@ -75,7 +76,7 @@ class TaskFilter:
         is_loop: Whether the caller is a worker or a Python loop, and so waits during a hiccup.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
         includes_later: Whether to include the tasks that wait for nothing but a rate, a parked
-            entry, or a member that is out of reach.
+            entry, or a member or file that is out of reach.
     """
 
     under: str | None = None
@@ -294,6 +295,7 @@ class Eligibility:
             or over_budget(self.context, task_id)
             or (self._trust.obstacle(task_id) if self._trust else None)
             or self._apart(task_id)
+            or (None if self.task_filter.includes_later else file_obstacle(self.context, task_id))
             or (None if self.task_filter.includes_later else parked_obstacle(self.context, task_id))
             or (self._rates.obstacle(task_id) if self._rates else None)
             or (WAITS if holds_back(node, self._hiccup, task_id) else None)

@@ -65,13 +65,7 @@ def offers(context: Context, task_filter: TaskFilter) -> Offers:
     """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
     node = context.node
     eligibility = Eligibility(context, task_filter)
-
-    def is_wanted(task: WorknodeId) -> bool:
-        if not eligibility.accepts(task):
-            return False
-        return task_filter.includes_later or file_obstacle(context, task) is None
-
-    wanted = is_wanted, node.distances(), eligibility.under
+    wanted = eligibility.accepts, node.distances(), eligibility.under
     refused = eligibility.refusals.sets if eligibility.refusals else ()
     shares = partial(node.services.get(Claimants).shares, node.replica, node.beats, node.now())
     return Offers(
@@ -134,7 +128,6 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
     explained: list[ExplainedTask] = []
     for task_id in [*free, *rest][:limit]:
         obstacle = None if len(explained) < len(free) else eligibility.obstacle(task_id)
-        obstacle = obstacle or file_obstacle(context, task_id)
         is_ready = obstacle is None
         hiccup = hiccups.awaited_hiccup(context.node) if is_ready else None
         if hiccup is not None and hiccups.waits(context.node, hiccup, task_id):
