@@ -94,6 +94,7 @@ class Run:
         #: The drafts of the confirmations that have ended this run, by their texts.
         self.asked = {}
         self._pause = pause
+        self._awaits_stop = False
         self._unreturned = Counter()
         self._answered = set()
         self._errors = []
@@ -238,7 +239,8 @@ class Run:
         async def time_out():
             for _ in range(_TIMEOUT_TURNS):
                 await anyio.lowlevel.checkpoint()
-            if item not in self._answered:
+            # Otherwise the wait for a stop could use up a try that has called no step.
+            if item not in self._answered and not self._awaits_stop:
                 scope.cancel()
 
         self._answered.discard(item)
@@ -431,12 +433,14 @@ class Run:
 
     async def _await_stop(self):
         self._pause(self.task)
+        self._awaits_stop = True
         with nullcontext() if self.is_plain else anyio.fail_after(_STOP_S_MAX):
             while not (self.task.is_lost or self.task.is_ended or self.asked):
                 if self.is_plain:
                     threading.Event().wait(0.005)
                 else:
                     await anyio.sleep(0.005)
+        self._awaits_stop = False
 
     def _log(self, text):
         self.ledger.trace.append(f"run {self.ledger.runs.index(self) + 1}: {text}")
