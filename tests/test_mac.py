@@ -9,11 +9,11 @@ import pytest
 
 from cli.client.invoke import arguments_of
 from cli.commands.join import _timeout_error
-from mesh.core.mac_remedies import missing_certificates
 from mesh.observe.processes import own_memory
 from mesh.operations import local_time
 from mesh.operations.local_time import unknown_zone_warning, zone_name
 from mesh.operations.specs import OPERATIONS
+from mesh.transport.certificates import missing_certificates
 from simulations.memory import own_peak_memory
 from tests.mesh.features.members import mesh_of
 

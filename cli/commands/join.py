@@ -39,7 +39,7 @@ from mesh.core.errors import (
     Unavailable,
     UsageError,
 )
-from mesh.core.mac_remedies import local_network_problem
+from mesh.core.local_network import local_network_problem
 from mesh.core.relays import WEB, relays_in
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
@@ -342,7 +342,7 @@ def _timeout_error(status: dict[str, Any], timeout_s: float, *, has_answer: bool
         if not (why and peer["address"].startswith(WEB))
     ]
     causes = "; ".join([*tried[:3], *(why[:1] if why else ())])
-    remedy = copy_remedy(status) or local_network_problem(status)
+    remedy = copy_remedy(status) or local_network_problem(status, sys.platform)
     remedy = remedy or (why[1] if why else reach.GENERAL_REMEDY)
     return Unavailable(
         f"no member could be reached within {timeout_s:g} s{causes and ': '}{causes}",

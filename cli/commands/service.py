@@ -35,7 +35,7 @@ from cli.parsing.options import command, global_options
 from cli.worker.lost_variables import lost_variables
 from cli.worker.setting_options import clone_settings
 from mesh.core.errors import Conflict, LocalError, NotFound, Precondition, Unavailable, UsageError
-from mesh.core.mac_remedies import LOCAL_NETWORK_REMEDY
+from mesh.core.local_network import LOCAL_NETWORK_REMEDY
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 

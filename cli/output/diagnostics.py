@@ -15,7 +15,7 @@ from cli.output import reach
 from cli.output.render import one_line, peer_name
 from mesh.core.clock_blame import Blame, blame_clocks
 from mesh.core.limits import SKEW_MS_MAX
-from mesh.core.mac_remedies import local_network_problem
+from mesh.core.local_network import local_network_problem
 from mesh.core.relays import WEB
 from mesh.core.status_texts import (
     CLOSED_BY_PEER,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
@@ -27,7 +28,7 @@ from mesh.api.sdk.session import Session
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
-from mesh.core.mac_remedies import local_network_problem
+from mesh.core.local_network import local_network_problem
 from mesh.core.relays import WEB, read_relays
 from mesh.features.cluster.handover import hand_over
 from mesh.node.bootstrap import Bootstrap
@@ -381,8 +382,8 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
             dials = sorted(status["dials"], key=lambda one: not one["address"].startswith(WEB))
             tried = (f"; {one['address']}: {one['last_error']}" for one in dials[:3])
             has_answer = any(view.last_seen_ms for view in node.known_peers())
-            hint = joining.copy_remedy(status) or local_network_problem(status)
-            hint = hint or next(relay_problems(node), _NO_MEMBER)
+            remedy = joining.copy_remedy(status) or local_network_problem(status, sys.platform)
+            hint = remedy or next(relay_problems(node), _NO_MEMBER)
             raise Unavailable(
                 f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
                 hint=_BUSY_MEMBER if has_answer else hint,

@@ -15,5 +15,7 @@ to one SSH host, and `program` makes a stream of a child process.
 by mDNS and finds other members, and `nearby` does the same for a machine that has not joined yet.
 Discovered addresses are only hints: `mesh.channel` authenticates the peer.
 
+`certificates` tells whether this Python has root certificates.
+
 `shaped_stream` adds the delays and cuts of `mesh.testing.Cluster`.
 """

@@ -18,8 +18,8 @@ import trio
 
 from crdt.classes import field, frozen
 from mesh.core.inputs import Address
-from mesh.core.mac_remedies import missing_certificates
 from mesh.transport import tcp
+from mesh.transport.certificates import missing_certificates
 from mesh.transport.tcp import DialError, Obstacle
 
 #: How long a proxy may take to connect, or a server to answer. An estimate.

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlsplit
 
 from mesh.core.effects import Log
-from mesh.core.mac_remedies import missing_certificates
 from mesh.core.visible_text import with_visible_direction
 from mesh.operations.version import VERSION
 from mesh.storage import setup_notices
@@ -98,16 +97,22 @@ def note_outcome(node: Node, channel: str, error: Exception | None) -> None:
             if number
             else type(cause).__name__
         )
-        # `ssl` is slow to import, so the class is known by its name.
-        is_untrusted = why == "SSLCertVerificationError"
         notice = Notice(
             f"the last message to an alert channel ({kind}) was not delivered: {why}",
-            (missing_certificates() if is_untrusted else None)
+            _remedy_for_tls(cause)
             or f"correct that {kind} address there: mesh config set alerts ADDRESS",
         )
     with suppress(OSError):
         path = setup_notices.path_of(node.home.path, channel, CHANNELS)
         setup_notices.write(path, notice, node.now().wall_ms)
+
+
+def _remedy_for_tls(cause: object) -> str | None:
+    import ssl  # noqa: PLC0415 - slow to import
+
+    from mesh.transport.certificates import missing_certificates  # noqa: PLC0415 - as above
+
+    return missing_certificates() if isinstance(cause, ssl.SSLCertVerificationError) else None
 
 
 def forget_others(node: Node, channels: Iterable[str]) -> None:
