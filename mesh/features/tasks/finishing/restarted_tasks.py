@@ -59,7 +59,7 @@ def _status_writes(context: Context, address: WorknodeId, row: Row) -> list[Writ
     writer = writer_for(context, address)
     current = backlog.row(part)
     if current is not None and current.status == COMPLETED:
-        # `done` completes the address first, so a person has set this status.
+        # `done` completes the address first, so a person has set this status on an older node.
         return writer.decided(COMPLETED)
     if current is None or not backlog.is_open(part) or current.is_stub:
         return writer.cancelled(_PART_CANCELLED)

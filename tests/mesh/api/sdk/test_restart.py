@@ -358,6 +358,14 @@ def test_only_the_final_result_passes_a_gate(m, waiter):
     assert waiter.outcome == ([1, 2, 3, 4], [])
 
 
+def test_a_part_cannot_be_marked_as_completed_to_get_past_a_gate(m, waiter):
+    m.ask("gate_add", name="look", human=True, on=waiter.swarm)
+    part = restarted(waiter)
+
+    with pytest.raises(mesh.Precondition, match="is completed only with that task"):
+        m.update(part, set={"status": "completed"})
+
+
 def test_quotas_count_a_restarted_task_once_and_on_one_level(m, waiter):
     m.update(waiter.swarm, set={"tasks_max": 2, "depth_max": 2})
     part = restarted(waiter)
