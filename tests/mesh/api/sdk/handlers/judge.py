@@ -34,7 +34,9 @@ def violations(ending, worker):
     if wrong := _wrong_waits(ending, worker):
         yield READ, wrong
     if _is_sound(case, worker) and not ending.was_apart:
-        is_late_flag = set(ending.flags) <= _OF_DISCARDED_LINES and _lines_may_compete(ending)
+        # If its item has left the list, no later run repeats a late step that was discarded.
+        may_differ = _lines_may_compete(ending) or (case.shrinks and _has_late_steps(ledger))
+        is_late_flag = may_differ and set(ending.flags) <= _OF_DISCARDED_LINES
         # A run is flagged if it misses a stored step, such as an undo or that of a paid item.
         misses_steps = worker.replay and (case.shrinks or case.control == "undo")
         if ending.end != "done" or (ending.flags and not is_late_flag and not misses_steps):
@@ -63,8 +65,12 @@ def _wrong_waits(ending, worker):
 
 def _lines_may_compete(ending):
     """Late steps of parallel branches can outnumber those of the run that has replaced theirs."""
-    is_late = any(run.late_records is not None for run in ending.ledger.runs)
-    return ending.was_apart or (is_late and ending.ledger.case.place == "parallel")
+    ledger = ending.ledger
+    return ending.was_apart or (_has_late_steps(ledger) and ledger.case.place == "parallel")
+
+
+def _has_late_steps(ledger):
+    return any(run.late_records is not None for run in ledger.runs)
 
 
 def _repeats(ledger):
