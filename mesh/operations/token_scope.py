@@ -164,7 +164,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     if token is not None and token.under:
         for write in writes:
             for worknode_id in _affected(write):
-                # One that does not exist yet is created by this batch, whose Create is checked.
+                # Skip an item that this batch creates. Its `Create` is checked instead.
                 if store.exists(worknode_id) and not context.can_see(worknode_id):
                     raise outside_subtree_error(token, id_text(worknode_id))
     return ()

@@ -128,7 +128,8 @@ class Login:
     async def _configuration(self) -> dict[str, str]:
         """Return the user's options for the host, with names in lower case."""
         with suppress(OSError), trio.move_on_after(LOGIN_S_MAX):
-            # Without -N, it rejects a configuration that forks, for lack of a command.
+            # Pass -N, or ssh rejects a configuration that forks into the background without a
+            # command.
             words = ["ssh", "-G", "-N", *self._destination()]
             done = await trio.run_process(
                 words, capture_stdout=True, capture_stderr=True, check=False

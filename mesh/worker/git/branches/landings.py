@@ -54,7 +54,7 @@ def _read(repository: Repository, tip: str, known: list[str]) -> list[tuple[str,
     """Return the trailers that *tip* has and *known* tips lack, oldest first."""
     # Not only first parents: after a `git pull`, earlier landings are behind a second parent.
     search = ("--fixed-strings", f"--grep={TRAILER}: ", "--format=%x00%H%n%B", "--reverse")
-    # Only the known tips may be missing.
+    # Raise if *tip* is missing, since `--ignore-missing` below would hide that.
     repository.tree_of(tip)
     listed = repository.git("rev-list", *search, "--ignore-missing", tip, "--not", *known, "--")
     return [
