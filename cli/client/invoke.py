@@ -224,7 +224,7 @@ def _call(app: App, operation: Operation, args: dict[str, Any]) -> Any:
             return _call_once(app, operation, args)
         except MeshError as error:
             if error.message == "unknown argument 'is_local_zone'":
-                # A running node of 0.9.0 or older does not take it.
+                # A running node of 0.9.0 or older does not take that argument.
                 del args["is_local_zone"]
                 continue
             is_for_project = operation.name == "trigger_add" and "project" in args

@@ -304,7 +304,7 @@ def _attempt_lines(attempt: Attempt) -> list[str]:
     lines = [f"    {head}  {one_line(attempt['by'])}{amounts}"]
     if attempt["reason"] and attempt["outcome"] not in {"done", "duplicate"}:
         lines.append(f"       {truncate(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
-    # Older nodes do not send `explanation`.
+    # Nodes up to 0.9.0 do not send `explanation`.
     if explanation := attempt.get("explanation"):
         lines.append(f"       {one_line(explanation)}")
     if run != attempt["attempt"]:

@@ -171,7 +171,7 @@ def _deadline_ms(question: Mapping[str, Any]) -> int:
             f"invalid answer to {question['text']!r:.80}: None",
             hint='give text, such as "yes" or "no", since that question has no timeout',
         )
-    # The text may have lost the fraction of a second.
+    # Add a second, since the deadline's text may have lost the fraction of one.
     return parse_nanoseconds(question["deadline"]) // 1_000_000 + 1_000
 
 

@@ -1,8 +1,8 @@
 """
 A `contextmanager` for the blocks through which a program's own errors pass.
 
-That of `contextlib` assigns the error's `__traceback__`. A frozen dataclass refuses that, so the
-program would get a `FrozenInstanceError` in place of its error.
+`contextlib.contextmanager` assigns the error's `__traceback__`. An error that is a frozen dataclass
+refuses that, so the program would get a `FrozenInstanceError` in place of its error.
 """
 
 from __future__ import annotations

@@ -164,7 +164,7 @@ class Link:
 
     async def _knows(self, operation: str) -> bool:
         try:
-            # Only a node that knows the operation can be too busy for it, or miss an argument.
+            # "Too busy" and "an argument is missing" both show that the node knows the operation.
             with suppress(BackPressure, UsageError):
                 await self.ask(operation)
         except NotFound:

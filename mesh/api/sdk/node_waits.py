@@ -28,7 +28,7 @@ def is_passing(error: MeshError) -> bool:
 @define(eq=False)
 class NodeWaits:
     """
-    The calls of one loop that wait for its node. The log gets one pause, however many they are.
+    The calls of one loop that wait for its node. However many wait, the pause is logged once.
 
     Attributes:
         has_node: False for a SQLite file, whose errors are raised at once.

@@ -29,5 +29,6 @@ class ListedQuestion(Any):  # type: ignore[misc]
         def __getitem__(self, key: str) -> Any: ...
 
 
-#: Lists are invariant, so without `Any` this would be no `list[dict[str, Any]]`.
+#: Lists are invariant, so without `Any` a type checker would refuse this list where a program
+#: expects a `list[dict[str, Any]]`.
 Questions: TypeAlias = list[ListedQuestion | Any]

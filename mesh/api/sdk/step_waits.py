@@ -102,7 +102,8 @@ class Waits:
         else:
             duration_s = _seconds(duration, "duration")
             wait = _Wait(self._call("sleep", name), duration_s)
-            # A number or a `timedelta` is often computed, as in `due - now`.
+            # Later runs compare only a text. A number or a `timedelta` is often computed, as in
+            # `due - now`, and then differs in each run.
             argument = f"for {duration_s}" if isinstance(duration, str) else ""
         if name is None:
             wait.argument = argument
@@ -150,8 +151,8 @@ class Waits:
             if text is None:
                 self._open.append(wait)
                 try:
-                    # This may ask the node. Before `begin`, that would let a stored wait fall
-                    # behind one that it has beaten in an earlier run.
+                    # `has_waits` may ask the node, so it comes after `begin`. Otherwise that delay
+                    # could make a stored wait lose a race that it has won in an earlier run.
                     if not await link.has_waits():
                         raise _unsupported(wait)
                     text = await self._outcome(wait)

@@ -37,7 +37,7 @@ class _Termination:
         self._sessions = 0
         #: The grace of each `serve` that may hold tasks, on any thread.
         self._graces_s: dict[object, float] = {}
-        #: What tells each of them of the signal. They must be safe in a signal handler.
+        #: For each such `serve`, the function that wakes it. It must be safe in a signal handler.
         self._wakers: dict[object, Callable[[], object]] = {}
         #: While the handler is disarmed, the function in C that would call it.
         self._disarmed: int | None = None

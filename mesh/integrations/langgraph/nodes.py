@@ -96,7 +96,8 @@ class Nodes:
     def current(self) -> Node | None:
         """Return the node to which the steps of the calling code belong."""
         node = self.around_caller()
-        # 0.9.0 has stored the steps of a chain that had lost the namespace outside the node.
+        # If a chain had lost the node's namespace, 0.9.0 stored its steps outside the node. A run
+        # that 0.9.0 has begun must look for them there.
         if node and node.graph.is_from_0_9 and node.namespace != callers_namespace():
             return None
         return node

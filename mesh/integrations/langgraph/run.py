@@ -49,7 +49,7 @@ _EDGE_PREFIX: Final = "branch:to:"
 _SENDS: Final = "__pregel_tasks"
 #: The start of the JSON that a `thread` step stores. That step links a run to the previous one.
 _LINK_START: Final = '{"graph": '
-#: A run's first record has this number, unless 0.9.0 has stored that record. 0.9.0 ignores it.
+#: The format's number, in a run's first record. 0.9.0 neither writes nor reads that number.
 _FORMAT: Final = 2
 
 

@@ -25,7 +25,7 @@ _PRUNING_MS: Final = 60_000
 @frozen
 class Prospect:
     """
-    What one node has before it.
+    What is due next on one node, and the work that it has on offer.
 
     Attributes:
         idle_s: The time until something is due; 0 if it is due now, or an alert is pending.

@@ -20,7 +20,8 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any, Final
 
-#: Not under names of their own, which `patches` would replace in this module as in any other.
+#: The real clock, sleep and lock. They are in a namespace, since `patches` would replace them if
+#: they were globals of this module.
 REAL: Final = SimpleNamespace(
     monotonic=time.monotonic, sleep=time.sleep, lock=_thread.allocate_lock
 )
@@ -270,7 +271,7 @@ class Turns:
         return all(it.group is None for it in (*self._waiting, *self._away))
 
     def close(self) -> None:
-        """End the simulation. The threads of no program go on in real time; the others never do."""
+        """End the simulation. Threads outside programs go on in real time, and no others go on."""
         with self._mutex:
             self.is_over = True
             MEMBERS.clear()
@@ -291,7 +292,8 @@ class Turns:
         self.holder = None
         if self.is_over or not self._waiting:
             return
-        # Asked first: an answer that came after the attempts would otherwise be jumped over.
+        # Decide this before the attempts. Otherwise an answer from outside could arrive just after
+        # them, and the clock would jump although that answer is unread.
         may_jump = not (self._away or self._awaited())
         chosen = self._first_ready()
         if chosen is None and self.has_bytes_in_flight:

@@ -64,6 +64,6 @@ def _place_of(innermost: FrameType) -> str:
 
 
 def _is_importing(frame: FrameType) -> bool:
-    """Only the first run of a process imports, so a turn that is lost there would set it apart."""
+    """Whether the thread imports. If that cost its turn, a process's first run would differ."""
     files = (it.f_code.co_filename for it, _ in traceback.walk_stack(frame))
     return any(file.startswith("<frozen importlib") for file in files)

@@ -14,8 +14,8 @@ import zlib
 from collections.abc import Sequence
 from typing import Any, Final
 
-#: How many bytes or characters of one call are read: those of a photo of 20 megapixels. Of larger
-#: contents, as many are read in evenly spread blocks.
+#: How many bytes or characters are read for one call, which is enough for a photo of 20 megapixels.
+#: Larger contents are sampled: this much of them is read, in evenly spread blocks.
 _READ_BYTES_MAX: Final = 64 * 1024 * 1024
 #: The members of a block. A prime, so that the blocks do not keep to some columns of an image.
 _BLOCK_MEMBERS: Final = 4_093
@@ -30,9 +30,10 @@ class Contents:
 
     def checksum(self) -> str:
         """
-        Return a checksum of the values as they were at its first call, the same in any process.
+        Return a checksum of the values as they were when this method was first called.
 
-        It is empty if there are no values, or if they were released before that call.
+        It is the same in any process. It is empty if there are no values, or if they were released
+        before that call.
         """
         if self._values:
             spacing = math.ceil(sum(map(_size, self._values)) / _READ_BYTES_MAX)
@@ -56,7 +57,7 @@ def _checksum(value: Any, spacing: int) -> int:
     members = value
     if not isinstance(value, str | bytes | bytearray):
         array = sys.modules["numpy"].asarray(value)
-        # Neither copies the array, but `flat` is slower.
+        # `ravel` is faster than `flat`, but would copy an array that is not contiguous.
         members = array.ravel() if array.flags.c_contiguous else array.flat
     checksum = 0
     for start in range(0, len(members), spacing * _BLOCK_MEMBERS):

@@ -5,9 +5,10 @@ A `receive` stores its message before it returns. If it is cancelled in between,
 race is, the handler never gets that message. So the message is unread again, and the call is open
 again, like one that was cancelled before any message had come.
 
-An error note says so to later runs, which may skip the step around the call, and to the node. Like
-a step's error, it is stored only once the handler has gone on: the cancellation may instead be the
-end of the run, and a later run must then replay the message.
+An error note records that the message was given back. The node reads that note, and so do later
+runs, which may skip the step around the call. Like a step's error, the note is stored only once the
+handler has gone on: the cancellation may instead be the end of the run, and a later run must then
+replay the message.
 """
 
 from __future__ import annotations
