@@ -1,5 +1,5 @@
 """
-Bursts: a busy node takes the entries of a tenth of a second in as one change, and relays them so.
+Bursts: a busy node gathers entries for a tenth of a second, and commits and relays them together.
 
 Each commit, each pass of the services and each message has a cost of its own, whatever its size.
 Gathering saves those costs, but delays an entry at each hop. So a node gathers only while entries

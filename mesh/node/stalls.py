@@ -56,7 +56,7 @@ class Stalls:
         self._read_s = now_s
 
     def has_witnessed(self, period_s: float, *, within_s: float) -> bool:
-        """Whether the last *within_s* contain a *period_s* before or after the latest stall."""
+        """Whether, in the last *within_s*, this process has run for *period_s* without a stall."""
         # After a stall, the caller may run before `watch` does.
         if self._read_s is not None:
             self._read_clock()

@@ -322,7 +322,8 @@ class Beats:
         ahead_ms = message.wall_ms - now.wall_ms
         # A timestamp far in the future would make its author's later heartbeats look stale.
         if author == self.signer.public or ahead_ms > SKEW_MS_MAX:
-            # It still shows that a linked author is alive, whose claims must not be taken over.
+            # The dropped heartbeat still shows that a linked author is alive, so that author's
+            # claims must not be taken over.
             if self.links.get(link) == author:
                 self._mark_alive(author, now)
             return []

@@ -176,7 +176,8 @@ class Mailboxes:
             return [message_write(target, key, text)]
         sender = _sender(self.replica.author)
         latest = self._latest_parts().get(sender)
-        # While entries are missing, the current part can seem to go back. A stream never does.
+        # While entries are missing, an earlier part can seem to be the current one. A stream must
+        # not go back, so this node then keeps writing to its latest part.
         if latest is not None and _rank(store, latest) >= _rank(store, target):
             before = self._sent_to(latest, sender).before
             return [message_write(latest, key, text, before)]
@@ -223,8 +224,8 @@ class Mailboxes:
             streams[sender + _DIRECT] = [it for it in sent.messages if it.hlc > until]
         for sender, latest in self._latest_parts().items():
             by_part = self._chain_after(sender, latest, position.until.get(sender, 0))
-            # The messages in a part whose creation has not arrived are not applied yet. To read
-            # past them would lose them.
+            # The messages in a part whose creation has not arrived are not applied yet. Leave the
+            # stream out until then, or the position would move past them, and they would be lost.
             if all(was_created(self.replica.store, part) for part in by_part):
                 streams[sender] = list(chain(*reversed(by_part.values())))
         return streams

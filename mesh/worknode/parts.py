@@ -6,12 +6,13 @@ does not clear the task. It leaves the task open as the *address*, and the handl
 subtask. The address holds its dependants back, and its budget, pause or deferral covers the part.
 Finished parts leave memory and are pruned like other tasks.
 
-A part's id follows from the address's era and its number, so both sides of a partition create the
-same one, and the last number that exists is the *current* part. Apart from the first, a restart
-writes nothing to the address, which therefore does not grow.
+A part's id follows from the address, its era and the part's number, so both sides of a partition
+create the same part. The part with the highest number is the *current* one. Only the first restart
+writes to the address, which therefore does not grow.
 
-A part's *start* has its input. It is the first record of a line of steps, so if both sides have
-restarted, the line that wins brings its own input. `part_mailboxes` has the rules for messages.
+A part's *start* is the record with its input. The start is the first record of a line of steps, so
+if both sides have restarted, the line that wins brings its own input. `part_mailboxes` has the
+rules for messages.
 
 Releases up to 0.9.0 would run a part, or the address, as a fresh task. A marker blocks the address
 there, and each part depends on that marker.
@@ -86,7 +87,7 @@ def part_of(store: Store, item: WorknodeId) -> Part | None:
 
 
 def address_of(store: Store, task: WorknodeId) -> WorknodeId:
-    """Return the task under which others know a part; any other item itself."""
+    """Return the task under which others know a part; for any other item, the item itself."""
     part = part_of(store, task)
     return task if part is None else part.address
 
@@ -104,7 +105,7 @@ def restarted_era(store: Store, task: WorknodeId) -> int | None:
 
 
 def current_part(store: Store, task: WorknodeId) -> WorknodeId:
-    """Return the part in which an address goes on; any other item itself. Cost: O(log parts)."""
+    """Return the part in which an address goes on, or else *task* itself. Cost: O(log parts)."""
     era = restarted_era(store, task)
     return task if era is None else _last(store, Part(task, era, 0)).id
 
@@ -141,7 +142,7 @@ def is_given_up(store: Store, part: Part) -> bool:
     """Whether a part must not run, since it has a successor, or its address has ended."""
     era = fresh_start_hlc(store, part.address)
     if era != part.era:
-        # In an earlier era, this node has yet to receive the address's fresh start.
+        # If the address's era is the earlier one, this node has yet to receive its fresh start.
         return era > part.era
     is_over = store.task_state(part.address).status == COMPLETED or is_stub(store, part.address)
     return is_over or was_created(store, part.shifted(1).id)

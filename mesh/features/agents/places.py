@@ -5,9 +5,9 @@ A grant follows the path at which an item was created, and replicas check only t
 choose their tasks by where they are now. So a grant reaches a *place* only if one of its subtrees
 contains that place now.
 
-Moving the granted subtree itself must not take its approvers into another's project either. Such a
-move ends the grant's reach, unless the mover had APPROVE at the new parent, or a member that has it
-there has issued the grant since.
+If the granted subtree itself is moved into another project, its approvers must not gain APPROVE
+there. Such a move therefore ends the grant's reach, unless the mover had APPROVE at the new parent,
+or a member with APPROVE there has issued the grant after the move.
 """
 
 from __future__ import annotations

@@ -323,7 +323,8 @@ class ItemReader:
         store = self._replica.store
         state = store.task_state(task)
         why = duplication(store.worknodes[task], state) if row.is_duplicated else None
-        # While a run is under way, each of its steps would have all the others read again.
+        # Skip a task that is running, or each of its new steps would make the index read all of
+        # its earlier steps again.
         may_have_two_lines = len(state.claims) > 1 and row.holder is None and has_steps(store, task)
         has_discarded = may_have_two_lines and bool(
             divide_steps(self._replica, task, ()).discarded_actions()

@@ -533,7 +533,8 @@ class Index:
         tables = self._open_tables()
         unfinished = iter([store.root, *store.unfinished()])
         everything = chain(iter(store.worknodes.finished), store.worknodes.resident())
-        # A large backlog among the changes would take a third of the time from the first claims.
+        # Open tasks are queued with the history, and not as changes. As changes, a large backlog
+        # would take a third of the node's time while it serves the first claims.
         open_tasks: dict[WorknodeId, None] = {}
         while nodes := list(islice(unfinished, _QUEUED_AT_ONCE)):
             open_tasks |= {node: None for node in nodes if kind_of(store, node) in CLAIMABLE}

@@ -1,10 +1,10 @@
 """
 When a node *shelves* routine tasks and their outputs, instead of indexing them.
 
-The index is a fifth of what a replica pays for the tasks of other machines, and a worker's node may
-never be asked about those. A shelved item waits in the queue like the history of a rebuild, so a
-query still gets the right answer. But the first query pays for all of them, which after a busy hour
-takes minutes. That is why shelving needs the setting `lazy_index`.
+Indexing is a fifth of what a replica pays for the tasks of other machines, and a worker's node may
+never be asked about those tasks. A shelved item waits in the queue like the history of a rebuild,
+so a query still gets the right answer. But the first query must index all shelved items, which
+after a busy hour takes minutes. That is why shelving needs the setting `lazy_index`.
 """
 
 from __future__ import annotations

@@ -20,8 +20,8 @@ MAY_HAVE_AMOUNT: Final = "instr(facts, CAST('[' AS BLOB))"
 #: Sessions whose keys are cached: the active ones of a large mesh.
 _ACTORS_CACHED: Final = 16_384
 #: The queue has four ranges of positions. Changes are positive, and the history of a rebuild is
-#: negative. A shelved change is moved down by the first number, or by the second if `spent` has its
-#: runs, so that all of those lie below `RUNS_STORED_BELOW`.
+#: negative. A shelved change is moved down by `_SHELF`, or by `_SHELF_WITH_RUNS` if the table
+#: `spent` already has its runs. Only that last range lies below `RUNS_STORED_BELOW`.
 _SHELF: Final = 2**50
 _SHELF_WITH_RUNS: Final = 2**52
 RUNS_STORED_BELOW: Final = -(2**51)

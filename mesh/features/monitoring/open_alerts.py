@@ -1,4 +1,4 @@
-"""The alerts that a node has raised and not ended, in a file, so that a restart loses no "over"."""
+"""A file of a node's open alerts, so that the node can still end them after a restart."""
 
 from __future__ import annotations
 

@@ -39,9 +39,10 @@ class MeshProblem:
         check: The health check that raises an alert for those that need a person; None for none.
         is_warning: Whether `mesh health` and `mesh doctor` only warn of it. Its check then has no
             line in `mesh health`.
-        is_timed: Whether it lasts for a time that the user has chosen before it is found. Each
-            occurrence then raises an alert, however soon after the last.
-        topic: If older nodes cannot find it, a name by which the others choose their sender.
+        is_timed: Whether `find` returns it only once it has lasted for a time that the user has
+            chosen. Each occurrence then raises an alert, however soon after the last.
+        topic: Set if older nodes cannot find the problem. The nodes that can find it choose the
+            sender of its alert among themselves, by this name; see `senders`.
     """
 
     find: Callable[[Context], Iterable[Found]]

@@ -9,7 +9,7 @@ from mesh.worknode.mailbox import messages_of
 
 
 def ready_since_ms(node: Node, task: WorknodeId, now_ms: int) -> int:
-    """No field has that time, so return the latest of the events that can make a task ready."""
+    """Return the time of the latest event that can have made *task* ready. No field records it."""
     row = node.tasks.row(task)
     if row is None:
         return now_ms

@@ -25,8 +25,8 @@ from mesh.operations.timeslice import query_slices
 from mesh.worknode.names import WorknodeRef, path_of, reference
 from mesh.worknode.text import id_text, iso
 
-#: The most urgent ready tasks of a swarm that the alert looks at. Those that no worker takes soon
-#: become the oldest.
+#: How many of a swarm's ready tasks the alert looks at, the most urgent first. A task that no
+#: worker takes moves to the front of its priority as the others are done.
 LOOKED_AT_MAX: Final = 20
 
 

@@ -24,9 +24,9 @@ from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.view import kind_of
 
-#: How long a firing keeps workers running, since a quota or a permission may prevent it
-#: permanently. This covers the wait after a start and the turns of four other nodes, and ends
-#: before the next minute's firing.
+#: How long workers wait for a firing that is due. The wait needs a limit, since a quota or a
+#: missing permission may prevent the firing permanently. This covers the wait after a start and the
+#: turns of four other nodes, and ends before the next minute's firing.
 FIRING_WAIT_MS_MAX: Final = 35_000
 
 

@@ -11,7 +11,7 @@ from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.storage.loop_registry import LoopRegistration, loop_registrations
 
-#: A loop that has not begun its grace by then has got no signal.
+#: If no loop has begun its grace this long after the node's signal, the node stops waiting.
 BEGIN_S: Final = 2.0
 #: After its grace, a loop stops its handlers and releases their tasks within this time.
 _RELEASE_S: Final = 20.0

@@ -2,8 +2,8 @@
 The tasks that this node's workers leave to the idle workers of the tasks' own regions.
 
 A heartbeat counts idle agents of any swarm and with any skills, so it cannot tell whether one of
-them will take a task. The published workers can. Each of their free jobs is left one task, and the
-rest of a burst is open to every region at once.
+them will take a task. The published list of workers can tell. One task is left to each free job of
+those workers, and the rest of a burst is open to every region at once.
 """
 
 from __future__ import annotations

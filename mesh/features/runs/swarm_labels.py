@@ -1,5 +1,5 @@
 """
-The swarms that metrics name, of which there are only so many.
+The swarms that have a label of their own in metrics, up to `SWARMS_MAX` of them.
 
 They are the swarms with `alert_after`, and those below which this machine's workers take tasks. A
 swarm keeps its label when its workers have gone, since that is when its metrics matter most.
@@ -32,7 +32,7 @@ class SwarmLabels:
         """Name the swarms with `alert_after`, and those in *served*."""
         wanted = dict.fromkeys([*node.tasks.watched(), *served])
         named = [item for item, label in self.by_item.items() if label != OTHER]
-        # A swarm that is in use keeps its label. One that is not makes room for a new swarm.
+        # A swarm that is in use keeps its label. An unused one loses it if a new swarm needs room.
         ranked = dict.fromkeys([*(it for it in named if it in wanted), *wanted, *named])
         kept = [item for item in ranked if _may_be_named(node, item)][:SWARMS_MAX]
         self.by_item = dict.fromkeys(wanted, OTHER)

@@ -77,7 +77,7 @@ def all_workers(context: Context, root: WorknodeId) -> list[WorkerView]:
 
 
 def workers_for(context: Context, root: WorknodeId) -> Iterator[tuple[Machine, ListedWorker]]:
-    """Yield those workers with their machines. A subtree's token sees none that works above it."""
+    """Yield those workers with their machines. A subtree's token sees no worker above it."""
     store = context.node.replica.store
     for machine in _machines(context):
         for worker in machine.workers():
@@ -142,7 +142,7 @@ class Machine:
             "under": id_text(worker.subtree),
             "skills": None if status.skills is None else [*filter(None, status.skills.split(","))],
             "state": "away" if self.is_away else state,
-            # An error may quote any task.
+            # The reason may quote the error of any task, so it needs a view of the whole tree.
             "reason": reason if context.can_see(replica.store.root) else None,
             "jobs": status.jobs,
             "busy": busy,

@@ -285,7 +285,8 @@ class _Waiter:
             else:
                 is_refused = view is None and bool(self._selected)
                 if is_refused and node.replica.recovery.is_active:
-                    # The search takes a restored node's refusal for a lost race. Say the cause.
+                    # The search mistakes a restored node's refusal to write for a lost race. This
+                    # call raises that refusal, so that the worker learns the cause.
                     node.replica.writer.may_write(LANE_DATA)
                 # After a race, claims of a ready task are refused until the reconciler has set its
                 # status. So if one search has selected a task twice in vain, skip it briefly.

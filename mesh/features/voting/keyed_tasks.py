@@ -2,8 +2,9 @@
 Tasks with a key below `exclusive=always`: they are ordinary, and their creator is told so.
 
 An exclusive task names its voters in a field that only its one creator can write. Any member can
-create a task with a key, also on each side of a partition, so no member may write that field. If
-all could, two sides that know different voters would each grant the task.
+create a task with a key, also on each side of a partition, so such a task has no one creator, and
+no member may write that field. If all members could, two sides that know different voters would
+each grant the task.
 """
 
 from __future__ import annotations

@@ -193,7 +193,8 @@ class Eligibility:
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
         self._grant_lasts = grant_lasts(self.context.node)
-        # A condition may come true with time, or hold for one session only.
+        # Refusals are not remembered for a filter with conditions, since a condition may come true
+        # with time, or hold for one session only.
         if self.task_filter.remembers and token is None and not self.task_filter.conditions:
             self.refusals = self._known_refusals()
 

@@ -203,7 +203,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
     for task_id in filter(eligibility.selects, backlog.open()):
         row = backlog.row(task_id)
         if row is not None and row.restarted_era is not None and row.parked is None:
-            # Its current part is counted.
+            # Skip an address, since its current part is counted instead.
             continue
         is_held = row is not None and row.holder is not None
         column: Column

@@ -238,7 +238,7 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     if store.task_state(task_id).is_ended or current_delivery(context.node.replica, task_id):
         return []
     if restarted_era(store, task_id) is not None:
-        # Its last part has waited for them.
+        # The address's last part has already waited for the subtasks.
         return []
     parents = {task_id, address_of(store, task_id)}
     awaited = context.node.tasks.prerequisites(task_id)

@@ -2,10 +2,11 @@
 When a waiting task has got over its setbacks, so that `renew_retries=True` resets their counts.
 
 A *setback* is a failed attempt, an interruption, a crash or a takeover. Each kind has a limit over
-the task's life, which unrelated setbacks reach in a task that lives for months.
+the task's life, so a task that lives for months would reach a limit by unrelated setbacks.
 
-The task has got over them once its line has gained both a wait, and a result or a message. A wait
-alone would not do, since a handler that adds a backoff after each failure would never fail.
+The task has got over its setbacks once its line has gained a new wait, and also a step's result or
+a message. A wait alone would not do, since a handler that adds a backoff after each failure would
+never fail.
 """
 
 from __future__ import annotations
