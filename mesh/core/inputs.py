@@ -279,7 +279,7 @@ class Consult:
 
 @frozen
 class Withdraw:
-    """This node will not use the permit for *task* that *arbiter* has given it."""
+    """This node will not use the clearance for *task* that *arbiter* has given it."""
 
     arbiter: NodeKey
     task: WorknodeId

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 _ERROR_SUFFIX: Final = "!"
-_TICKET_SUFFIX: Final = "?"
+_ANCHOR_SUFFIX: Final = "?"
 _BEGINNING_SUFFIX: Final = "("
 _MESSAGE_PREFIX: Final = "message "
 #: In place of an enclosing step's key, for a step that lies in none.
@@ -25,9 +25,9 @@ def error_key(step_key: str) -> str:
     return step_key + _ERROR_SUFFIX
 
 
-def ticket_key(step_key: str) -> str:
+def anchor_key(step_key: str) -> str:
     """Return the key of the note with a question's random value, or with a wait's deadline."""
-    return step_key + _TICKET_SUFFIX
+    return step_key + _ANCHOR_SUFFIX
 
 
 def beginning_key(step_key: str) -> str:
@@ -43,12 +43,12 @@ def is_error(key: str) -> bool:
     return key.endswith(_ERROR_SUFFIX)
 
 
-def is_ticket(key: str) -> bool:
-    return key.endswith(_TICKET_SUFFIX)
+def is_anchor(key: str) -> bool:
+    return key.endswith(_ANCHOR_SUFFIX)
 
 
 def is_note(key: str) -> bool:
-    return is_error(key) or is_ticket(key) or is_beginning(key) or key in {FLAG_KEY, START_KEY}
+    return is_error(key) or is_anchor(key) or is_beginning(key) or key in {FLAG_KEY, START_KEY}
 
 
 def step_key_of(note_key: str) -> str:
@@ -56,9 +56,9 @@ def step_key_of(note_key: str) -> str:
     return note_key[:-1]
 
 
-def question_key(step_key: str, ticket: str) -> str:
+def question_key(step_key: str, anchor: str) -> str:
     """Return what a question is asked under. One that 0.7.0 has asked has only its step's key."""
-    return f"{step_key} {ticket}"
+    return f"{step_key} {anchor}"
 
 
 def message_mark(message_id: str) -> str:

@@ -44,11 +44,11 @@ from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
 from mesh.swarm.arbiters import Arbiters
 from mesh.swarm.askers import KnownAskers
+from mesh.swarm.clearances import Clearances
 from mesh.swarm.confirmations import Confirmations
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
 from mesh.swarm.hiccups import Hiccups
 from mesh.swarm.meters import Meters
-from mesh.swarm.permits import Permits
 from mesh.swarm.progress import Progress
 from mesh.transfer.machine import FileTransfer
 
@@ -121,8 +121,8 @@ class Machines:
         meters = Meters(beats, encode_message)
         named = beats, voting, bootstrap_sender, files, confirmations, meters, backfill, prunings
         inquiries = Inquiries(replica, partial(is_member, replica), encode_message)
-        permits = Permits(partial(_claimed_attempt, replica))
-        arbiters = Arbiters(beats, KnownAskers(beats), permits, encode_message)
+        clearances = Clearances(partial(_claimed_attempt, replica))
+        arbiters = Arbiters(beats, KnownAskers(beats), clearances, encode_message)
         later = confirmations, progress, meters, prunings, inquiries, arbiters
         return cls((*machines, *later), *named, arbiters, Hiccups(beats, confirmations.is_stalled))
 

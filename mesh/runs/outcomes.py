@@ -67,7 +67,7 @@ def as_pairs(arguments: Mapping[str, Any]) -> list[list[Any]]:
 
 
 @frozen
-class Message:
+class FinalMessage:
     """A run's whole final message. It *is_summary* if the run said that the task was done."""
 
     text: str
@@ -105,7 +105,7 @@ class Report:
     done_arguments: Mapping[str, Any] = field(factory=dict)
     records: tuple[Call, ...] = ()
     remark: str = ""
-    message: Message | None = None
+    message: FinalMessage | None = None
     is_judged: bool = False
     is_agents_fault: bool = False
     is_final: bool = False

@@ -14,7 +14,7 @@ Nodes may disagree about this soft state. That can waste work, but never makes r
   out new tasks, and `shares` divides the backlog among machines that are apart. `confirmations`
   detects a competing claim before work starts.
 - Asking first: `arbiters` routes a question to the node that decides who may claim a task or start
-  below a rate. `askers` knows which nodes take part, `permits` has an arbiter's decisions, and
+  below a rate. `askers` knows which nodes take part, `clearances` has an arbiter's decisions, and
   `arbiter_messages` the wire format.
 - `hiccups` decides for how long a node that has lost its hub expects it back.
 - Regions: `regions` decides which need help. `delegation` gives idle nodes of other regions, the

@@ -18,7 +18,7 @@ from capability.keys import PUBLIC_BYTES
 from crdt.classes import frozen
 from mesh.core.inputs import RateCount
 from mesh.core.limits import PEERS_MAX
-from mesh.swarm.permits import RETRY_MS_MAX, Ruling, Verdict
+from mesh.swarm.clearances import RETRY_MS_MAX, Ruling, Verdict
 
 #: The most nodes on a question's path, including its asker. An estimate: twice the diameter of a
 #: mesh of a thousand nodes.
@@ -34,7 +34,7 @@ class Purpose(IntEnum):
     CLAIM = 0
     #: Only asks whether the arbiter answers.
     PROBE = 1
-    #: Returns an unused permit, and gets no answer.
+    #: Returns an unused clearance, and gets no answer.
     WITHDRAW = 2
 
 

@@ -4,7 +4,7 @@ Arbiters: before a claim, a node asks the one node that decides who may make it.
 A task's arbiter is the asker (`mesh.swarm.askers`) that wins a rendezvous hash of the task. Nodes
 select their tasks by the same hash, so the claimant is usually its own arbiter. For a task below a
 rate, the outermost item that has a rate is hashed instead, so that one node counts all starts
-(`mesh.swarm.permits`).
+(`mesh.swarm.clearances`).
 
 A question travels back along the route on which the arbiter's heartbeats arrive, and the answer
 retraces the question's path. If a question cannot be forwarded, it returns to its asker, which
@@ -30,8 +30,8 @@ from mesh.core.inputs import Consult, Now, SeekWork, Withdraw
 from mesh.core.ports import Peer
 from mesh.swarm.arbiter_messages import PATH_MAX, Answer, Askers, Message, Purpose, Question
 from mesh.swarm.askers import KnownAskers
+from mesh.swarm.clearances import Clearances, Ruling, Verdict
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.permits import Permits, Ruling, Verdict
 from mesh.swarm.shares import weight
 
 #: The longest wait for an answer. It is long, since the wait is what slows an overloaded mesh down.
@@ -69,7 +69,7 @@ class Arbiters:
 
     beats: Beats
     askers: KnownAskers
-    permits: Permits
+    clearances: Clearances
     encode: Callable[[Message], bytes]
     #: The silent arbiters, and when each may be probed next.
     _silent: dict[NodeKey, int] = field(factory=dict)
@@ -99,7 +99,7 @@ class Arbiters:
         elif isinstance(item, Withdraw):
             question = Question(item.arbiter, (), 0, Purpose.WITHDRAW, item.task)
             if item.arbiter == self._own:
-                self.permits.withdraw(self._own, item.task)
+                self.clearances.withdraw(self._own, item.task)
             elif (link := self._way(question)) is not None:
                 effects.append(self._send(link, question))
         return effects
@@ -120,7 +120,7 @@ class Arbiters:
     def _ask(self, item: Consult, due_ms: int, now: Now) -> list[Effect]:
         arbiter = self._first_in_rank(item, self.askers.live.difference(self._silent))
         if arbiter == self._own:
-            ruling = self.permits.decide(arbiter, item.task, item.attempt, item.counts, now)
+            ruling = self.clearances.decide(arbiter, item.task, item.attempt, item.counts, now)
             return [self._reply(item, arbiter, ruling, now)]
         question = Question(arbiter, (), 0, Purpose.CLAIM, item.task, item.attempt, item.counts)
         return self._begin(question, item, due_ms) or [Reply(item.request, Advice(_NO_RULING))]
@@ -204,12 +204,12 @@ class Arbiters:
             if (link := self._way(question)) is not None:
                 return [self._send(link, question)]
         elif question.purpose is Purpose.WITHDRAW:
-            self.permits.withdraw(asker, question.task)
+            self.clearances.withdraw(asker, question.task)
         elif question.purpose is Purpose.PROBE:
             ruling = Ruling(Verdict.YES)
         else:
             task = question.task
-            ruling = self.permits.decide(asker, task, question.attempt, question.counts, now)
+            ruling = self.clearances.decide(asker, task, question.attempt, question.counts, now)
         if question.purpose is Purpose.WITHDRAW:
             return []
         return self._send_back(Answer(question.path, question.number, ruling))

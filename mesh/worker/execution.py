@@ -24,7 +24,7 @@ from mesh.core.workers import ClaimState
 from mesh.observe.masking import TRACKED_VARIABLE, MaskedStream, Masker, tracked_digests
 from mesh.runs.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
 from mesh.runs.backoff import Backoff
-from mesh.runs.outcomes import Fault, Message, Outcome, Report
+from mesh.runs.outcomes import Fault, FinalMessage, Outcome, Report
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worker import confinement, machine
 from mesh.worker.attachments import Copies, input_file
@@ -142,7 +142,7 @@ class Execution:
         report = self._masked(self._with_refusals(self._attempt.report()))
         if report.outcome is Outcome.DONE:
             # The work may yet be refused, and the next attempt then builds on it.
-            report = evolve(report, message=Message(report.text, is_summary=True))
+            report = evolve(report, message=FinalMessage(report.text, is_summary=True))
         if checkout is None:
             return report
         if report.outcome is Outcome.TASK_FAILED and machine.ran_out_of_space(

@@ -30,7 +30,7 @@ MAILBOX: Final[CellKey] = (NS_WORK, "_mailbox", LOG)
 _ID_BYTES: Final = 12
 
 
-class Message(NamedTuple):
+class MailboxMessage(NamedTuple):
     """A message, with its value as JSON, and the time at which its sender's node has stored it."""
 
     id: str
@@ -52,20 +52,20 @@ def has_messages(store: Store, task: WorknodeId) -> bool:
     return store.cell(task, MAILBOX) is not None
 
 
-def messages_of(replica: Readable, task: WorknodeId) -> dict[str, Message]:
+def messages_of(replica: Readable, task: WorknodeId) -> dict[str, MailboxMessage]:
     """Return a task's messages by id, the oldest first. Cost: O(the task's messages)."""
-    messages: dict[str, Message] = {}
+    messages: dict[str, MailboxMessage] = {}
     for hlc, _, value in log(replica, task, *MAILBOX[:2]):
         if (message := message_in(to_json(value), hlc)) is not None:
             messages.setdefault(message.id, message)
     return messages
 
 
-def message_in(record: Json, hlc: int) -> Message | None:
+def message_in(record: Json, hlc: int) -> MailboxMessage | None:
     """Return the message in a record of a mailbox; None if the record is malformed."""
     match record:
         case {"id": str(name), "text": str(text)} if _is_id(name):
-            return Message(name, text, hlc)
+            return MailboxMessage(name, text, hlc)
     return None
 
 

@@ -22,7 +22,14 @@ from capability.ops import NS_PLAIN
 from crdt.cells import RegisterCell
 from crdt.classes import define, field
 from mesh.core.writes import SetRegister, Write
-from mesh.worknode.mailbox import MAILBOX, Message, message_in, message_write, messages_of, taken_by
+from mesh.worknode.mailbox import (
+    MAILBOX,
+    MailboxMessage,
+    message_in,
+    message_write,
+    messages_of,
+    taken_by,
+)
 from mesh.worknode.markers import OF_RESTART, marker_id
 from mesh.worknode.parts import (
     address_of,
@@ -62,7 +69,7 @@ NOTHING_READ: Final = Position({}, frozenset())
 class _Sent(NamedTuple):
     """One node's messages in one mailbox, the oldest first, and the part that it used before."""
 
-    messages: list[Message]
+    messages: list[MailboxMessage]
     before: WorknodeId | None
 
 
@@ -125,13 +132,13 @@ class Mailboxes:
         """Return the mailboxes of *task*, which may be a part."""
         return cls(replica, address_of(replica.store, task), cache or KeyCache())
 
-    def after(self, position: Position) -> dict[str, Message]:
+    def after(self, position: Position) -> dict[str, MailboxMessage]:
         """Return the messages that earlier parts have left, by id, the oldest first."""
         if not has_ever_restarted(self.replica.store, self.address):
             return messages_of(self.replica, self.address)
         later = list(chain(*self._streams_after(position).values()))
         read = self._read_among(later, position)
-        found: dict[str, Message] = {}
+        found: dict[str, MailboxMessage] = {}
         for message in sorted(later, key=lambda it: it.hlc):
             if message.id not in read:
                 found.setdefault(message.id, message)
@@ -139,7 +146,7 @@ class Mailboxes:
 
     def unread_by(
         self, task: WorknodeId, line: Line, confirmations: Container[str]
-    ) -> list[Message]:
+    ) -> list[MailboxMessage]:
         """Return the messages that a *line* of the address or of a part has yet to take."""
         is_part = task != self.address
         start = start_of(self.replica, task, line, confirmations) if is_part else None
@@ -160,7 +167,7 @@ class Mailboxes:
             more.update(it.id for it in messages[len(passed) :] if it.id in read)
         return Position(until, frozenset(more))
 
-    def find(self, message_id: str) -> Message | None:
+    def find(self, message_id: str) -> MailboxMessage | None:
         """Return the first message with that id among the latest ones."""
         if not has_ever_restarted(self.replica.store, self.address):
             return messages_of(self.replica, self.address).get(message_id)
@@ -217,7 +224,7 @@ class Mailboxes:
     def _sent_to(self, part: WorknodeId, sender: str) -> _Sent:
         return self._sent_by_all(part, sender).get(sender) or _Sent([], None)
 
-    def _streams_after(self, position: Position) -> dict[str, list[Message]]:
+    def _streams_after(self, position: Position) -> dict[str, list[MailboxMessage]]:
         streams = {}
         for sender, sent in self._sent_by_all(self.address).items():
             until = position.until.get(sender + _DIRECT, 0)
@@ -232,9 +239,9 @@ class Mailboxes:
 
     def _chain_after(
         self, sender: str, latest: WorknodeId, until: int
-    ) -> dict[WorknodeId, list[Message]]:
+    ) -> dict[WorknodeId, list[MailboxMessage]]:
         """Return a sender's messages after *until* by their part, the latest part first."""
-        by_part: dict[WorknodeId, list[Message]] = {}
+        by_part: dict[WorknodeId, list[MailboxMessage]] = {}
         part: WorknodeId | None = latest
         while part is not None and part not in by_part:
             sent = self._sent_to(part, sender)
@@ -246,7 +253,7 @@ class Mailboxes:
 
     # -- repeated keys --------------------------------------------------------------------------
 
-    def _read_among(self, messages: list[Message], position: Position) -> set[str]:
+    def _read_among(self, messages: list[MailboxMessage], position: Position) -> set[str]:
         """Return the ids of *messages* that earlier parts have read, perhaps from another node."""
         ids = {message.id for message in messages}
         read = ids & position.more

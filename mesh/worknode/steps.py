@@ -12,8 +12,8 @@ step 3 offline while a server takes the task over after step 2, and stores its o
 When they meet, the server's line is the longer, and the laptop's step 3 never enters it.
 
 A line also has *notes*, which are records like steps: errors, the arguments of unfinished steps,
-the tickets of questions and waits, and flags. Of these, only a ticket adds to a line's length. So a
-late step does not displace a line that is waiting.
+the anchors of questions and waits, and flags. Of these, only an anchor adds to a line's length. So
+a late step does not displace a line that is waiting.
 
 A *fresh start* discards all lines. Each line records the last fresh start that its first run knew,
 as its `era`, so a step that arrives late cannot revive a discarded one.
@@ -70,7 +70,7 @@ class Step:
         number: Its position among that run's steps, from 0.
         key: What a later run finds it by.
         text: Its result as JSON.
-        arguments: A digest of its arguments; for an answer, the ticket of its question; for a
+        arguments: A digest of its arguments; for an answer, the anchor of its question; for a
             `receive`, the mark of its message.
         within: The key of the step around it; empty if its worker has not said.
         is_doubtful: Another run could have given its key to another call.
@@ -137,7 +137,7 @@ class _Rank(NamedTuple):
     yeses: int = 0
     length: int = 0
     questions: int = 0
-    #: The negated timestamp of its last ticket.
+    #: The negated timestamp of its last anchor.
     earliness: int = 0
 
 
@@ -260,7 +260,7 @@ def divide_steps(
         line = _best_line(runs, era_of(replica, task), confirmations)
     kept = {(step.run, step.number) for step in line.steps}
     stored = [(run.signer, it) for run in runs.values() if run.era == line.era for it in run.steps]
-    waits = {step_keys.step_key_of(it.key) for _, it in stored if step_keys.is_ticket(it.key)}
+    waits = {step_keys.step_key_of(it.key) for _, it in stored if step_keys.is_anchor(it.key)}
     waits |= {it.key for _, it in stored if step_keys.taken_message(it.arguments) is not None}
     discarded = [
         (signer, step)
@@ -307,7 +307,7 @@ def _ranks(
     """Return for each usable run the rank of its line before its first step, and after each."""
 
     def after(rank: _Rank, step: Step) -> _Rank:
-        if step_keys.is_ticket(step.key):
+        if step_keys.is_anchor(step.key):
             return _Rank(rank.yeses, rank.length + 1, rank.questions + 1, -step.hlc)
         if step_keys.is_note(step.key):
             return rank

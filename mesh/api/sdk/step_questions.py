@@ -2,7 +2,7 @@
 A run's questions to people.
 
 A question that is a step belongs to the line of steps that has led to it. Before the question is
-asked, a random *ticket* is stored in the line, and becomes part of the question's key. So an answer
+asked, a random *anchor* is stored in the line, and becomes part of the question's key. So an answer
 reaches only the runs that continue this line, and another line asks a question of its own.
 """
 
@@ -78,9 +78,9 @@ class Questions:
         return not (await self._look_up(scope, terms))["is_approved"]
 
     def _key(self, scope: Scope) -> str:
-        ticket = self._steps.line.tickets.get(scope.key)
-        # Without a ticket, this finds a question that a worker of 0.7.0 has asked.
-        return scope.key if ticket is None else step_keys.question_key(scope.key, ticket)
+        anchor = self._steps.line.anchors.get(scope.key)
+        # Without an anchor, this finds a question that a worker of 0.7.0 has asked.
+        return scope.key if anchor is None else step_keys.question_key(scope.key, anchor)
 
     async def _request(self, scope: Scope, terms: Terms, **arguments: Any) -> Any:
         return await self._run.link.repeated(
@@ -109,8 +109,8 @@ class Questions:
     async def _outcome(self, scope: Scope, terms: Terms) -> str | None:
         outcome = await self._look_up(scope, terms)
         if not outcome["is_closed"]:
-            if scope.key not in self._steps.line.tickets and not outcome.get("is_open"):
-                await self._draw_ticket(scope)
+            if scope.key not in self._steps.line.anchors and not outcome.get("is_open"):
+                await self._draw_anchor(scope)
             async with self._steps.traffic.turn_of_question(scope, wait_s_max(scope)):
                 own = self._own_questions(self._key(scope))
                 send = partial(
@@ -128,11 +128,11 @@ class Questions:
         own = sorted({key, *line.open_questions()})
         return None if line.is_from_older_node or len(own) > ITEMS_MAX else own
 
-    async def _draw_ticket(self, scope: Scope) -> None:
-        ticket = os.urandom(6).hex()
-        self._steps.line.tickets[scope.key] = ticket
-        key = step_keys.ticket_key(scope.key)
-        await self._steps.store_notes(scope, Record(key=key, name=scope.name, text=f'"{ticket}"'))
+    async def _draw_anchor(self, scope: Scope) -> None:
+        anchor = os.urandom(6).hex()
+        self._steps.line.anchors[scope.key] = anchor
+        key = step_keys.anchor_key(scope.key)
+        await self._steps.store_notes(scope, Record(key=key, name=scope.name, text=f'"{anchor}"'))
 
     async def _send(self, send: Callable[[], Awaitable[Any]]) -> Any:
         run = self._run

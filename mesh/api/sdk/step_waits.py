@@ -1,7 +1,7 @@
 """
 A run's waits: `task.sleep` and `task.receive`.
 
-A wait is a step. If it cannot end at once, it stores its deadline in the line (`Line.tickets`), and
+A wait is a step. If it cannot end at once, it stores its deadline in the line (`Line.anchors`), and
 the node suspends the task. A later run reaches the same call, finds that the deadline has passed or
 a message has arrived, and stores that outcome. The node's clock decides, since the same clock wakes
 the task.
@@ -147,7 +147,7 @@ class Waits:
             if not await link.has_runs():
                 raise _unsupported(wait)
             text = await steps.begin(wait.scope)
-            steps.checks.check_sleep(wait.argument, steps.line.ticket_arguments.get(wait.scope.key))
+            steps.checks.check_sleep(wait.argument, steps.line.anchor_arguments.get(wait.scope.key))
             if text is None:
                 self._open.append(wait)
                 try:
@@ -171,10 +171,10 @@ class Waits:
     async def _outcome(self, wait: _Wait) -> str:
         steps = self._steps
         scope = wait.scope
-        if scope.key in steps.line.tickets:
-            ticket = steps.line.tickets[scope.key]
+        if scope.key in steps.line.anchors:
+            anchor = steps.line.anchors[scope.key]
             wait.duration_s = None
-            wait.until_ms = int(ticket) if ticket else None
+            wait.until_ms = int(anchor) if anchor else None
         patience_s = anyio.current_time() + wait_s_max(scope)
         while True:
             self._run.raise_if_stopped()
@@ -193,7 +193,7 @@ class Waits:
                 if scope.key in steps.line.given_back:
                     scope.arguments = _NO_MESSAGE
                 return await self._store(wait, _time_up_text(wait))
-            await self._store_ticket(wait)
+            await self._store_anchor(wait)
             steps.traffic.rest(scope)
             is_quiet = await self._becomes_quiet(min(left_s, _LOOK_S))
             if is_quiet or anyio.current_time() >= patience_s:
@@ -226,7 +226,7 @@ class Waits:
 
     def _is_late(self, wait: _Wait, sent_ms: int, left_s: float) -> bool:
         """Whether a message was sent after the timeout, as while no worker was running."""
-        has_waited = wait.scope.key in self._steps.line.tickets
+        has_waited = wait.scope.key in self._steps.line.anchors
         return has_waited and left_s <= 0 and sent_ms > (wait.until_ms or 0)
 
     def _may_take(self, wait: _Wait) -> bool:
@@ -243,19 +243,19 @@ class Waits:
     async def _store(self, wait: _Wait, text: str) -> str:
         self._close(wait)
         self._steps.traffic.resume(wait.scope)
-        self._steps.line.tickets.pop(wait.scope.key, None)
+        self._steps.line.anchors.pop(wait.scope.key, None)
         await self._steps.store(wait.scope, text)
         return text
 
     # -- ending the run -------------------------------------------------------------------------
 
-    async def _store_ticket(self, wait: _Wait) -> None:
+    async def _store_anchor(self, wait: _Wait) -> None:
         scope = wait.scope
-        tickets = self._steps.line.tickets
-        if scope.key not in tickets:
-            tickets[scope.key] = "" if wait.until_ms is None else str(wait.until_ms)
-            key = step_keys.ticket_key(scope.key)
-            text = json.dumps(tickets[scope.key])
+        anchors = self._steps.line.anchors
+        if scope.key not in anchors:
+            anchors[scope.key] = "" if wait.until_ms is None else str(wait.until_ms)
+            key = step_keys.anchor_key(scope.key)
+            text = json.dumps(anchors[scope.key])
             note = Record(key=key, name=scope.name, text=text, arguments=wait.argument)
             await self._steps.store_notes(scope, note)
 

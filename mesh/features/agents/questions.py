@@ -6,7 +6,7 @@ names the open questions that its author's node had, and applies only to those. 
 0.5.0 names none, and applies to all unanswered questions before it.
 
 A *step question* belongs to one call of `task.confirm`, or of `task.ask` with `again` or a timeout.
-It records that call's key and its line's ticket, so no other call can use its answer. If its line
+It records that call's key and its line's anchor, so no other call can use its answer. If its line
 is given up, it is *withdrawn* by a comment that older nodes take for an answer to several questions
 at once. For a step question, that counts as none.
 
@@ -126,7 +126,7 @@ class Thread:
 
     Attributes:
         key: The name by which an answer refers to it.
-        step: For a step question: the era, the call's key and any ticket, joined by spaces.
+        step: For a step question: the era, the call's key and any anchor, joined by spaces.
     """
 
     key: str

@@ -5,19 +5,19 @@ from __future__ import annotations
 from capability.ids import WorknodeId
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.replica.replica import Replica
-from mesh.worknode.mailbox import Message, has_messages
+from mesh.worknode.mailbox import MailboxMessage, has_messages
 from mesh.worknode.part_mailboxes import Mailboxes
 from mesh.worknode.parts import has_ever_restarted, last_part, part_of
 from mesh.worknode.steps import continued_line, final_line
 
 
-def left_unread(replica: Replica, task: WorknodeId) -> list[Message]:
+def left_unread(replica: Replica, task: WorknodeId) -> list[MailboxMessage]:
     """Return the unread messages of a task, the oldest first; none if the task is still open."""
     may_have_any = _takes_messages(replica, task) and replica.store.task_state(task).is_ended
     return unread(replica, task, is_over=True) if may_have_any else []
 
 
-def unread(replica: Replica, task: WorknodeId, *, is_over: bool) -> list[Message]:
+def unread(replica: Replica, task: WorknodeId, *, is_over: bool) -> list[MailboxMessage]:
     """Return a task's unread messages, the oldest first. *is_over* says that its work has ended."""
     if not _takes_messages(replica, task):
         return []

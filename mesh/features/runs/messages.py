@@ -17,7 +17,7 @@ from mesh.core.json_values import MESSAGE_BYTES_MAX, checked_input, is_same_inpu
 from mesh.features.agents.authority import permission_filter
 from mesh.operations.args import SendArgs
 from mesh.operations.context import Context
-from mesh.worknode.mailbox import Message, message_id
+from mesh.worknode.mailbox import MailboxMessage, message_id
 from mesh.worknode.names import path_of, short_id
 from mesh.worknode.part_mailboxes import KeyCache, Mailboxes, positions_of
 from mesh.worknode.parts import address_of, current_part
@@ -137,7 +137,7 @@ def _require_open(context: Context, task: WorknodeId) -> None:
 
 
 def _require_room(
-    context: Context, task: WorknodeId, messages: Collection[Message], text: str
+    context: Context, task: WorknodeId, messages: Collection[MailboxMessage], text: str
 ) -> None:
     if len(messages) >= MESSAGES_MAX:
         limit = f"{MESSAGES_MAX:,} messages"

@@ -44,7 +44,7 @@ class Loaded(TypedDict):
         results: Each step's result as JSON, by its key.
         notes: The text of each of the line's notes, by its key. The last note with a key counts.
         arguments: The digest of each step's arguments, by the step's key, if it has a digest.
-        ticket_arguments: The argument with which each unnamed sleep has stored its deadline.
+        anchor_arguments: The argument with which each unnamed sleep has stored its deadline.
         members: The keys and names of the records within each step, or within the run.
         doubtful: The steps whose keys another run could have given to other calls.
         recovered: The steps whose result is newer than their error.
@@ -57,7 +57,7 @@ class Loaded(TypedDict):
     results: dict[str, str]
     notes: dict[str, str]
     arguments: dict[str, str]
-    ticket_arguments: dict[str, str]
+    anchor_arguments: dict[str, str]
     members: dict[str, dict[str, str]]
     doubtful: list[str]
     recovered: list[str]
@@ -106,10 +106,10 @@ async def load(context: Context, args: StepsLoadArgs) -> Loaded:
         "results": {it.key: it.text for it in steps},
         "notes": {it.key: it.text for it in notes},
         "arguments": {it.key: it.arguments for it in steps if it.arguments},
-        "ticket_arguments": {
+        "anchor_arguments": {
             step_keys.step_key_of(it.key): it.arguments
             for it in line.steps
-            if it.arguments and step_keys.is_ticket(it.key)
+            if it.arguments and step_keys.is_anchor(it.key)
         },
         "members": members,
         "doubtful": [it.key for it in steps if it.is_doubtful],

@@ -17,7 +17,7 @@ from mesh.features.tasks.outcomes.renewal import has_recovered
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.args import StepsLookArgs, StepsSuspendArgs
 from mesh.operations.context import Context
-from mesh.worknode.mailbox import Message
+from mesh.worknode.mailbox import MailboxMessage
 from mesh.worknode.names import short_id
 from mesh.worknode.part_mailboxes import position_at
 from mesh.worknode.resolve import resolve
@@ -66,7 +66,7 @@ async def look(context: Context, args: StepsLookArgs) -> Look:
 
 def _next_message(
     context: Context, task: WorknodeId, args: StepsLookArgs | StepsSuspendArgs
-) -> Message | None:
+) -> MailboxMessage | None:
     taken = set(args["taken"].split())
     position = position_at(context.node.replica, task, args["start"])
     messages = mailboxes_of(context, task).after(position)

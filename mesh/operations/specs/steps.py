@@ -50,7 +50,7 @@ FAMILY: Final = Family(
             help="Return the stored steps that a new run of a task continues.",
             answer=(
                 "`results` and `notes`, each as JSON by its key; the `era` and `fork` of that "
-                "line; and `arguments, ticket_arguments, members, doubtful, recovered, "
+                "line; and `arguments, anchor_arguments, members, doubtful, recovered, "
                 "older_members, start_name, start_text, is_measured`"
             ),
             needs="WRITE",

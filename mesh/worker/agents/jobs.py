@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from attrs import frozen
 
-from mesh.runs.outcomes import Message, Outcome, Report
+from mesh.runs.outcomes import FinalMessage, Outcome, Report
 from mesh.worker.agents.verdict import Verdict, find_verdict
 from mesh.worker.plain import REASON_CHARACTERS_MAX
 from mesh.worker.shell import mask
@@ -76,7 +76,7 @@ def given_up(verdict: Verdict) -> Report:
     """Return the outcome of a FAILED or QUESTION verdict."""
     # Before it is shortened, which could leave half of a secret.
     text = mask(verdict.text or verdict.before)
-    message = Message(verdict.summary, is_summary=False)
+    message = FinalMessage(verdict.summary, is_summary=False)
     if verdict.word == "QUESTION" and text:
         return Report(Outcome.NEEDS_ANSWER, text[:_QUESTION_CHARACTERS_MAX], message=message)
     return Report(

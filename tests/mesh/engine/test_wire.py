@@ -36,10 +36,10 @@ from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, Range
 from mesh.replica.inquiry import Heads, Inquiry
 from mesh.replica.pruning.exchange import GetKept, Kept, Offer
 from mesh.swarm.arbiter_messages import Answer, Askers, Purpose, Question
+from mesh.swarm.clearances import Ruling, Verdict
 from mesh.swarm.confirmations import ForwardedConfirmation, Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.meters import Totals
-from mesh.swarm.permits import Ruling, Verdict
 from mesh.swarm.progress import TASKS_MAX, Report
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read

@@ -11,7 +11,7 @@ from mesh.core.writes import ClaimTask
 from mesh.engine import wire
 from mesh.swarm.arbiter_messages import Answer, Askers, Purpose, Question
 from mesh.swarm.arbiters import ANSWER_MS_MAX, PROBE_MS
-from mesh.swarm.permits import Ruling, Verdict
+from mesh.swarm.clearances import Ruling, Verdict
 from mesh.swarm.shares import weight
 from tests.mesh.swarm.simulated import Scene
 
@@ -73,7 +73,7 @@ def test_one_arbiter_counts_a_rate_for_all_tasks():
     assert verdicts(advice) == [Verdict.YES] * 2 + [Verdict.FULL] * 2
 
 
-def test_a_withdrawn_permit_goes_to_the_next_asker():
+def test_a_withdrawn_clearance_goes_to_the_next_asker():
     scene = Asking.among(CHAIN)
     task = scene.task_of(3)
     (first,) = scene.ask([0], [task])

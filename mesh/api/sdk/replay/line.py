@@ -85,15 +85,15 @@ class Line:
     Attributes:
         results: Each step's result as JSON, by its key.
         characters: The size of those results.
-        arguments: The digest of each step's arguments, if it has one; for an answer, its ticket.
+        arguments: The digest of each step's arguments, if it has one; for an answer, its anchor.
         begun: The digest of the arguments of each step that has a stored step inside it.
         members: For the key of each enclosing step or of the run, the names of the steps stored
             directly inside it, by their keys. An unfinished step is listed under its
             `step_keys.beginning_key`.
         doubtful: The keys of the steps whose number another run could give to another call.
         errors: The notes that earlier runs have left, by their steps' keys.
-        tickets: The random value of each question and the deadline of each wait, by step key.
-        ticket_arguments: The argument with which each unnamed sleep has stored its deadline.
+        anchors: The random value of each question and the deadline of each wait, by step key.
+        anchor_arguments: The argument with which each unnamed sleep has stored its deadline.
         messages: The id of the message that each `receive` has taken, by step key.
         given_back: The keys of the `receive` calls whose stored message is unread again.
         start_name: In a part, the name of the start with which the line begins.
@@ -108,7 +108,7 @@ class Line:
         self.start_name: str | None = loaded.get("start_name")
         self.start_text: str | None = loaded.get("start_text")
         self.is_from_older_node = "notes" not in loaded
-        self.can_renew = "ticket_arguments" in loaded
+        self.can_renew = "anchor_arguments" in loaded
         self.older_members: list[str] = loaded.get("older_members", [])
         self._is_measured: bool = loaded.get("is_measured", False)
         self.arguments: dict[str, str] = loaded.get("arguments", {})
@@ -117,14 +117,14 @@ class Line:
         self.doubtful = set[str](loaded.get("doubtful", ()))
         self.results: dict[str, str] = {}
         self.errors: dict[str, ErrorNote] = {}
-        self.tickets: dict[str, str] = {}
-        self.ticket_arguments: dict[str, str] = loaded.get("ticket_arguments", {})
+        self.anchors: dict[str, str] = {}
+        self.anchor_arguments: dict[str, str] = loaded.get("anchor_arguments", {})
         # A node of 0.7.0 does not know notes, and returns them among the results.
         for key, text in {**loaded["results"], **loaded.get("notes", {})}.items():
             if step_keys.is_error(key):
                 self.errors[step_keys.step_key_of(key)] = json.loads(text)
-            elif step_keys.is_ticket(key):
-                self.tickets[step_keys.step_key_of(key)] = json.loads(text)
+            elif step_keys.is_anchor(key):
+                self.anchors[step_keys.step_key_of(key)] = json.loads(text)
             elif step_keys.is_beginning(key):
                 self.begun[step_keys.step_key_of(key)] = json.loads(text)
             elif not step_keys.is_note(key):
@@ -166,8 +166,8 @@ class Line:
     def open_questions(self) -> list[str]:
         """Return the keys under which this line has asked, without having read an answer."""
         return [
-            step_keys.question_key(key, ticket)
-            for key, ticket in self.tickets.items()
+            step_keys.question_key(key, anchor)
+            for key, anchor in self.anchors.items()
             if key not in self.results
         ]
 

@@ -19,12 +19,12 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.swarm.arbiter_messages import COUNTS_MAX
 from mesh.swarm.arbiters import Advice
-from mesh.swarm.permits import Verdict
+from mesh.swarm.clearances import Verdict
 
 #: A task that another node is taking is passed over for this long. By then its claim has arrived.
 _TAKEN_S: Final = 1.0
-#: How long the return of an unused permit waits for room in the node's inbox. If there is no room
-#: by then, the permit is left to lapse.
+#: How long the return of an unused clearance waits for room in the node's inbox. If there is no
+#: room by then, the clearance is left to lapse.
 _WITHDRAW_S_MAX: Final = 1.0
 
 
@@ -43,7 +43,7 @@ class TakenElsewhere:
 
 
 @frozen
-class Permit:
+class Clearance:
     """Whether this node has waited for an arbiter, and which nodes will not claim the task."""
 
     was_awaited: bool
@@ -51,11 +51,11 @@ class Permit:
 
 
 @asynccontextmanager
-async def permitted(context: Context, task: WorknodeId) -> AsyncIterator[Permit]:
+async def cleared(context: Context, task: WorknodeId) -> AsyncIterator[Clearance]:
     """
     Ask the arbiter of *task*, if the task has a rate or another asker has no link to this node.
 
-    The body of the `async with` writes the claim. If it writes none, the permit is withdrawn.
+    The body of the `async with` writes the claim. If it writes none, the clearance is withdrawn.
 
     Raises:
         Conflict: The arbiter has said no.
@@ -67,17 +67,19 @@ async def permitted(context: Context, task: WorknodeId) -> AsyncIterator[Permit]
         rates = []
     must_ask = bool(rates) or (has_others and node.arbiters.has_unlinked_asker())
     if not must_ask:
-        yield Permit(was_awaited=False)
+        yield Clearance(was_awaited=False)
         return
     attempt = node.replica.store.task_state(task).highest_attempt + 1
     advice = await _consult(node, task, attempt, rates)
     if advice is None or advice.arbiter is None:
-        yield Permit(was_awaited=True)
+        yield Clearance(was_awaited=True)
         return
     try:
         # Below a limit on concurrent claims, other nodes' claims on other tasks count too. So bar
         # no node, and let the confirmation wait for all of them before the limit is checked.
-        yield Permit(was_awaited=True, barred=() if node.tasks.is_limited(task) else advice.barred)
+        yield Clearance(
+            was_awaited=True, barred=() if node.tasks.is_limited(task) else advice.barred
+        )
     finally:
         if node.replica.store.task_state(task).highest_attempt < attempt:
             with trio.move_on_after(_WITHDRAW_S_MAX, shield=True):

@@ -54,7 +54,7 @@ from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.spending import hard_budgets
 from mesh.features.policy.when_apart import is_cut_off_from_owner
 from mesh.features.query.listing import Brief, brief
-from mesh.features.tasks.claiming.arbitration import TakenElsewhere, permitted
+from mesh.features.tasks.claiming.arbitration import TakenElsewhere, cleared
 from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.claiming.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.claiming.hard_budgets import is_costly
@@ -237,14 +237,14 @@ async def _claim_selected(
             await until_confirmed.enter_async_context(paced(node, task))
             if not _may_begin(context, task, task_filter):
                 return None
-            async with permitted(context, task) as permit:
-                if permit.was_awaited and not _may_begin(context, task, task_filter):
+            async with cleared(context, task) as clearance:
+                if clearance.was_awaited and not _may_begin(context, task, task_filter):
                     return None
                 attempt = await _claim(context, task, options, task_filter.stack)
         finally:
             promised.discard(task)
         if node.beats.links:
-            await confirm(context, permit.barred)
+            await confirm(context, clearance.barred)
             if holds_attempt(context, task, attempt) and node.tasks.exceeds_limit(task):
                 # Another machine has claimed another task for the same slot, a moment earlier.
                 await context.submit([ReleaseTask(task)])

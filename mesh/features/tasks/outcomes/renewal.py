@@ -49,10 +49,10 @@ def _setback_stamps(replica: Replica, task: WorknodeId) -> list[int]:
 
 
 def _has_advanced(line: Line, since_hlc: int) -> bool:
-    waits = {step_keys.step_key_of(it.key) for it in line.steps if step_keys.is_ticket(it.key)}
+    waits = {step_keys.step_key_of(it.key) for it in line.steps if step_keys.is_anchor(it.key)}
     new = [it for it in line.steps if it.hlc > since_hlc]
     outcomes = (it for it in new if not step_keys.is_note(it.key))
     has_result = any(
         it.key not in waits or step_keys.taken_message(it.arguments) for it in outcomes
     )
-    return has_result and any(step_keys.is_ticket(it.key) for it in new)
+    return has_result and any(step_keys.is_anchor(it.key) for it in new)

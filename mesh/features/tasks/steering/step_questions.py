@@ -69,7 +69,7 @@ class Call(NamedTuple):
     One call of `task.ask` or `task.confirm`.
 
     Attributes:
-        step: The era, the call's key and any ticket, joined by spaces.
+        step: The era, the call's key and any anchor, joined by spaces.
         approved_text: The text of a confirmation that needs an approver; otherwise None.
     """
 
@@ -98,8 +98,8 @@ def outcome_of(replica: Replica, task: WorknodeId, call: Call) -> Outcome | None
         return Outcome(None) if any(map(_has_timed_out, threads)) else None
     if not call.is_confirmation:
         return Outcome(answers[0])
-    # A question's key ends with a ticket that ties it to one line. If a worker of 0.7.0 has
-    # continued the line, it has asked again without the ticket. Those answers count too.
+    # A question's key ends with an anchor that ties it to one line. If a worker of 0.7.0 has
+    # continued the line, it has asked again without the anchor. Those answers count too.
     repeated = filter(call._replace(step=threads[0].call).has_asked, all_threads)
     answers += call.answers_in(repeated)
     return Outcome(NO if NO in answers else YES)
@@ -175,7 +175,7 @@ async def withdraw_other_lines(
     Close the open questions that no run will read.
 
     These are the questions from before the task's last fresh start. A run that asks passes its
-    *own_questions*; any other question with a ticket belongs to another line, and is closed too.
+    *own_questions*; any other question with an anchor belongs to another line, and is closed too.
     """
     replica = context.node.replica
     threads = [thread for thread in open_threads(replica, task) if thread.step is not None]
@@ -186,8 +186,8 @@ async def withdraw_other_lines(
     def is_given_up(thread: Thread) -> bool:
         if thread.era != era:
             return True
-        has_ticket = thread.step != thread.call
-        return has_ticket and own_questions is not None and thread.step not in own_questions
+        has_anchor = thread.step != thread.call
+        return has_anchor and own_questions is not None and thread.step not in own_questions
 
     given_up = list(filter(is_given_up, threads))
     if given_up:

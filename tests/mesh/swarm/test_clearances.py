@@ -8,21 +8,21 @@ from random import Random
 import pytest
 
 from mesh.core.inputs import Now, RateCount
-from mesh.swarm.permits import PERMIT_MS, RETRY_MS_MAX, TURN_MS, Permits, Ruling, Verdict
+from mesh.swarm.clearances import CLEARANCE_MS, RETRY_MS_MAX, TURN_MS, Clearances, Ruling, Verdict
 
 YES = Ruling(Verdict.YES)
 TAKEN = Ruling(Verdict.TAKEN)
 
 
 class Arbiter:
-    """Permits, with a log that has the claims in `claimed`."""
+    """Clearances, with a log that has the claims in `claimed`."""
 
     def __init__(self):
         self.claimed = Counter()
-        self.permits = Permits(self.claimed.__getitem__)
+        self.clearances = Clearances(self.claimed.__getitem__)
 
     def ask(self, node, task, at_ms, *counts, attempt=1):
-        return self.permits.decide(node, task, attempt, counts, Now(at_ms, at_ms))
+        return self.clearances.decide(node, task, attempt, counts, Now(at_ms, at_ms))
 
     def start(self, node, task, at_ms, *counts):
         """Ask, and claim the task after a yes."""
@@ -35,12 +35,12 @@ def rate(starts, period_ms=3_000, *, started=0, subtree=b"swarm"):
     return RateCount(subtree, starts, period_ms, started)
 
 
-def test_an_attempt_is_permitted_to_one_node_until_the_permit_lapses():
+def test_an_attempt_is_clearanceted_to_one_node_until_the_clearance_lapses():
     arbiter = Arbiter()
     assert arbiter.ask(b"a", b"t", 0) == YES
     assert arbiter.ask(b"a", b"t", 0) == YES
-    assert arbiter.ask(b"b", b"t", PERMIT_MS - 1) == TAKEN
-    assert arbiter.ask(b"b", b"t", PERMIT_MS) == YES
+    assert arbiter.ask(b"b", b"t", CLEARANCE_MS - 1) == TAKEN
+    assert arbiter.ask(b"b", b"t", CLEARANCE_MS) == YES
 
 
 def test_a_claimed_attempt_is_taken_and_the_next_is_free():
@@ -50,16 +50,16 @@ def test_a_claimed_attempt_is_taken_and_the_next_is_free():
     assert arbiter.ask(b"b", b"t", 1, attempt=2) == YES
 
 
-def test_only_its_holder_withdraws_a_permit():
+def test_only_its_holder_withdraws_a_clearance():
     arbiter = Arbiter()
     arbiter.ask(b"a", b"t", 0, rate(1))
-    arbiter.permits.withdraw(b"b", b"t")
+    arbiter.clearances.withdraw(b"b", b"t")
     assert arbiter.ask(b"b", b"u", 0, rate(1)).verdict is Verdict.FULL
-    arbiter.permits.withdraw(b"a", b"t")
+    arbiter.clearances.withdraw(b"a", b"t")
     assert arbiter.ask(b"b", b"t", 0, rate(1)) == YES
 
 
-def test_starts_that_the_arbiter_did_not_permit_count_too():
+def test_starts_that_the_arbiter_did_not_clearance_count_too():
     arbiter = Arbiter()
     assert arbiter.ask(b"a", b"t", 0, rate(3, started=2)) == YES
     assert arbiter.ask(b"b", b"u", 0, rate(3, started=2)).verdict is Verdict.FULL

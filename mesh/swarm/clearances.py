@@ -1,10 +1,10 @@
 """
-Permits: what an arbiter has promised, and whose turn it is below a rate.
+Clearances: what an arbiter has promised, and whose turn it is below a rate.
 
-A permit lets one node claim one attempt at a task. It is *open* until that claim arrives, and
-lapses if none does. For a task below a rate, the arbiter adds its open permits to the starts of the
-last period. It counts those starts both by its own permits and by the asker's log, and takes the
-larger number.
+A clearance lets one node claim one attempt at a task. It is *open* until that claim arrives, and
+lapses if none does. For a task below a rate, the arbiter adds its open clearances to the starts of
+the last period. It counts those starts both by its own clearances and by the asker's log, and takes
+the larger number.
 
 Nodes that find a rate full wait in line, and each is told when to ask again. Otherwise the arbiter
 and its neighbours would take every start.
@@ -24,11 +24,11 @@ from mesh.core.inputs import Now, RateCount
 from mesh.core.limits import PEERS_MAX
 from mesh.swarm.confirmations import RIVAL_MS_MAX
 
-#: A permit lapses after this time, which outlasts its holder's wait for a rival.
-PERMIT_MS: Final = RIVAL_MS_MAX + 5_000
-#: The most open permits, and the most starts that are remembered for one rate. An estimate: twenty
-#: jobs on each of `PEERS_MAX` nodes. Beyond this, the oldest is forgotten.
-PERMITS_MAX: Final = 20_480
+#: A clearance lapses after this time, which outlasts its holder's wait for a rival.
+CLEARANCE_MS: Final = RIVAL_MS_MAX + 5_000
+#: The most open clearances, and the most starts that are remembered for one rate. An estimate:
+#: twenty jobs on each of `PEERS_MAX` nodes. Beyond this, the oldest is forgotten.
+CLEARANCES_MAX: Final = 20_480
 #: Rates that one arbiter counts. Beyond this, the one asked for least recently is forgotten.
 RATES_MAX: Final = 256
 #: The bounds of the time after which a refused node asks again. The upper bound lets a node notice
@@ -43,7 +43,7 @@ class Verdict(IntEnum):
     """Whether the asker may claim."""
 
     YES = 0
-    #: Another node has claimed that attempt, or has the permit for it.
+    #: Another node has claimed that attempt, or has the clearance for it.
     TAKEN = 1
     #: A rate has no room for the asker yet.
     FULL = 2
@@ -61,7 +61,7 @@ class Ruling:
 
 
 @frozen
-class _Permit:
+class _Clearance:
     holder: NodeKey
     attempt: int
     given: Now
@@ -70,8 +70,8 @@ class _Permit:
 
 @define
 class _Rate:
-    #: The wall times of the permits whose claims have arrived, ascending.
-    starts_ms: deque[int] = field(factory=lambda: deque(maxlen=PERMITS_MAX))
+    #: The wall times of the clearances whose claims have arrived, ascending.
+    starts_ms: deque[int] = field(factory=lambda: deque(maxlen=CLEARANCES_MAX))
     #: The waiting nodes in order, and when each is to ask again. At most `PEERS_MAX`.
     line: dict[NodeKey, int] = field(factory=dict)
     #: How many more starts the rate allowed at the last question, and since when it has allowed
@@ -123,39 +123,43 @@ class _Rate:
 
 
 @define
-class Permits:
+class Clearances:
     """The decisions of one arbiter."""
 
     #: Returns the highest attempt at a task that this node's log has; 0 if it has none.
     claimed_attempt: Callable[[WorknodeId], int]
     #: By task, the oldest first.
-    _open: dict[WorknodeId, _Permit] = field(factory=dict)
+    _open: dict[WorknodeId, _Clearance] = field(factory=dict)
     _rates: dict[WorknodeId, _Rate] = field(factory=dict)
 
     def decide(
         self, asker: NodeKey, task: WorknodeId, attempt: int, counts: Sequence[RateCount], now: Now
     ) -> Ruling:
-        """Decide whether *asker* may claim an attempt at *task*. Cost: O(open permits + line)."""
+        """Decide whether *asker* may claim that attempt. Cost: O(open clearances + line)."""
         self._settle(now)
         self.withdraw(asker, task)
         rates = [self._rate(count.subtree) for count in counts]
         for index, (rate, count) in enumerate(zip(rates, counts, strict=True)):
-            permits = self._open.values()
-            open_ms = [it.given.wall_ms for it in permits if count.subtree in it.subtrees]
+            clearances = self._open.values()
+            open_ms = [it.given.wall_ms for it in clearances if count.subtree in it.subtrees]
             if (retry_ms := rate.retry_ms(asker, count, open_ms, now)) is not None:
                 return Ruling(Verdict.FULL, index, retry_ms)
         if task in self._open or self.claimed_attempt(task) >= attempt:
             return Ruling(Verdict.TAKEN)
         for rate in rates:
             rate.admit(asker)
-        permit = _Permit(asker, attempt, now, tuple(count.subtree for count in counts))
-        put_newest(self._open, task, permit, PERMITS_MAX)
+        clearance = _Clearance(asker, attempt, now, tuple(count.subtree for count in counts))
+        put_newest(self._open, task, clearance, CLEARANCES_MAX)
         return Ruling(Verdict.YES)
 
     def withdraw(self, holder: NodeKey, task: WorknodeId) -> None:
-        """Take back the permit for *task* that *holder* has not used."""
-        permit = self._open.get(task)
-        if permit and permit.holder == holder and self.claimed_attempt(task) < permit.attempt:
+        """Take back the clearance for *task* that *holder* has not used."""
+        clearance = self._open.get(task)
+        if (
+            clearance
+            and clearance.holder == holder
+            and self.claimed_attempt(task) < clearance.attempt
+        ):
             del self._open[task]
 
     def _rate(self, subtree: WorknodeId) -> _Rate:
@@ -164,14 +168,16 @@ class Permits:
         return rate
 
     def _settle(self, now: Now) -> None:
-        """Count the permits whose claims have arrived as starts, and drop the lapsed ones."""
-        for task, permit in list(self._open.items()):
-            if self.claimed_attempt(task) >= permit.attempt:
+        """Count the clearances whose claims have arrived as starts, and drop the lapsed ones."""
+        for task, clearance in list(self._open.items()):
+            if self.claimed_attempt(task) >= clearance.attempt:
                 del self._open[task]
-                for subtree in permit.subtrees:
+                for subtree in clearance.subtrees:
                     starts_ms = self._rate(subtree).starts_ms
                     # Claims may arrive out of order. Keep the times ascending by dating such a
                     # start later, which can only make the rate stricter.
-                    starts_ms.append(max(permit.given.wall_ms, starts_ms[-1] if starts_ms else 0))
-            elif now.mono_ms >= permit.given.mono_ms + PERMIT_MS:
+                    starts_ms.append(
+                        max(clearance.given.wall_ms, starts_ms[-1] if starts_ms else 0)
+                    )
+            elif now.mono_ms >= clearance.given.mono_ms + CLEARANCE_MS:
                 del self._open[task]
