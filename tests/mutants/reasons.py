@@ -303,7 +303,7 @@ REASONS: Final = {
         "test_handlers_keep",
         "a sound handler finishes, without a flag",
     ),
-    "all lines have the same ticket": (
+    "all lines have the same anchor": (
         "test_another_line_does_not_get_the_yes",
         "['unread'] != []",
     ),
