@@ -65,7 +65,8 @@ class _Task:
         ends: How it has ended on each node while the mesh was not whole.
         waits: Each wait up to its last sighting, by the number of runs before it.
         over: The keys of the waits that a node has seen end without a run.
-        awaited: While it waits for a message, how many the node of its last run has.
+        awaited: While it waits for a message: the number of its runs, and how many messages the
+            node of the last one has.
     """
 
     path: str
@@ -75,7 +76,7 @@ class _Task:
     ends: dict[str, str] = field(factory=dict)
     waits: dict[int, Wait] = field(factory=dict)
     over: set[int] = field(factory=set)
-    awaited: int | None = None
+    awaited: tuple[int, int] | None = None
 
 
 class Inspector:
@@ -136,7 +137,8 @@ class Inspector:
         runs = self._ledger.runs.get(id_text(task), [])
         # After a run, other nodes may not know what has become of the task.
         if runs and runs[-1].node != name and not self._ledger.was_down_since(runs[-1]):
-            if known.awaited is not None and len(messages_of(node.replica, task)) > known.awaited:
+            runs_before, count = known.awaited or (None, 0)
+            if runs_before == len(runs) and len(messages_of(node.replica, task)) > count:
                 reason = f"its message is on {name}, and has not reached {runs[-1].node}"
                 self._note_cut_off_message(known, len(runs), reason)
             return
@@ -146,7 +148,7 @@ class Inspector:
             row.suspension and row.suspension.is_receiving
         )
         was_receiving = known.awaited is not None
-        known.awaited = len(messages_of(node.replica, task)) if is_receiving else None
+        known.awaited = (len(runs), len(messages_of(node.replica, task))) if is_receiving else None
         if stage not in _REASONS or any(run.ended_s == math.inf for run in runs):
             if not (is_receiving and was_receiving):
                 known.over.add(len(runs))

@@ -34,7 +34,8 @@ _ADVICE: Final = {
         f"changes while they are apart: {_KEY}"
     ),
     Cause.KILL: (
-        f"after a kill: {_KEY}, or set exclusive=always on the swarm, so that a person decides"
+        f"after a kill: {_KEY}, or set exclusive=always on the swarm, so that a person decides; "
+        "an exclusive task cannot restart"
     ),
     Cause.OTHER: f"after a run had lost its claim, or its task was reopened: {_KEY}",
 }

@@ -120,11 +120,13 @@ class DividedSteps:
         kept: The line that the task goes on with, or has ended with.
         discarded: The steps of the other lines, each with the node that has stored it. No notes.
         waits: The keys of the steps that only read a time, a message or an answer.
+        started_on: If several nodes have created this part, the one whose start the line has.
     """
 
     kept: Line
     discarded: list[tuple[NodeKey, Step]]
     waits: frozenset[str]
+    started_on: NodeKey | None
 
     def discarded_actions(self) -> list[tuple[NodeKey, Step]]:
         """Return the discarded steps that have run the user's code."""
@@ -250,14 +252,25 @@ def final_line(replica: Readable, task: WorknodeId, confirmations: Container[str
 
 
 def divide_steps(
-    replica: Readable, task: WorknodeId, confirmations: Container[str]
+    replica: Readable,
+    task: WorknodeId,
+    confirmations: Container[str],
+    restarted_on: NodeKey | None = None,
 ) -> DividedSteps:
-    """Divide a task's steps into those of its line and the rest. Cost: O(the task's steps)."""
+    """
+    Divide a task's steps into those of its line and the rest. Cost: O(the task's steps).
+
+    If several nodes have restarted the task, *restarted_on* is the one whose input it went on with.
+    That node's line is then the kept one, whichever line is longer.
+    """
     runs = _runs(replica, task)
     if replica.store.task_state(task).is_ended:
         line = _final_line(replica, task, runs, confirmations)
     else:
         line = _best_line(runs, era_of(replica, task), confirmations)
+    ranks = _ranks(runs, line.era, confirmations) if restarted_on else {}
+    if own := [name for name in ranks if runs[name].signer == restarted_on]:
+        line = _line_of(runs, line.era, max(reversed(own), key=lambda name: ranks[name][-1]))
     kept = {(step.run, step.number) for step in line.steps}
     stored = [(run.signer, it) for run in runs.values() if run.era == line.era for it in run.steps]
     waits = {step_keys.step_key_of(it.key) for _, it in stored if step_keys.is_anchor(it.key)}
@@ -267,7 +280,9 @@ def divide_steps(
         for signer, step in stored
         if (step.run, step.number) not in kept and not step_keys.is_note(step.key)
     ]
-    return DividedSteps(line, discarded, frozenset(waits))
+    starts = {step.run: signer for signer, step in stored if step.key == step_keys.START_KEY}
+    winner = starts.get(line.steps[0].run) if len(starts) > 1 and line.steps else None
+    return DividedSteps(line, discarded, frozenset(waits), winner)
 
 
 def _final_line(

@@ -23,6 +23,7 @@ from mesh.operations.timeslice import query_slices
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
+from mesh.worknode.parts import place_of
 from mesh.worknode.steps import DividedSteps, Step, divide_steps, has_steps
 from mesh.worknode.task_state import FAILED, FREE, is_status_change
 from mesh.worknode.text import id_text, iso
@@ -32,6 +33,8 @@ from mesh.worknode.view import kind_of
 LISTED_MAX: Final = 200
 REPORTED_MAX: Final = 10
 _NAMED_MAX: Final = 3
+#: The later parts that are read to find the side with which a restarted task went on.
+_PARTS_MAX: Final = 50
 _CALL_NUMBER: Final = re.compile(r" \(\d+\)")
 
 
@@ -128,8 +131,16 @@ def _may_have_two_lines(replica: Replica, task: WorknodeId) -> bool:
     return has_steps(replica.store, task) and len(replica.store.task_state(task).claims) > 1
 
 
-def _divided(replica: Replica, task: WorknodeId) -> DividedSteps:
-    return divide_steps(replica, task, confirmation_steps(replica, task))
+def _divided(replica: Replica, task: WorknodeId, parts_max: int = _PARTS_MAX) -> DividedSteps:
+    """Divide a task's steps. If both sides have restarted it, its next part decides which won."""
+    confirmations = confirmation_steps(replica, task)
+    divided = divide_steps(replica, task, confirmations)
+    following = place_of(replica.store, task).shifted(1).id
+    is_contested = bool(divided.discarded or divided.started_on)
+    if is_contested and parts_max and has_steps(replica.store, following):
+        winner = _divided(replica, following, parts_max - 1).started_on
+        return divide_steps(replica, task, confirmations, winner)
+    return divided
 
 
 def _first_other_outcome(replica: Replica, task: WorknodeId, steps: DividedSteps) -> Step | None:

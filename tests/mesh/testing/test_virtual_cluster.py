@@ -401,3 +401,19 @@ def test_a_task_that_fails_alike_on_both_sides_has_not_ended_differently():
     assert {run.node for run in verdict.runs} == set(REGIONS)
     assert verdict.differed == {}
     assert "no such customer" in verdict.unfinished["/test/Claim"]
+
+
+def test_a_message_that_is_read_at_once_on_another_node_is_no_wait():
+    def read(task):
+        while True:
+            task.step("use", time.sleep, task.receive())
+
+    with Cluster(REGIONS, virtual=True) as cluster, cluster.connect("paris") as m:
+        task = m.create("Chat", under=m.create("Chats", kind="swarm"))
+        cluster.converge()
+        cluster.start("ohio", lambda m: m.serve(read, under="/Chats", replay=True))
+        cluster.sleep(20)
+        for _ in range(3):
+            m.send(task, 2)
+            cluster.sleep("5m", leap=True)
+        assert cluster.verdict().waited == {}

@@ -175,3 +175,26 @@ def test_a_failed_task_that_a_person_requeues_on_any_machine_has_no_flag():
         cluster.sleep(10)
         assert [(it.stage, it["flags"]) for it in map(paris.show, tasks)] == [("done", [])] * 4
         assert paris.ask("report")["with_discarded_steps"] == 0
+
+
+def test_after_restarts_on_both_sides_the_steps_of_the_side_that_lost_are_discarded():
+    def chat(_, task):
+        while (turn := task.receive(name="turn")) != "stop":
+            task.step(turn, calls.append, turn)
+            if turn.endswith("!"):
+                task.restart()
+
+    calls = []
+    with service(chat) as (cluster, paris, ohio):
+        task = paris.create("Chat", under="/Orders")
+        cluster.sleep(5)
+        cluster.partition("paris", "ohio")
+        # Paris has more steps in the first part, and Ohio in the second, which decides.
+        for m, turns in ((paris, ("a1", "a2", "a3!")), (ohio, ("b1!", "b2", "b3"))):
+            for turn in turns:
+                m.send(task, turn)
+                cluster.sleep(2)
+        heal(cluster)
+        listed = paris.ask("report")["discarded_steps"].values()
+        twice = {turn for turn, times in Counter(calls).items() if times > 1}
+        assert {it["name"] for steps in listed for it in steps} == twice == {"a1", "a2", "a3!"}
