@@ -324,7 +324,7 @@ class Views:
     def _can_spare(
         self, info: LinkInfo, regions: Mapping[NodeKey, str], kept: Mapping[int, LinkInfo]
     ) -> bool:
-        """Whether the other links among *kept* are enough, so that none is dialled instead."""
+        """Whether the other links among *kept* are enough, so that no dial replaces this one."""
         rest: Counter[str | None] = Counter(it.region for it in kept.values() if it is not info)
         lacks_none = self._lacking(rest, regions) <= 0
         if info.region == self.region:

@@ -78,7 +78,7 @@ def _status(*, is_healthy: bool) -> int:
 
 
 def _why_restart(worker: OwnWorker) -> str | None:
-    """Say why a worker needs a restart. A paused one needs none, since that cures no outage."""
+    """Say why a worker needs a restart. None for a paused one, since a restart ends no outage."""
     name = f"the worker with process id {worker.registration.process.pid}"
     if worker.is_frozen:
         return f"{name} is frozen"

@@ -287,7 +287,11 @@ class NodeQueue:
         return claims if claims or taken["empty"] else None
 
     async def _clean_up_failed_request(self) -> None:
-        """Release what one failed request has claimed. Each failure adds one, so none pile up."""
+        """
+        Release what the oldest failed request has claimed.
+
+        Each failure adds only one such request, so they do not pile up.
+        """
         if self._failed:
             failed = self._failed.popleft()
             try:

@@ -266,7 +266,7 @@ class ResultWaits:
             self._wake(awaited)
 
     async def _blame(self, error: MeshError) -> None:
-        """End the waits whose tasks have caused *error*, or all waits if the node has."""
+        """End the waits whose tasks have caused *error*, or all waits if the node has caused it."""
         waits = {awaited for group in self._by_task.values() for awaited in group}
         failed: dict[Awaited, MeshError] = {}
         for awaited in () if error.retryable else waits:

@@ -268,7 +268,11 @@ class Replicator:
         self._has_work.set()
 
     def _may_wait(self, record: FileRecord) -> bool:
-        """Whether a run has made the file. A caller awaits only those that come with a new task."""
+        """
+        Whether a run has made the file, so that copying it may wait.
+
+        A caller waits for a copy only of the files that come with a new task.
+        """
         if record.role in INTERNAL_ROLES:
             return True
         store = self.node.replica.store

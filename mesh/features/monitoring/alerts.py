@@ -59,7 +59,7 @@ class _Cause:
     announced: set[str] = field(factory=set)
 
     def may_alert(self, check: Check, now_s: float) -> bool:
-        """Whether the problem is no repetition, or the last alert is long enough ago."""
+        """Whether the problem has a new cause, or the last alert is long enough ago."""
         if self.alerted_s is None or now_s - self.alerted_s >= check.cool_down_s:
             self.announced.clear()
         return len(self.announced) < CAUSES_MAX and _gist(self.problem) not in self.announced

@@ -227,7 +227,7 @@ def stale_alert_writes(node: Node) -> list[Write]:
 
 
 def _member_named(replica: Replica, about: object) -> NodeKey | None:
-    """Return the present or former member that is an alert's subject. Others are plans, say."""
+    """Return the present or former member that an alert is about; None for any other subject."""
     with suppress(ValueError):
         key = NodeKey(bytes.fromhex(str(about)))
         ledger = replica.entry_store.ledger

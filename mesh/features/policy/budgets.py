@@ -337,7 +337,7 @@ def _warn_of_unknown_cost(context: Context, item: WorknodeId) -> None:
 
 
 async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsage:
-    """Replace the cost or token counts of any node's run. `_fixed_budget` bars lower ones."""
+    """Replace the cost or token counts of any node's run; below a `_fixed_budget`, only upwards."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     runs = runs_of(replica, task_id)

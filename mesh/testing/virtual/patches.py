@@ -635,5 +635,5 @@ def _too_new(module: str, name: str) -> Precondition:
         software = f"{package} {metadata.version(package)}"
     return Precondition(
         f"virtual time does not work with {software}, which lacks {module}.{name}",
-        hint="upgrade worknode-mesh, use an older version of that, or leave out `virtual=True`",
+        hint=f"upgrade worknode-mesh, use a version before {software}, or leave out `virtual=True`",
     )

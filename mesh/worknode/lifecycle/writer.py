@@ -175,7 +175,7 @@ class HistoryWriter:
         return [*self.fact(Kind.MIRRORED), self._status("pending")]
 
     def renewed(self) -> list[Write]:
-        """Reset the counts of a task's failures, on every release. This lifts no decision."""
+        """Reset the counts of a task's failures, also for older nodes. This lifts no decision."""
         return [*self.fact(Kind.MIRRORED), self._status("pending")]
 
     def dropped(self, *, is_stray: bool = False) -> list[Write]:

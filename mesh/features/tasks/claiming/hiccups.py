@@ -56,7 +56,11 @@ def awaited_hiccup(node: Node) -> Hiccup | None:
 
 
 def _was_working(node: Node, hiccup: Hiccup, member: NodeKey) -> bool:
-    """Whether *member* had an idle agent or a claim, or had just claimed. Filing is no work."""
+    """
+    Whether *member* had an idle agent or a claim, or had just claimed.
+
+    Creating tasks does not count as work.
+    """
     if member in hiccup.idle or node.tasks.claims.count(member):
         return True
     # Read the log, since the backlog misses a claim that begins and ends between two updates.
