@@ -22,6 +22,8 @@ from mesh.observe.processes import inspect_process
 from mesh.operations.specs import OPERATIONS
 
 _REPEATS_MAX: Final = 120
+#: For each release, an operation that no earlier node knows.
+_FIRST_OPERATION: Final = {(0, 7): "values_waits", (0, 9): "values_begin", (0, 10): "steps_restart"}
 _numbers: Final = count(1)
 
 
@@ -93,9 +95,7 @@ class Link:
         self.home = home
         self.root: Link = root or self
         self._has_loops: bool | None = False if home is None else None
-        self._has_runs = False
-        self._has_reruns: bool | None = None
-        self._has_parts: bool | None = None
+        self._is_at_least: dict[tuple[int, int], bool] = {}
 
     @property
     def caller(self) -> Caller:
@@ -122,8 +122,8 @@ class Link:
         if self.root is not self:
             return await self.root.has_loops()
         if self._has_loops is None:
-            self._has_runs = await self._knows("values_waits")
-            has_loops = self._has_runs or await self._knows("loop_watch")
+            self._is_at_least[0, 7] = await self._knows(_FIRST_OPERATION[0, 7])
+            has_loops = self._is_at_least[0, 7] or await self._knows("loop_watch")
             if not has_loops and self._has_loops is None:
                 log_warning(
                     "the node runs an older version, so results are stored as text, and "
@@ -132,31 +132,15 @@ class Link:
             self._has_loops = has_loops
         return self._has_loops
 
-    async def has_runs(self) -> bool:
-        """Whether there is a node of 0.7.0 or later, which lets a loop pause and explains waits."""
+    async def node_is_at_least(self, major: int, minor: int) -> bool:
+        """Whether there is a node of that release, one of `_FIRST_OPERATION`, or of a later one."""
         if self.root is not self:
-            return await self.root.has_runs()
-        return await self.has_loops() and self._has_runs
-
-    async def has_reruns(self) -> bool:
-        """Whether there is a node of 0.9.0 or later, which tells a map of the earlier ones."""
-        if self.root is not self:
-            return await self.root.has_reruns()
-        if self._has_reruns is None:
-            self._has_reruns = await self.has_runs() and await self._knows("values_begin")
-        return self._has_reruns
-
-    async def has_waits(self) -> bool:
-        """Whether the node suspends tasks and takes messages. Those came with `has_reruns`."""
-        return await self.has_reruns()
-
-    async def has_parts(self) -> bool:
-        """Whether there is a node of 0.10.0 or later, which lets a task restart."""
-        if self.root is not self:
-            return await self.root.has_parts()
-        if self._has_parts is None:
-            self._has_parts = await self.has_runs() and await self._knows("steps_restart")
-        return self._has_parts
+            return await self.root.node_is_at_least(major, minor)
+        if not (await self.has_loops() and self._is_at_least[0, 7]):
+            return False
+        if (major, minor) not in self._is_at_least:
+            self._is_at_least[major, minor] = await self._knows(_FIRST_OPERATION[major, minor])
+        return self._is_at_least[major, minor]
 
     async def has_values(self) -> bool:
         """Whether inputs and the types of results can be stored."""

@@ -261,7 +261,7 @@ class Batch:
             self._is_growing = False
         elif self._has_enough_tasks and anyio.current_time() >= self._counted_s + _COUNT_S:
             self._counted_s = anyio.current_time()
-            if await self._link.has_runs():
+            if await self._link.node_is_at_least(0, 7):
                 running = await self._link.repeated("values_running", under=self._under)
                 self._is_growing = running > self._running
                 self._running = running
@@ -271,7 +271,7 @@ class Batch:
             raise Unsupported.of("map")
         if self._rerun is not None:
             await self._rerun.begin(self._total)
-        is_recorded = self._rerun is not None and await self._link.has_runs()
+        is_recorded = self._rerun is not None and await self._link.node_is_at_least(0, 7)
         batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
         tasks = [self._creation(it, batch) for it in self._unsent]
         response = await self._link.repeated("values_create", tasks=tasks, answer="short")

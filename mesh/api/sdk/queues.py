@@ -267,7 +267,7 @@ class NodeQueue:
     ) -> list[Claim] | None:
         link = self.link
         request = os.urandom(8).hex()
-        parts = await link.has_parts() or None
+        parts = await link.node_is_at_least(0, 10) or None
         try:
             taken = await link.ask(
                 "loop_take", **wanted.filters, count=most, until_empty=wanted.until_empty,

@@ -75,7 +75,7 @@ class Rerun:
         """
         if self._has_begun:
             return
-        if await self._link.has_reruns():
+        if await self._link.node_is_at_least(0, 9):
             place = self._link.root, self._under
             is_first = _BY_PARENT.setdefault(place, self) is self
             found = await self._announce(size, skip_others=not is_first)

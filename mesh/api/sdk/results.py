@@ -254,7 +254,7 @@ class ResultWaits:
         if found["why"]:
             for awaited in self._blocked:
                 awaited.why = awaited.why or found["why"]["text"]
-            if not await self.link.has_runs():
+            if not await self.link.node_is_at_least(0, 7):
                 self._tell([{**found["why"], "tasks": list(self._by_task), "stuck": None}])
         if self.link.home is None and not found["ended"]:
             # A task file answers at once.
@@ -301,7 +301,7 @@ class ResultWaits:
 
     async def explain(self, tasks: list[str]) -> None:
         """Ask the node why *tasks* have not ended, and tell those who wait for them."""
-        if not tasks or not await self.link.has_runs():
+        if not tasks or not await self.link.node_is_at_least(0, 7):
             return
         causes = []
         for at in range(0, len(tasks), ITEMS_MAX):

@@ -31,7 +31,7 @@ def restarting(run: Run, steps: Steps, value: object) -> Callable[[], Awaitable[
 
 
 async def _restart(run: Run, steps: Steps, scope: Scope, value: object) -> None:
-    if not await run.link.has_parts():
+    if not await run.link.node_is_at_least(0, 10):
         raise Unsupported.of("task.restart", "0.10.0")
     await steps.load(scope)
     text = steps.input_text(value, MESSAGE_BYTES_MAX)

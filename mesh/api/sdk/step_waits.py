@@ -144,16 +144,16 @@ class Waits:
         steps = self._steps
         link = self._run.link
         with steps.ending(wait.scope):
-            if not await link.has_runs():
+            if not await link.node_is_at_least(0, 7):
                 raise _unsupported(wait)
             text = await steps.begin(wait.scope)
             steps.checks.check_sleep(wait.argument, steps.line.anchor_arguments.get(wait.scope.key))
             if text is None:
                 self._open.append(wait)
                 try:
-                    # `has_waits` may ask the node, so it comes after `begin`. Otherwise that delay
+                    # The probe may ask the node, so it comes after `begin`. Otherwise that delay
                     # could make a stored wait lose a race that it has won in an earlier run.
-                    if not await link.has_waits():
+                    if not await link.node_is_at_least(0, 9):
                         raise _unsupported(wait)
                     text = await self._outcome(wait)
                 finally:

@@ -187,10 +187,11 @@ def test_a_race_logs_only_the_handlers_own_errors(waiter, caplog, has_bug):
 
 
 def test_the_winner_stays_although_a_new_session_must_first_probe_its_node(waiter, monkeypatch):
-    async def slowly(link):
-        probes.append(link)
-        await anyio.sleep(0.2 if len(probes) == 2 else 0)
-        return await has_waits(link)
+    async def slowly(link, *version):
+        if version == (0, 9):
+            probes.append(link)
+            await anyio.sleep(0.2 if len(probes) == 2 else 0)
+        return await probe(link, *version)
 
     async def handler(task):
         won = await first_of(timer=task.sleep("1h"), message=task.receive())
@@ -202,7 +203,7 @@ def test_the_winner_stays_although_a_new_session_must_first_probe_its_node(waite
     waiter.run(handler)
     waiter.wait(hours=2)
     probes = []
-    has_waits = Link.has_waits
-    monkeypatch.setattr(Link, "has_waits", slowly)
+    probe = Link.node_is_at_least
+    monkeypatch.setattr(Link, "node_is_at_least", slowly)
     waiter.run(handler)
     assert waiter.outcome == (["message", "cancel"], [])
