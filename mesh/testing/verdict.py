@@ -9,6 +9,12 @@ from typing import Final
 
 from crdt.classes import field, frozen
 from mesh.core.durations import span
+from mesh.features.reporting.repeat_advice import (
+    DESPITE_SHARE,
+    DESPITE_SHARE_BY_REGION,
+    GIVE_KEY,
+    MAKE_EXCLUSIVE,
+)
 from mesh.testing.picture import Picture, draw
 from mesh.testing.records import Call, Cause, Fault, HandlerRun, Wait
 from mesh.testing.virtual.turns import patiently
@@ -19,25 +25,15 @@ FINALLY: Final = "finally"
 SHOWN_MAX: Final = 3
 
 
-_KEY: Final = "give the step's effect an idempotency key, such as task.id"
 _ADVICE: Final = {
     Cause.PARTITION: (
         "on both sides of a partition: set when_apart=share on the swarm, so that each side "
         "starts only its own tasks, and also share_by=region if tasks belong to regions"
     ),
-    Cause.PARTITION_WITH_SHARE: (
-        "in spite of when_apart=share, which covers neither a schedule nor the seconds around a "
-        f"cut: add share_by=region or exclusive=always to the swarm, or {_KEY}"
-    ),
-    Cause.PARTITION_WITH_SHARE_BY_REGION: (
-        "in spite of share_by=region, as when both sides create one key, or a task's region "
-        f"changes while they are apart: {_KEY}"
-    ),
-    Cause.KILL: (
-        f"after a kill: {_KEY}, or set exclusive=always on the swarm, so that a person decides; "
-        "an exclusive task cannot restart"
-    ),
-    Cause.OTHER: f"after a run had lost its claim, or its task was reopened: {_KEY}",
+    Cause.PARTITION_WITH_SHARE: DESPITE_SHARE,
+    Cause.PARTITION_WITH_SHARE_BY_REGION: DESPITE_SHARE_BY_REGION,
+    Cause.KILL: f"after a kill: {GIVE_KEY}; or, so that a person decides, {MAKE_EXCLUSIVE}",
+    Cause.OTHER: f"after a run had lost its claim, or its task was reopened: {GIVE_KEY}",
 }
 
 

@@ -31,6 +31,7 @@ Finished work:
 
 - `outcomes` says what is known of a landing, and which flags a task has.
 - `discarded_runs` lists the steps that a task has discarded, and finds those that contradict it.
+- `repeat_advice` says what avoids a repeated step.
 - `account` sums up how a period's tasks landed, and which were flagged or returned.
 - `remarks` extracts the gist of a summary, the agents' assumptions and the reviewers' notes.
 - `incident_kinds` declares the flags that need a person, and `incidents` finds the tasks with one.

@@ -17,6 +17,7 @@ from crdt.hlc import milliseconds
 from mesh.core import step_keys
 from mesh.features.agents.claim_views import result_summary
 from mesh.features.agents.questions import threads_of
+from mesh.features.reporting.repeat_advice import DESPITE_SHARE, DESPITE_SHARE_BY_REGION
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
@@ -93,10 +94,8 @@ def _remedy(context: Context, task: WorknodeId) -> str:
     replica = context.node.replica
     above = lineage(replica.store, task)[1:]
     if context.node.tasks.shared_since_ms(above) is not None:
-        return (
-            "when_apart=share cannot cover every cut; give each effect an idempotency key, or set "
-            "exclusive=always on the swarm"
-        )
+        is_by_region = context.node.tasks.is_shared_by_region(task)
+        return f"steps ran twice {DESPITE_SHARE_BY_REGION if is_by_region else DESPITE_SHARE}"
     swarm = next((it for it in above if kind_of(replica.store, it) == "swarm"), None)
     name = "SWARM" if swarm is None else short_id(replica, swarm)
     return (

@@ -1,0 +1,18 @@
+"""What keeps a step from running twice, for the report and for a cluster's verdict."""
+
+from __future__ import annotations
+
+from typing import Final
+
+GIVE_KEY: Final = "give the step's effect an idempotency key, such as task.id"
+MAKE_EXCLUSIVE: Final = (
+    "set exclusive=always on the swarm, if its tasks have no key and never restart"
+)
+DESPITE_SHARE: Final = (
+    "in spite of when_apart=share, which covers neither a schedule nor the seconds around a cut: "
+    f"add share_by=region to the swarm, or {GIVE_KEY}"
+)
+DESPITE_SHARE_BY_REGION: Final = (
+    "in spite of share_by=region, as when both sides create one key, or a task's region changes "
+    f"while they are apart: {GIVE_KEY}"
+)
