@@ -17,7 +17,7 @@ from tests.soak.faults import DECK
 from tests.soak.history import History
 from tests.soak.lab import Shape
 from tests.soak.ledger import read_ledger
-from tests.soak.process_lab import OWN_NAMESPACES
+from tests.soak.process_lab import MIXED_DECK, OWN_NAMESPACES
 from tests.soak.report import print_report
 from tests.soak.run import Plan, soak
 from tests.soak.virtual_lab import DECK as VIRTUAL_DECK
@@ -43,6 +43,9 @@ from tests.soak.virtual_lab import DECK as VIRTUAL_DECK
 @click.option("--gap", "gap_s", default=22.0, help="Mean seconds between the faults of a lane.")
 @click.option("--pace", "actions_per_s", default=1.0, help="The users' actions per second.")
 @click.option("--guests/--no-guests", "has_guests", default=True, help="Let members come and go.")
+@click.option(
+    "--mixed", "is_mixed", is_flag=True, help="Run half of the hosts on the last release."
+)
 @click.option(
     "--virtual", "is_virtual", is_flag=True, help="Run in virtual time, where a seed repeats a run."
 )
@@ -86,7 +89,9 @@ def _checked(plan: Plan) -> Plan:
     if not plan.is_virtual:
         if plan.days > 1:
             raise click.UsageError("--days needs --virtual")
-        return evolve(plan, faults=plan.faults or DECK)
+        return evolve(plan, faults=plan.faults or (MIXED_DECK if plan.is_mixed else DECK))
+    if plan.is_mixed:
+        raise click.UsageError("--mixed needs real processes; leave out --virtual")
     if real := sorted({*plan.faults} - {*VIRTUAL_DECK}):
         raise click.UsageError(f"--fault {real[0]} needs real processes; leave out --virtual")
     if plan.shape is Shape.RELAY:

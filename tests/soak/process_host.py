@@ -32,11 +32,14 @@ COMMAND_WORKER_HOST = "h5"
 WORKER_HOSTS = (PYTHON_WORKER_HOST, COMMAND_WORKER_HOST)
 
 
-async def start_module(prefix: Sequence[str], home: Path, *words: Any, **streams: Any) -> Process:
+async def start_module(
+    prefix: Sequence[str], home: Path, *words: Any, product: Path = REPOSITORY, **streams: Any
+) -> Process:
     """Run `python -m` with *words* in the network namespace that *prefix* enters."""
     environment = {
         "PATH": os.environ["PATH"],
-        "PYTHONPATH": str(REPOSITORY),
+        # An exported release has no `tests`, so it takes those of the repository.
+        "PYTHONPATH": f"{product}:{REPOSITORY}",
         "HOME": str(SCRATCH),
         "TMPDIR": str(SCRATCH),
         "MESH_HOME": str(home),
@@ -208,10 +211,11 @@ def _write_line(process: Process, value: dict[str, Any]) -> None:
 
 
 class ProcessHost(Host):
-    def __init__(self, name: str, prefix: Sequence[str], ledger: Ledger) -> None:
+    def __init__(self, name: str, prefix: Sequence[str], ledger: Ledger, product: Path) -> None:
         self.disk = SCRATCH / name
         super().__init__(name, self.disk / "home", ledger)
         self._prefix = prefix
+        self._product = product
         self._filler = self.disk / "filler"
         self.node_name = name
         self.node_options: dict[str, Any] = {}
@@ -252,7 +256,7 @@ class ProcessHost(Host):
         }
 
     async def start_module(self, *words: Any, **streams: Any) -> Process:
-        return await start_module(self._prefix, self.home, *words, **streams)
+        return await start_module(self._prefix, self.home, *words, product=self._product, **streams)
 
     async def start(self, wait_s: float = 90) -> None:
         self.program.start()

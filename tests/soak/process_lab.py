@@ -7,7 +7,9 @@ import signal
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from pathlib import Path
 
+from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import run
+from tests.released.release import LATEST, release_source
 from tests.soak.lab import RELAY, Lab, Shape
 from tests.soak.ledger import Ledger
 from tests.soak.network import Network
@@ -16,6 +18,13 @@ from tests.soak.service import CORE, REGIONS
 
 #: The command that gives the lab namespaces of its own. All that it has made ends with them.
 OWN_NAMESPACES = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+#: In a mixed mesh, these hosts run the latest release: a voter, `mesh work`, and the guests.
+RELEASED_HOSTS = ("h4", "h5", "guest")
+#: The faults of a mixed mesh. The others end a program of 0.9.0, or make it repeat tasks.
+MIXED_DECK = (
+    *("kill", "kill", "kill_all", "end_worker"),
+    *("split", "one_way", "bridge", "loss", "latency", "address", "kill_relay"),
+)
 
 
 class ProcessLab(Lab):
@@ -27,14 +36,18 @@ class ProcessLab(Lab):
     signals = (signal.SIGKILL, signal.SIGTERM)
     worker_hosts = WORKER_HOSTS
 
-    def __init__(self, out: Path, seed: int, shape: Shape) -> None:
+    def __init__(self, out: Path, seed: int, shape: Shape, *, is_mixed: bool) -> None:
         run("mount", "-t", "tmpfs", "tmpfs", str(SCRATCH.parent))
         names = [*REGIONS, RELAY] if shape is Shape.RELAY else list(REGIONS)
         self.network = Network(SCRATCH, names)
         self.relay: Process | None = None
         ledger = Ledger(out)
         machines = self.network.machines
-        hosts = {name: ProcessHost(name, machines[name].prefix, ledger) for name in REGIONS}
+        products = dict.fromkeys(RELEASED_HOSTS, release_source(LATEST)) if is_mixed else {}
+        hosts = {
+            name: ProcessHost(name, machines[name].prefix, ledger, products.get(name, REPOSITORY))
+            for name in REGIONS
+        }
         super().__init__(hosts, ledger, seed, shape)
 
     async def form_mesh(self) -> None:

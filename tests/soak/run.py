@@ -35,6 +35,7 @@ class Plan:
     gap_s: float
     actions_per_s: float
     has_guests: bool
+    is_mixed: bool
     is_virtual: bool
     days: int
 
@@ -45,7 +46,7 @@ def soak(plan: Plan, out: Path) -> None:
         with virtual_lab(out, plan.seed, plan.shape) as lab:
             asyncio.run(_run(lab, plan))
     else:
-        asyncio.run(_run(ProcessLab(out, plan.seed, plan.shape), plan))
+        asyncio.run(_run(ProcessLab(out, plan.seed, plan.shape, is_mixed=plan.is_mixed), plan))
 
 
 async def _run(lab: Lab, plan: Plan) -> None:
@@ -61,7 +62,10 @@ async def _run(lab: Lab, plan: Plan) -> None:
 
 async def _go_through_phases(lab: Lab, plan: Plan) -> None:
     users = Users(
-        lab, has_commands=not plan.is_virtual, tick_s=60 if plan.days == 1 else DAY_S // 4
+        lab,
+        has_commands=not plan.is_virtual,
+        has_restarts=not plan.is_mixed,
+        tick_s=60 if plan.days == 1 else DAY_S // 4,
     )
     operator = Operator(lab)
     nemesis = Nemesis(lab, users, operator, plan.faults)

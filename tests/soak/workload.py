@@ -69,9 +69,15 @@ PRUNE_PERIOD_S = 60
 
 
 class Users:
-    def __init__(self, service: Service, *, has_commands: bool, tick_s: int) -> None:
+    def __init__(
+        self, service: Service, *, has_commands: bool, has_restarts: bool, tick_s: int
+    ) -> None:
         self.service = service
-        self._mix = {**MIX, "command": MIX["command"] if has_commands else 0}
+        self._mix = {
+            **MIX,
+            "command": MIX["command"] if has_commands else 0,
+            "chat": MIX["chat"] if has_restarts else 0,
+        }
         self._tick_s = tick_s
         self._arrivals = service.dice("arrivals")
         self._numbers = itertools.count()
