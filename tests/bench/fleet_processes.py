@@ -100,8 +100,10 @@ class Processes:
                 raise SystemExit(f"{file} has under {count} lines after {_WAIT_S_MAX} s")
             time.sleep(0.2)
 
-    def cpu_s(self) -> float:
-        return sum(sum(psutil.Process(it.pid).cpu_times()[:2]) for it in self.running.values())
+    def cpu_s(self, *numbers: int) -> float:
+        """Return the CPU time of those processes, or of all."""
+        pids = (self.running[number].pid for number in numbers or self.running)
+        return sum(sum(psutil.Process(pid).cpu_times()[:2]) for pid in pids)
 
     def closed_links(self) -> Counter[str]:
         """Count the reasons for which links have closed, at either end."""
@@ -128,7 +130,7 @@ def _measure(processes: Processes) -> None:
     print(f"idle: {200 * idle_s / arguments.idle / arguments.nodes:.1f} % of a core per node")
     print(f"links closed meanwhile: {dict(processes.closed_links() - closed_before)}")
     closed_before = processes.closed_links()
-    before_s = processes.cpu_s()
+    before_s, hub_before_s = processes.cpu_s(), processes.cpu_s(0)
     (processes.folder / "go").touch()
     if arguments.restart:
         processes.wait_for("calls", arguments.rows // 3)
@@ -140,6 +142,9 @@ def _measure(processes: Processes) -> None:
     took_s = float(processes.lines("done")[0])
     print(f"{len(calls)} calls for {len(set(calls))} tasks in {took_s:.0f} s")
     print(f"{cpu_ms:.1f} ms of CPU time per task and node; load {os.getloadavg()[0]:.0f}")
+    if not arguments.restart:
+        hub_ms = 1000 * (processes.cpu_s(0) - hub_before_s) / arguments.rows
+        print(f"{hub_ms:.1f} ms per task on the first node, which also has the map")
     print(f"links closed during the batch: {dict(processes.closed_links() - closed_before)}")
 
 
