@@ -44,6 +44,8 @@ class ProcessLab(Lab):
         ledger = Ledger(out)
         machines = self.network.machines
         products = dict.fromkeys(RELEASED_HOSTS, release_source(LATEST)) if is_mixed else {}
+        for name in products:
+            ledger.note("released", host=name)
         hosts = {
             name: ProcessHost(name, machines[name].prefix, ledger, products.get(name, REPOSITORY))
             for name in REGIONS

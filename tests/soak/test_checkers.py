@@ -193,6 +193,10 @@ VIOLATIONS = {
     "errors": {
         "unexpected": error("create", "Unexpected", "KeyError"),
         "another task's": error("result", "NotFound", "no item b2"),
+        "beside a released host": [
+            line(0, "released", host="h5"),
+            *error("result", "NotFound", "no item b2"),
+        ],
         "in a handler": run("x", "h1", 100, 110, outcome="Unavailable"),
         "in a log": [line(900, "internal_error", log="node", error="api.failed", count=1)],
     },
@@ -244,6 +248,10 @@ ALLOWED = {
         *fault("split", 45, 135, pairs=[("guest", "h1")]),
     ],
     Allowance.HOME_RESTORED: death("the home is older than what its peers hold"),
+    Allowance.RELEASED_WAITS: [
+        line(0, "released", host="h1"),
+        *error("result", "NotFound", "no item b2"),
+    ],
 }
 
 
