@@ -36,6 +36,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--lan", action="store_true", help="workers can dial each other")
     parser.add_argument("--relay", action="store_true", help="all meet through a `mesh relay`")
     parser.add_argument("--restart", action="store_true", help="kill a hub that runs no tasks")
+    parser.add_argument("--own-core", action="store_true", help="the hub gets the CPU first")
     parser.add_argument("--released", type=int, default=0, help=f"the last N nodes run {LATEST}")
     parser.add_argument("--idle", type=float, default=15, help="seconds before the batch")
     return parser.parse_args()
@@ -80,6 +81,8 @@ class Processes:
             "MESH_TICKET": self.lines("ticket")[0] if number else "",
         }
         command = [sys.executable, "-P", str(_MEMBER), json.dumps(plan)]
+        if number and arguments.own_core:
+            command = ["nice", "-n", "19", *command]
         self.running[number] = subprocess.Popen(command, env=environment)
 
     def kill(self, number: int) -> None:
