@@ -19,6 +19,9 @@ BURST_MS: Final = 100
 #: A node is busy from this many pushed entries a second on. Below it, a burst would have too few
 #: entries to save anything.
 BUSY_ENTRIES_PER_S: Final = 100
+#: The seconds in a row that must each have that many. The claims of a small batch come all at
+#: once, and gathering them would only delay the batch.
+BUSY_PERIODS: Final = 3
 _PERIOD_MS: Final = 1_000
 
 
@@ -27,6 +30,8 @@ class Bursts:
     """Counts the entries that peers push, and holds those to relay until the batch ends."""
 
     _count: int = 0
+    #: How many periods in a row before this one had enough entries.
+    _streak: int = 0
     _period_end_ms: int = 0
     _busy_until_ms: int = 0
     #: The encoded entries by link and hop count.
@@ -34,11 +39,16 @@ class Bursts:
 
     def note_pushed(self, entries: int, now_ms: int) -> None:
         if now_ms >= self._period_end_ms:
+            goes_on = self._has_enough() and now_ms < self._period_end_ms + _PERIOD_MS
+            self._streak = self._streak + 1 if goes_on else 0
             self._count, self._period_end_ms = 0, now_ms + _PERIOD_MS
         self._count += entries
-        if self._count >= BUSY_ENTRIES_PER_S:
+        if self._has_enough() and self._streak + 1 >= BUSY_PERIODS:
             # The next period needs its whole length to show that the load goes on.
             self._busy_until_ms = self._period_end_ms + _PERIOD_MS
+
+    def _has_enough(self) -> bool:
+        return self._count >= BUSY_ENTRIES_PER_S
 
     def is_busy(self, now_ms: int) -> bool:
         return now_ms < self._busy_until_ms

@@ -1,7 +1,7 @@
 """
 Large meshes keep every invariant under random faults while their hosts gather bursts.
 
-The scenarios' load is far too light for a host to gather, so here one entry a second makes it busy.
+The scenarios' load is far too light for a host to gather, so here a single entry makes it busy.
 """
 
 import os
@@ -42,6 +42,7 @@ class Gatherers(Watcher):
 @pytest.fixture(autouse=True)
 def _busy_at_once(monkeypatch):
     monkeypatch.setattr(bursts, "BUSY_ENTRIES_PER_S", 1)
+    monkeypatch.setattr(bursts, "BUSY_PERIODS", 1)
 
 
 def check(seed):
