@@ -38,7 +38,11 @@ def test_the_simulations_print_what_their_guide_shows(tmp_path):
 @pytest.mark.parametrize(
     ("name", "start", "end"),
     [
-        ("guides/simulate-partitions.md", "## Split your", "## Test that your agent works offline"),
+        (
+            "guides/simulate-partitions.md",
+            "## Split your service for ten minutes",
+            "## Test that your agent works offline",
+        ),
         ("../README.md", "## A split of two regions", "## A night of coding agents"),
     ],
 )
