@@ -100,7 +100,9 @@ def test_what_only_a_discarded_line_has_taken_is_read_again(cluster, sessions):
     cluster.heal()
     cluster.converge()
     run_ready(b, booking(ledger := [], 3), task)
-    assert (b.result(task), ledger, flags(b, task)) == (["a1", "a2", "b1"], ["b1"], [])
+    assert (b.result(task), ledger) == (["a1", "a2", "b1"], ["b1"])
+    # The discarded line has booked b1 too.
+    assert flags(b, task) == ["runs_diverged"]
 
 
 def test_the_wait_of_a_discarded_line_holds_no_task(cluster, sessions):
