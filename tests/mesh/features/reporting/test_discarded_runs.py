@@ -88,7 +88,8 @@ def test_the_report_counts_the_tasks_whose_steps_the_handlers_have_repeated(is_p
             kept = {it["name"]: it["result_preview"].strip('"') for it in shown["steps"]}
             assert all({it["machine"], kept[it["name"]]} == set(NODES) for it in steps)
             assert f"on {steps[0]['machine']}" in "\n".join(step_lines(shown))
-        text = report_text(report)
+        # The lines are wrapped at the width of the terminal.
+        text = " ".join(report_text(report).split())
         assert f"of which {len(repeated)} with discarded steps" in text
         assert "discarded on " in text
         assert f"mesh update {paris.show('/Orders').short} --set when_apart=share" in text
