@@ -122,7 +122,7 @@ class ClaimTask:
     node: WorknodeId
     lease_ms: int
     over: int | None = None
-    #: For an exclusive task, the index of the quorum certificate.
+    #: The attempt's number, if not the next. For an exclusive task, the quorum certificate sets it.
     attempt: int | None = None
 
 

@@ -23,7 +23,7 @@ member is *quiet*, until it is heard again or found absent.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -226,6 +226,27 @@ class Absences:
             if may_know_task and is_rival and not self._known_to(member, above):
                 return self._for(Why.UNCLEAR, member)
         return None
+
+    def may_have_unseen_claim(
+        self, backlog: Backlog, task: WorknodeId, is_out_of_touch: Callable[[NodeKey], bool]
+    ) -> bool:
+        """
+        Whether a member beyond a cut may have claimed a task that belongs to this side.
+
+        That member gives the claim back. But the claim keeps its attempt number, and would beat a
+        later claim with the same number when the sides meet.
+        """
+        above = {*ancestors_of(backlog.store, task)}
+        creation = backlog.store.creation(_origin(backlog, task))
+        if creation is None:
+            return False
+        created_ms = milliseconds(creation[1].hlc)
+        informed = {key: it for key, it in self.absent.items() if created_ms <= it.horizon_ms}
+        shares = [*self.shares, *(share for it in informed.values() for share in it.shares)]
+        found_absent = {key for key, it in informed.items() if it.contact.absent_ms is not None}
+        workers = {share.member for share in shares if share.subtree in above} - {self.own}
+        beyond = {key for key in workers if key in found_absent or is_out_of_touch(key)}
+        return bool(beyond) and best_suited(backlog, task, shares) not in beyond
 
     def _divided(
         self,

@@ -279,6 +279,11 @@ class Node:
         confirmed = engine.machines.confirmations.up_to_date() if data_hlc > authority_hlc else ()
         return {*confirmed, *engine.reconcile.equal_peers()}
 
+    def is_out_of_touch(self, member: NodeKey) -> bool:
+        """Whether *member* is silent, or has yet to confirm a claim for which it was awaited."""
+        confirmations = self._parts.driver.engine.machines.confirmations
+        return self.beats.is_silent(member, self.now()) or confirmations.is_late(member)
+
     def link_syncs(self) -> Sequence[LinkSync]:
         """Return how far this node has compared its log with that of each connected peer."""
         return self._parts.driver.engine.reconcile.status()

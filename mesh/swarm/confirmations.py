@@ -283,6 +283,11 @@ class Confirmations:
         """Whether every connected peer has let a confirmation time out since its last answer."""
         return bool(self._links) and all(state.missed_ms for state in self._links.values())
 
+    def is_late(self, node: NodeKey) -> bool:
+        """Whether *node* has let a confirmation time out on each route since its last answer."""
+        routes = [state for state in self._exchanges() if state.peer == node]
+        return bool(routes) and all(state.missed_ms for state in routes)
+
     def up_to_date(self) -> set[NodeKey]:
         """Return the connected peers that have said that they store this node's whole data lane."""
         seq = self._seq(self.beats.signer.public)

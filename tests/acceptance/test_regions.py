@@ -132,13 +132,6 @@ def test_with_share_by_region_each_side_of_a_split_runs_its_own_tasks_once(
             host.call("resume", node=docs)
         todo = [*tasks["eu"], *tasks["us-east"]]
         wait_until(lambda: starts_in(log).keys() >= {*todo}, "all start while apart", within_s=90)
-        # The manual lists that a claim which was given back at the cut can restart a task that is
-        # running when the sides meet.
-        own = [(far, it) for it in tasks["eu"]] + [(first, it) for it in tasks["us-east"]]
-        wait_until(
-            lambda: all(host.call("show", node=it)["status"] == "completed" for host, it in own),
-            "each side has finished its tasks",
-        )
         far.pass_all()
         wait_done(first, todo)
         wait_equal(hosts, within_s=HEAL_S_MAX)

@@ -21,8 +21,6 @@ SPLIT_S = 65
 STEP_S = 5
 #: By then both sides have noticed the cut, and have given back the claims that it has overtaken.
 NOTICED_S = 10
-#: After a heal, the sides have linked again within this time.
-LINKED_S = 1
 
 
 class Split:
@@ -36,9 +34,6 @@ class Split:
         self.calls = defaultdict(list)
         #: By task: the nodes that have begun a run of it during the split.
         self.begun_apart = defaultdict(set)
-        #: By task: when its runs began and ended.
-        self.runs = defaultdict(list)
-        self.healed_s = None
         self.busy = Counter()
         self.side_of = None
         self._unanswered = []
@@ -52,7 +47,6 @@ class Split:
         if self.side_of is not None:
             self.begun_apart[task.id].add(node)
         self.busy[node] += 1
-        began_s = time.time()
         try:
             task.step("begin", partial(call, "begin", 0.2))
             if kind == "sleep":
@@ -66,7 +60,6 @@ class Split:
             task.step("end", partial(call, "end", seconds))
         finally:
             self.busy[node] -= 1
-            self.runs[task.id].append((began_s, time.time()))
 
     def serve(self, node, m):
         m.serve(partial(self.handle, node, m), under="/Docs", jobs=JOBS, replay=True)
@@ -126,21 +119,12 @@ class Split:
                 return
         self.problems.append(f"these tasks did not get done: {unfinished}")
 
-    def has_lost_to_a_claim_at_the_cut(self, task):
-        """Whether a claim was given back unstarted, and the task ran at the heal: a listed case."""
-        attempts = self.scene.m.show(task)["attempts"]
-        was_given_back = any(it["outcome"] == "released" and not it["cause"] for it in attempts)
-        return was_given_back and any(
-            began_s <= self.healed_s + LINKED_S and self.healed_s <= ended_s
-            for began_s, ended_s in self.runs[task]
-        )
-
     def judge(self, side_of):
         for task, nodes in self.begun_apart.items():
             if len({side_of[node] for node in nodes}) > 1:
                 self.problems.append(f"{task} has started on both sides: {sorted(nodes)}")
         for (task, step), nodes in self.calls.items():
-            if len(nodes) > 1 and not self.has_lost_to_a_claim_at_the_cut(task):
+            if len(nodes) > 1:
                 self.problems.append(f"the step {step} of {task} was called on {nodes}")
 
 
@@ -172,7 +156,6 @@ def run(seed, folder):
         split.side_of = side_of
         split.stay_apart(folder)
         split.side_of = None
-        split.healed_s = time.time()
         cluster.heal()
         split.finish()
         split.judge(side_of)

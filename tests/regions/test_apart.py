@@ -129,6 +129,27 @@ def test_a_claim_that_the_owner_cannot_have_heard_of_is_given_back(nodes, cut):
         assert scene.ran("at the cut") == {"paris": 3}
 
 
+@pytest.mark.parametrize("busy_s", [4.5, 10], ids=["before it is noticed", "afterwards"])
+def test_a_run_that_began_in_a_cut_outlasts_a_claim_that_was_given_back(busy_s):
+    with regional(TWO, BY_REGION) as scene:
+        cluster = scene.cluster
+        scene.serve(*TWO, jobs=1)
+        settle(scene)
+        # Europe's only job is busy, so America claims the task first.
+        scene.create("busy", 1, "eu", input=busy_s, every_s=1)
+        (task,) = scene.create("at the cut", 1, "eu", input=30, not_before=after(3))
+        cluster.sleep(2.9)
+        cluster.link("eu", "us", silent=True)
+        cluster.sleep(20)
+        assert scene.ran("at the cut") == {"paris": 1}
+        cluster.heal()
+        cluster.sleep(30)
+        shown = scene.m.show(task)
+        assert shown["attempts"][0]["by"].endswith("ohio")
+        assert (scene.ran("at the cut"), shown.stage) == ({"paris": 1}, "done")
+        assert not cluster.verdict().repeated
+
+
 def test_a_cut_inside_a_region_divides_its_tasks_among_its_machines():
     with regional({**TWO, "lyon": "eu"}, BY_REGION) as scene:
         scene.serve(*scene.regions)

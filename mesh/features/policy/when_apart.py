@@ -134,14 +134,29 @@ def absences(node: Node) -> Absences:
     return notes.absences
 
 
+def _follows_regions(node: Node, task: WorknodeId) -> bool:
+    backlog = node.tasks
+    return backlog.is_shared_by_region(task) and not backlog.store.worknodes[task].is_exclusive
+
+
+def must_skip_attempt(node: Node, task: WorknodeId) -> bool:
+    """
+    Whether a claim must skip an attempt number, which the other side of a cut may have used.
+
+    The higher number wins, so the run goes on when the sides meet.
+    """
+    return _follows_regions(node, task) and absences(node).may_have_unseen_claim(
+        node.tasks, task, node.is_out_of_touch
+    )
+
+
 async def is_cut_off_from_owner(node: Node, task: WorknodeId) -> bool:
     """
     Whether a task that was just claimed under `share_by=region` belongs to an absent member.
 
     A partition ends the wait for the claim's confirmation, so that member may never hear of it.
     """
-    backlog = node.tasks
-    if not backlog.is_shared_by_region(task) or backlog.store.worknodes[task].is_exclusive:
+    if not _follows_regions(node, task):
         return False
     # A member whose link has closed counts as present until it has been silent for this long.
     with trio.move_on_after((KEEPALIVE_TIMEOUT_MS + 2 * _FRESH_MS) / 1_000):

@@ -52,7 +52,7 @@ from mesh.features.agents.registry import (
 from mesh.features.agents.run_ends import end_writes
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.spending import hard_budgets
-from mesh.features.policy.when_apart import is_cut_off_from_owner
+from mesh.features.policy.when_apart import is_cut_off_from_owner, must_skip_attempt
 from mesh.features.query.listing import Brief, brief
 from mesh.features.tasks.claiming.arbitration import TakenElsewhere, cleared
 from mesh.features.tasks.claiming.delegation import OptIn, set_opt_in, wait_for_grant
@@ -240,7 +240,8 @@ async def _claim_selected(
             async with cleared(context, task) as clearance:
                 if clearance.was_awaited and not _may_begin(context, task, task_filter):
                     return None
-                attempt = await _claim(context, task, options, task_filter.stack)
+                skips = must_skip_attempt(node, task)
+                attempt = await _claim(context, task, options, task_filter.stack, skips=skips)
         finally:
             promised.discard(task)
         if node.beats.links:
@@ -249,7 +250,8 @@ async def _claim_selected(
                 # Another machine has claimed another task for the same slot, a moment earlier.
                 await context.submit([ReleaseTask(task)])
                 return None
-    if await is_cut_off_from_owner(node, task):
+    # A cut has overtaken the claim. On the owner's side, the next claim skips a number.
+    if await is_cut_off_from_owner(node, task) or (not skips and must_skip_attempt(node, task)):
         if holds_attempt(context, task, attempt):
             await context.submit([ReleaseTask(task)])
         return None
@@ -402,17 +404,23 @@ def lease_ms(context: Context, offline: str | None) -> int:
 
 
 async def _claim(
-    context: Context, task_id: WorknodeId, options: ClaimOptions, stack: str | None = None
+    context: Context,
+    task_id: WorknodeId,
+    options: ClaimOptions,
+    stack: str | None = None,
+    *,
+    skips: bool = False,
 ) -> int:
     """
-    Claim *task_id* for the caller, and return the attempt's number.
+    Claim *task_id* for the caller, and return the attempt's number. *skips* leaves one number out.
 
     Raises Conflict or Precondition, with nothing changed.
     """
-    await submit_claim(
-        context, prepare_claim(context, task_id, options.offline, stack), branch=options.branch
-    )
     replica = context.node.replica
+    write = prepare_claim(context, task_id, options.offline, stack)
+    if skips:
+        write = evolve(write, attempt=replica.store.task_state(task_id).highest_attempt + 2)
+    await submit_claim(context, write, branch=options.branch)
     holder = replica.store.task_state(task_id).holder
     if holder is None or not Caller.of(context).has_made(replica, holder):
         raise already_claimed_error(context, task_id)
