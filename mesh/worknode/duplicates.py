@@ -9,16 +9,19 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
-from capability.ops import OP_RELEASE
-from crdt.cells import dot_entry
+from capability.ops import NS_WORK, OP_RELEASE
+from crdt.cells import LOG, dot_entry
 from crdt.hlc import milliseconds
 from mesh.worknode.record import Worknode
-from mesh.worknode.review_claims import review_claims
+from mesh.worknode.review_claims import review_claims, signed_values
 from mesh.worknode.task_state import ALTERNATE, COMPLETED, LOST, TAKEN_OVER, Step, TaskState
 
 #: A claim that lost a race and was released this soon never started its work. A guess: workers wait
 #: for their competitors to see a claim, for well under a second, before they start.
 _RACE_MS: Final = 2_000
+#: The log of why a task's runs have ended, and the cause of a claim that a split has overtaken.
+RUN_ENDS: Final = "_reruns"
+SPLIT: Final = "split"
 
 
 class Duplication(StrEnum):
@@ -46,7 +49,7 @@ def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
     for claim in runs:
         is_winner = task_state.result is not None and claim.attempt == task_state.result.attempt
         has_lost = outcomes[claim.at] == LOST or (outcomes[claim.at] == COMPLETED and not is_winner)
-        if has_lost and claim.at not in task_state.late and _lasted_ms(record, claim) > _RACE_MS:
+        if has_lost and claim.at not in task_state.late and _has_started(record, task_state, claim):
             return Duplication.CLAIMED_TWICE
     is_taken_over = any(outcomes[claim.at] == TAKEN_OVER for claim in runs)
     return Duplication.TAKEN_OVER if is_taken_over else None
@@ -65,6 +68,14 @@ def distinct_alternates(record: Worknode, task_state: TaskState) -> list[Step]:
     winner = task_state.result and run_of(task_state.result)
     is_reviewed = winner in reviews.values()
     return [one for one in task_state.alternates if not (is_reviewed and run_of(one) == winner)]
+
+
+def _has_started(record: Worknode, task_state: TaskState, claim: Step) -> bool:
+    """Whether work has probably begun under a lost claim."""
+    given_back = task_state.order(dot_entry(claim.at))[0], f"{SPLIT} {claim.attempt}"
+    ends = signed_values(record, task_state, (NS_WORK, RUN_ENDS, LOG))
+    is_given_back = any((author, text) == given_back for author, _, text in ends)
+    return not is_given_back and _lasted_ms(record, claim) > _RACE_MS
 
 
 def _lasted_ms(record: Worknode, claim: Step) -> int:

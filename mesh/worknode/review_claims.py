@@ -39,7 +39,7 @@ _Place = tuple[int, int]
 def delivering_claims(record: Worknode, state: TaskState) -> dict[Step, _Place]:
     """Return the claims that ended in a delivery, each with the place of the delivery."""
     found: dict[Step, _Place] = {}
-    for author, place, attempt in _values(record, state, (NS_PLAIN, DELIVERED_ATTEMPTS, SET)):
+    for author, place, attempt in signed_values(record, state, (NS_PLAIN, DELIVERED_ATTEMPTS, SET)):
         if type(attempt) is not int:
             continue
         # A lander that requeues a lost merge adds the number again, later and as its author.
@@ -57,7 +57,7 @@ def review_claims(record: Worknode, state: TaskState) -> dict[Dot, Step]:
         return {}
     reported = {
         (author, report["attempt"])
-        for author, _, report in _values(record, state, (NS_WORK, USAGE, LOG))
+        for author, _, report in signed_values(record, state, (NS_WORK, USAGE, LOG))
         if isinstance(report, dict) and type(report.get("attempt")) is int
     }
     returns = list(_returns(record, state))
@@ -88,7 +88,7 @@ def _returns(record: Worknode, state: TaskState) -> Iterator[tuple[_Place, int]]
         )
         return place, max(own, default=0)
 
-    for author, place, _ in _values(record, state, (NS_WORK, RETURNS, LOG)):
+    for author, place, _ in signed_values(record, state, (NS_WORK, RETURNS, LOG)):
         yield seen_by(author, place)
     for step in record.steps:
         author, has_effect = _author(state, step.at), state.outcomes[step.at] in {COUNTS, REOPENED}
@@ -100,9 +100,10 @@ def _returns(record: Worknode, state: TaskState) -> Iterator[tuple[_Place, int]]
             yield seen_by(author, _place(step))
 
 
-def _values(
+def signed_values(
     record: Worknode, state: TaskState, key: CellKey
 ) -> Iterator[tuple[NodeKey, _Place, Json]]:
+    """Yield the values of a task's log or set, each with its author and its place."""
     cell = record.cells.get(key)
     for at, (hlc, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
         yield _author(state, at), (hlc, dot_index(at)), to_json(value)

@@ -146,6 +146,10 @@ def test_a_run_that_began_in_a_cut_outlasts_a_claim_that_was_given_back(busy_s):
         cluster.sleep(30)
         shown = scene.m.show(task)
         assert shown["attempts"][0]["by"].endswith("ohio")
+        assert {(it["outcome"], it["cause"]) for it in shown["attempts"][:-1]} == {
+            ("released", "split")
+        }
+        assert not scene.m.ask("report")["duplicates"]
         assert (scene.ran("at the cut"), shown.stage) == ({"paris": 1}, "done")
         assert not cluster.verdict().repeated
 

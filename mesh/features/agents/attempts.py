@@ -15,6 +15,7 @@ from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode import task_state
+from mesh.worknode.duplicates import SPLIT
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import log
 from mesh.worknode.review_claims import RETURNS
@@ -119,7 +120,11 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
         elif outcome == "delivered" and claim.attempt in returns:
             outcome = "returned"
             reason = returns[claim.attempt]
-        end = ends.get((author, claim.attempt)) if outcome == "released" else None
+        end = ends.get((author, claim.attempt))
+        if outcome == "lost" and end and end.cause == SPLIT:
+            outcome = "released"
+        elif outcome != "released":
+            end = None
         attempts.append(
             {
                 "attempt": claim.attempt,

@@ -17,13 +17,13 @@ from mesh.core.writes import Append, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.duplicates import RUN_ENDS
 from mesh.worknode.reading import log
 
-LOG: Final = "_reruns"
 DETAIL_CHARACTERS_MAX: Final = 300
 
 EndCause = Literal[
-    "error", "waiting", "deferred", "subtasks", "interrupted", "crashed", "restarted"
+    "error", "waiting", "deferred", "subtasks", "interrupted", "crashed", "restarted", "split"
 ]
 _EXPLANATIONS: Final[dict[EndCause, str]] = {
     "error": "the error used no attempt, since the worker seemed at fault",
@@ -33,6 +33,7 @@ _EXPLANATIONS: Final[dict[EndCause, str]] = {
     "interrupted": "its worker was stopped",
     "crashed": "its worker died",
     "restarted": "its handler called task.restart",
+    "split": "it never started, since a split began as the task was claimed",
 }
 
 
@@ -57,7 +58,9 @@ def end_writes(
     records nothing.
     """
     text = f"{cause} {attempt} {detail[:DETAIL_CHARACTERS_MAX]}".rstrip()
-    return [Append(task, NS_WORK, LOG, text)] if permission_filter(context, WRITE)(task) else []
+    return (
+        [Append(task, NS_WORK, RUN_ENDS, text)] if permission_filter(context, WRITE)(task) else []
+    )
 
 
 def recorded_ends(replica: Replica, task: WorknodeId) -> dict[tuple[NodeKey, int], RunEnd]:
@@ -66,7 +69,7 @@ def recorded_ends(replica: Replica, task: WorknodeId) -> dict[tuple[NodeKey, int
 
 
 def _records(replica: Replica, task: WorknodeId) -> Iterator[tuple[tuple[NodeKey, int], RunEnd]]:
-    for _, signer, value in log(replica, task, NS_WORK, LOG):
+    for _, signer, value in log(replica, task, NS_WORK, RUN_ENDS):
         cause, _, rest = str(value).partition(" ")
         number, _, detail = rest.partition(" ")
         if cause in get_args(EndCause) and number.isdecimal() and len(number) < 20:

@@ -92,6 +92,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Choice
 from mesh.worknode import stops
+from mesh.worknode.duplicates import SPLIT
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.pruned import require_unpruned
@@ -253,7 +254,7 @@ async def _claim_selected(
     # A cut has overtaken the claim. On the owner's side, the next claim skips a number.
     if await is_cut_off_from_owner(node, task) or (not skips and must_skip_attempt(node, task)):
         if holds_attempt(context, task, attempt):
-            await context.submit([ReleaseTask(task)])
+            await context.submit([ReleaseTask(task), *end_writes(context, task, SPLIT, attempt)])
         return None
     return attempt
 

@@ -15,9 +15,10 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from crdt.codec import encode
 from mesh.core.writes import Write
-from mesh.features.agents.run_ends import LOG, end_writes
+from mesh.features.agents.run_ends import end_writes
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.duplicates import RUN_ENDS
 from mesh.worknode.reading import log, register
 from mesh.worknode.task_state import FREE, is_status_change
 
@@ -58,7 +59,7 @@ def rerun_writes(
     replica = context.node.replica
     since = requeued_hlc(replica, task_id)
     earlier: dict[str, list[str]] = {}
-    for hlc, _, value in log(replica, task_id, NS_WORK, LOG):
+    for hlc, _, value in log(replica, task_id, NS_WORK, RUN_ENDS):
         match str(value).split():
             case [name, number, *added] if hlc > since and name == cause and number != str(attempt):
                 earlier[number] = added
@@ -77,7 +78,7 @@ def requeued_hlc(replica: Replica, task_id: WorknodeId) -> int:
 
 def interruption_stamps(replica: Replica, task_id: WorknodeId) -> list[int]:
     """Return the times at which a worker of the task was interrupted or has died."""
-    records = log(replica, task_id, NS_WORK, LOG)
+    records = log(replica, task_id, NS_WORK, RUN_ENDS)
     return [hlc for hlc, _, value in records if str(value).startswith((INTERRUPTED, CRASHED))]
 
 
@@ -88,14 +89,14 @@ def cut_off_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[
 
 def has_crashed_often(replica: Replica, task_id: WorknodeId) -> bool:
     """Whether so many workers have died on a task that a further death may use an attempt."""
-    records = log(replica, task_id, NS_WORK, LOG)
+    records = log(replica, task_id, NS_WORK, RUN_ENDS)
     crashes = [hlc for hlc, _, value in records if str(value).startswith(CRASHED)]
     since = requeued_hlc(replica, task_id) if crashes else 0
     return sum(hlc > since for hlc in crashes) >= RERUNS_MAX[CRASHED]
 
 
 def was_cut_off(replica: Replica, task_id: WorknodeId, attempt: int) -> bool:
-    records = log(replica, task_id, NS_WORK, LOG)
+    records = log(replica, task_id, NS_WORK, RUN_ENDS)
     return any(value == f"{_CUT_OFF} {attempt}" for _, _, value in records)
 
 
