@@ -3,6 +3,7 @@
 import logging
 import time
 from datetime import UTC, datetime
+from random import Random
 
 import pytest
 
@@ -152,6 +153,27 @@ def test_a_run_that_began_in_a_cut_outlasts_a_claim_that_was_given_back(busy_s):
         assert not scene.m.ask("report")["duplicates"]
         assert (scene.ran("at the cut"), shown.stage) == ({"paris": 1}, "done")
         assert not cluster.verdict().repeated
+
+
+@pytest.mark.parametrize("cut", tiered(["silent", "closed"], quick=0, full=1))
+def test_a_link_that_keeps_failing_repeats_no_task_and_uses_no_retry(cut):
+    random = Random(5)
+    with regional(TWO, BY_REGION) as scene:
+        cluster = scene.cluster
+        scene.serve(*TWO)
+        settle(scene)
+        tasks = scene.create("backlog", 30, "eu", input=9, max_retries=0)
+        for _ in range(8):
+            cluster.sleep(random.uniform(2, 9))
+            if cut == "silent":
+                cluster.link("eu", "us", silent=True)
+            else:
+                cluster.partition("eu", "us")
+            cluster.sleep(random.uniform(1, 9))
+            cluster.heal()
+        cluster.sleep(70)
+        assert set(scene.ran("backlog")) == set(TWO)
+        assert {scene.m.show(task).stage for task in tasks} == {"done"}
 
 
 def test_a_cut_inside_a_region_divides_its_tasks_among_its_machines():

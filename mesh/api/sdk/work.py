@@ -148,7 +148,7 @@ class ClaimedTask(Worknode):
 
     @property
     def attempt(self) -> int:
-        """The number of this attempt at the task; each new claim is one attempt."""
+        """The number of this attempt at the task. Each claim has a higher one, with gaps."""
         return int(self["claim"]["attempt"])
 
     @property
