@@ -224,6 +224,11 @@ def test_parallel_sleeps_need_names_of_their_own():
         run_through(run(bare, send_reminder=reminder).follow_up)
 
 
+@pytest.mark.parametrize(("messages", "result"), [(["paid"], "paid"), ([], "expired")])
+def test_a_race_ends_with_its_first_event(messages, result):
+    assert run_through(handler("waiting", "pay_or_expire"), messages=messages) == result
+
+
 # -- steps.md -------------------------------------------------------------------------------------
 
 
