@@ -23,7 +23,7 @@ _SIGNALLED: Final = 128
 
 
 def fork_command() -> None:
-    """Return in a child process. The calling process reaps, and exits as that child does."""
+    """Fork, and return only in the child. The parent reaps orphans, and exits with the child."""
     # If SIGCHLD were ignored, the kernel would discard the command's exit code.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED | {signal.SIGTTOU})

@@ -27,8 +27,8 @@ docs/development/simulator.md.
 - Faults: `strike` draws their schedule, and `strike_syntax` parses `--strike`. `attacks` has what a
   Byzantine host does, and `intruder` signs operations beyond its grant.
 - Results: `meters` samples a run, and `memory` measures its process. `task_outcomes` tells what
-  became of its tasks. `coverage`
-  counts which checker has run after which fault, and `report` writes HTML and JSON.
+  became of its tasks. `coverage` counts which checker has run after which fault, and `report`
+  writes HTML and JSON.
 - The command line: `command` serves both `mesh sim` and `__main__`.
 
 The tools are built on the simulator, which never imports them. Each is a `python -m` command:

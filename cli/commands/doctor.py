@@ -216,7 +216,8 @@ def _home(home: Home) -> Iterator[Finding]:
     socket = home.find_socket()
     if socket is not None:
         mode = stat.S_IMODE(socket.stat().st_mode)
-        # A shared file system may refuse to set that mode. The socket's folder is private.
+        # A shared file system may refuse to change the socket's mode. That does no harm, since the
+        # socket's folder is private.
         is_private = not mode & _OTHERS or mount_warning is not None
         yield Finding(
             "socket", is_private, f"{socket} has mode {mode:o}", "mesh down, then mesh up"

@@ -183,7 +183,8 @@ def connect(app: App, name: str = "worker") -> Connection:
     lock = threading.Lock()
     home = app.home.open(app.home.path)
     if folder := temporary_folder(home.path):
-        # The root is read-only. The worker's commands need a temporary folder too.
+        # The system has no writable temporary folder. Set TMPDIR as well, so that the worker's
+        # commands use the one in the home.
         os.environ["TMPDIR"] = tempfile.tempdir = str(folder)
 
     def printer(show: Callable[[str], None]) -> Callable[[str], None]:

@@ -59,7 +59,7 @@ class Options(NamedTuple):
     backup_folder: str = ""
     #: The address of the metrics endpoint; None disables it.
     metrics: tuple[str, int] | None = None
-    #: What callers of that endpoint must present; empty if it is for this machine alone.
+    #: The bearer token that callers of that endpoint must send; empty if only this machine calls.
     metrics_token: str = ""
     #: Relays through which to dial peers and accept them. None uses those of the ticket.
     relays: Sequence[str] | None = None
@@ -302,7 +302,11 @@ async def _stop_on_signals(node: Any, stop: Any, task_status: Any) -> None:
 
 
 async def _outlast_workers(node: Any, signals: AsyncIterator[int]) -> None:
-    """Stay for the workers that have got SIGTERM too. A second signal ends the wait for a grace."""
+    """
+    Keep the node up for the workers that have got SIGTERM too.
+
+    A second signal ends the wait for their graces.
+    """
     import trio  # noqa: PLC0415 - as above
 
     from mesh.features.runs.graces import outlast_graces  # noqa: PLC0415 - as above

@@ -492,7 +492,7 @@ def after_reset(home: Path) -> dict[str, Any]:
     """
     Return the settings that `mesh up --reset` leaves; none if `config.toml` is unreadable.
 
-    They are all those of a linked file, and otherwise those that are not options of `mesh up`.
+    A linked file keeps all its settings. Any other keeps those that are not options of `mesh up`.
     """
     values = _readable_settings(home)
     if is_linked(home):

@@ -298,7 +298,7 @@ class SavedSettings:
     """
     The current settings of `config.toml`, and the saved options, that apply to an embedded node.
 
-    `cli` writes and validates them. While a file is invalid, it gives none.
+    `cli` writes and validates them. A file is ignored while it is invalid.
     """
 
     def __init__(self, home: Path, warn: Callable[[str], None] = log_warning) -> None:

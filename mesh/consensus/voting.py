@@ -378,7 +378,8 @@ class Voting:
         Whether this node must not use the permit that it was granted.
 
         The voters grant a task once its last claim has ended. If this node still sees that claim,
-        it lacks the claim's steps and end. If it sees the task closed, the voters lack that.
+        it lacks the claim's steps and end. If this node sees the task closed, the voters have yet
+        to learn of that.
         """
         task = request.message.node
         return self.log.is_held_elsewhere(task) or self.log.is_closed(task, now.wall_ms)

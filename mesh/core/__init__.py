@@ -37,7 +37,7 @@ Texts that several layers print or recognize:
 - `report_texts`: the phrases that `mesh report` shares with notices.
 - `transient`: the errors that a worker waits out.
 - `status_texts` and `tunnel_problems`: the problems of a node, and of its relays and SSH hosts.
-- `local_network`: the permission that a Mac may refuse in silence.
+- `local_network`: the permission for the local network, which macOS may refuse without a word.
 - `durations`: spans of time.
 - `visible_text`: users' text without the controls that steer a terminal or reorder a line.
 

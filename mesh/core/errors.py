@@ -92,7 +92,7 @@ class Unavailable(LocalError):
     code = "unavailable"
     exit_code = 7
     retryable = True
-    #: If so, waiting does not help until the node is started again.
+    #: Whether the node has stopped. Waiting then does not help until it is started again.
     has_node_stopped = False
 
 

@@ -1,4 +1,4 @@
-"""The permission of macOS for the local network, whose lack no error names."""
+"""The macOS permission for the local network. No error says that it is missing."""
 
 from __future__ import annotations
 

@@ -11,9 +11,10 @@ members are sure to know of it. If the sides disagree on a task's owner, neither
 which decides whether a task is left to an absent member. Both consider only *lasting* members:
 those that are not ephemeral and have not left.
 
-That holds for any order of the shares on which both sides agree. Under `share_by=region`, a machine
-has a further share for each of its published posts, and the shares that suit a task come first. A
-machine that changes its region or skills thus gains a new share, which counts once it is known.
+A task never has two owners, however the shares are ranked, as long as both sides rank them alike.
+Under `share_by=region`, a machine has a further share for each of its published posts, and the
+shares that suit a task come first. A machine that changes its region or skills thus gains a new
+share, which counts once it is known.
 
 A link closes some seconds after a partition begins, and until then the usual rules apply. If a
 member is heard only through others, its loss is noticed much later. So this node takes tasks from
@@ -315,8 +316,8 @@ def _origin(backlog: Backlog, task: WorknodeId) -> WorknodeId:
     Return the item whose age and hash decide a task's owner: the task, or else its schedule.
 
     Each side that knows a schedule creates its tasks, so under `share_by=region` such a task counts
-    as known to both. All of them get one owner, since with `--no-overlap` a side creates no further
-    task while it waits for one that the other side has run.
+    as known to both. All tasks of a schedule get the same owner. Otherwise, with `--no-overlap`, a
+    side would create no further task while it waits for one that the other side has run.
     """
     store = backlog.store
     if not backlog.is_shared_by_region(task):
@@ -368,8 +369,8 @@ class Contacts:
         self._read(replica, now)
         # A node that hangs may keep its link open.
         linked = {key for key in beats.links.values() if not _is_silent(beats, key, now)}
-        # A member that returns has run its share meanwhile. Claims wait for those results only once
-        # it has listed them, so until then it stays absent.
+        # A member that returns has run its share meanwhile. Claims wait for its results only once
+        # it has listed its entries, so until then it counts as absent.
         were_absent = {key for key, it in self.by_member.items() if it.absent_ms is not None}
         linked -= were_absent.intersection(unlisted)
         marks = forgotten(replica)

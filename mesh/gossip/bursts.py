@@ -19,8 +19,8 @@ BURST_MS: Final = 100
 #: A node is busy from this many pushed entries a second on. Below it, a burst would have too few
 #: entries to save anything.
 BUSY_ENTRIES_PER_S: Final = 100
-#: The seconds in a row that must each have that many. The claims of a small batch come all at
-#: once, and gathering them would only delay the batch.
+#: A node is busy only once that rate has lasted for this many seconds. The claims of a small batch
+#: come all at once, and gathering them would only delay the batch.
 BUSY_PERIODS: Final = 3
 _PERIOD_MS: Final = 1_000
 

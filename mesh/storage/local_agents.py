@@ -1,7 +1,7 @@
 """
 The agents that have no record in the agents folder: a file each, in `HOME/agents/`.
 
-Their node may not write to that folder, or has had a new key since they claimed a task.
+Either their node may not write to that folder, or its key was replaced after they claimed a task.
 
 A claim carries only a hash of its session. To end it later, the node needs the session's name and
 its process, also after a restart.

@@ -68,7 +68,8 @@ class SqliteStore:
         """
         Open, create or migrate the database at *path*. The cost is independent of its size.
 
-        Without *flushes*, a commit outlasts the process but not the machine, as a simulation needs.
+        Without *flushes*, a commit survives a crash of the process, but not a power failure. That
+        is enough for a simulation.
 
         Raises:
             StorageError: It cannot be opened, or is damaged, foreign or from a newer version.

@@ -9,8 +9,8 @@ rate, the outermost item that has a rate is hashed instead, so that one node cou
 A question travels back along the route on which the arbiter's heartbeats arrive, and the answer
 retraces the question's path. If a question cannot be forwarded, it returns to its asker, which
 tries the next node in the hash's ranking. An arbiter that has not answered is *silent*: it is
-skipped, and probed, until it answers in time. The probes do not wait for this node's next claim,
-since that claim would pass the arbiter over, and count a rate on its own.
+skipped, and probed, until it answers in time. Probes are sent on a timer. If they waited for this
+node's next claim, that claim would skip the arbiter, and count a rate on its own.
 
 All this is soft state, and advisory. Without an answer a node claims all the same, and replay
 chooses the winner. Each side of a partition has its own arbiters.

@@ -4,8 +4,8 @@ Offers: the tasks that a node's agents can claim now, and the choice among them.
 Tasks of the node's region, or of no region, come first, then those of a region that needs help
 (`mesh.swarm.regions`). A region is a preference, not a restriction. A one-off request gets any
 available task; a polling agent waits a while before it takes a task that the region's own idle
-agents have left. An agent that names a subtree does not wait for those, since they may serve
-another subtree. No worker takes a task that is left to a known worker of the task's region.
+agents have left. An agent that names a subtree does not wait for those idle agents, since they may
+serve another subtree. No worker takes a task that is left to a known worker of the task's region.
 """
 
 from __future__ import annotations

@@ -48,8 +48,9 @@ class Shares:
         Yield the wanted tasks of this side's share in order, or the others if there is none.
 
         Those come from the end, which their owner reaches last. The tasks for which this side is
-        second in line come first, so that a third side takes others. A task that
-        *is_divided_otherwise* is wanted only if it is this side's, so it keeps its place.
+        second in line come first, so that a third side takes others. A task for which
+        *is_divided_otherwise* is true keeps its place in the order, since *wanted* accepts it only
+        if it is this side's.
         """
         others = []
         has_own = False

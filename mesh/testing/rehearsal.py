@@ -49,7 +49,7 @@ class _Script:
     What all rehearsals of a handler share; see `rehearsals`.
 
     Attributes:
-        runs: How many have been run. That is the next one's seed, so that their ids differ.
+        runs: How many rehearsals have begun. It is also their seed, so that their ids differ.
         runner: One event loop for all rehearsals, since a client's open connections belong to the
             event loop that has opened them.
     """

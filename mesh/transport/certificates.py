@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def missing_certificates() -> str | None:
-    """Return the remedy if this Python has no root certificates, as python.org's on a Mac."""
+    """Return the remedy if this Python has no root certificates, like python.org's for a Mac."""
     paths = ssl.get_default_verify_paths()
     if paths.cafile or (paths.capath and any(Path(paths.capath).iterdir())):
         return None

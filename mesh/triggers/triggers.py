@@ -167,7 +167,7 @@ class Triggers:
         watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
         for _ in range(min(len(self._candidates), EVALUATIONS_MAX)):
             node = self._candidates.pop()
-            # A restarted task is one task, so a change of a part is one of its address.
+            # A restarted task is one task, so a change of a part counts as a change of its address.
             node = address_of(self.store, node)
             if kind_of(self.store, node) == OF_RESTART:
                 continue
@@ -220,7 +220,8 @@ class Triggers:
         missing, open_task = lacking_effects(view.replica, trigger, cause)
         if open_task is not None:
             self._awaited[open_task] = item
-            # A task is also archived with an ancestor, which does not change the task itself.
+            # Look again later too, since archiving an ancestor ends the wait without changing the
+            # task itself.
             self._agenda.put(item, wall_ms + RETRY_MS)
         if not missing:
             return

@@ -1,7 +1,7 @@
 """
 Markers: items that keep a task from the workers of older nodes.
 
-A marker is below its task and blocks it. A node ignores what a marker blocks if it knows its kind.
+A marker is below its task and blocks it. A node that knows the marker's kind ignores that block.
 Up to version 0.3.0, workers would complete a judged goal without a verdict, and run any command for
 a revert. Up to 0.9.0, they would run a restarted task from its beginning.
 """

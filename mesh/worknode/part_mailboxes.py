@@ -82,7 +82,7 @@ class _Keys(NamedTuple):
 
 @define(eq=False)
 class KeyCache:
-    """The ids in the parts that their senders have left. Those parts may be on disk."""
+    """Caches the message ids in parts that a sender no longer writes to, which may be on disk."""
 
     _by_mailbox: dict[tuple[WorknodeId, str], _Keys] = field(factory=dict)
     _count: int = 0
@@ -133,7 +133,7 @@ class Mailboxes:
         return cls(replica, address_of(replica.store, task), cache or KeyCache())
 
     def after(self, position: Position) -> dict[str, MailboxMessage]:
-        """Return the messages that earlier parts have left, by id, the oldest first."""
+        """Return the messages that earlier parts have not read, by id, the oldest first."""
         if not has_ever_restarted(self.replica.store, self.address):
             return messages_of(self.replica, self.address)
         later = list(chain(*self._streams_after(position).values()))

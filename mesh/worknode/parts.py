@@ -43,7 +43,7 @@ KIND: Final = "subtask"
 #: A part's origin key has its era and its number. It is not valid UTF-8, so no `--key` can produce
 #: it. If a field marked a part, anyone could set that field to exempt a task from its gates.
 _KEY: Final = re.compile(rb"\xffpart ([0-9a-f]{1,16}) ([1-9][0-9]{0,11})")
-#: On an address: the era of its latest first restart, in hexadecimal.
+#: On an address: the latest era in which it has restarted, in hexadecimal.
 _RESTARTED: Final[CellKey] = (NS_PLAIN, "_restarted", REGISTER)
 #: On an address: the attempts that only passed the last part's result on, and ran no handler.
 _CLOSING: Final[CellKey] = (NS_PLAIN, "_closing", SET)

@@ -122,7 +122,7 @@ def suspension_writes(
     *,
     renews: bool = False,
 ) -> list[Write]:
-    """*renews* says that the same batch sets the status, which must not end the suspension."""
+    """Suspend a task. With *renews*, the batch's own change of status does not wake the task."""
     had = _progress(record, state, is_receiving=suspension.is_receiving)
     if renews:
         had["status_changes"] += 1

@@ -241,7 +241,7 @@ def token_of(claim: Step, order: EntryOrder, part: int = 0) -> str:
 
     The winning claim has the greatest token, so an external system can reject former holders. A
     higher attempt number wins, then the earlier timestamp, then the lower author key. Attempts
-    begin again in each *part* of a restarted task, so its number comes before them.
+    begin again in each *part* of a restarted task, so the part's number ranks above the attempt's.
     """
     author = int.from_bytes(order(dot_entry(claim.at))[0][:4], "big")
     attempt = (part << 32) + claim.attempt

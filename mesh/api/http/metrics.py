@@ -78,7 +78,11 @@ def _status(*, is_healthy: bool) -> int:
 
 
 def _why_restart(worker: OwnWorker) -> str | None:
-    """Say why a worker needs a restart. None for a paused one, since a restart ends no outage."""
+    """
+    Say why a worker needs a restart; None if it needs none.
+
+    A paused worker needs none, since a restart would not end the outage that has paused it.
+    """
     name = f"the worker with process id {worker.registration.process.pid}"
     if worker.is_frozen:
         return f"{name} is frozen"

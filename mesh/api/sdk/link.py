@@ -133,7 +133,7 @@ class Link:
         return self._has_loops
 
     async def node_is_at_least(self, major: int, minor: int) -> bool:
-        """Whether there is a node of that release, one of `_FIRST_OPERATION`, or of a later one."""
+        """Whether there is a node of that release or later. `_FIRST_OPERATION` must list it."""
         if self.root is not self:
             return await self.root.node_is_at_least(major, minor)
         if not (await self.has_loops() and self._is_at_least[0, 7]):

@@ -32,7 +32,9 @@ class ShownRun(Protocol):
 
 class LoopStatus:
     """
-    Keeps one loop's status file up to date. It must not refer to the loop, which ends when unused.
+    Keeps one loop's status file up to date.
+
+    It must hold no reference to the loop, or an unused loop would never be garbage collected.
 
     Attributes:
         held: How many jobs have a stopped handler that has not returned.

@@ -69,7 +69,7 @@ class _Wait:
 
 @frozen
 class Receive:
-    """Performs a call of `receive`. `give_back` says that its caller was cancelled."""
+    """Performs a call of `receive`, and calls `give_back` if its caller is cancelled."""
 
     perform: Callable[[], Awaitable[Any]]
     give_back: Callable[[], None]
@@ -151,8 +151,8 @@ class Waits:
             if text is None:
                 self._open.append(wait)
                 try:
-                    # The probe may ask the node, so it comes after `begin`. Otherwise that delay
-                    # could make a stored wait lose a race that it has won in an earlier run.
+                    # This check may ask the node, so it comes after `begin`. Otherwise its delay
+                    # could make a stored wait lose a race that the wait won in an earlier run.
                     if not await link.node_is_at_least(0, 9):
                         raise _unsupported(wait)
                     text = await self._outcome(wait)

@@ -27,7 +27,8 @@ class _Termination:
 
     Only the main thread can set a signal's handler. It does so for its own `serve`, and for a
     synchronous session, which the `serve` of other threads may use. While no `serve` needs that
-    handler, it is disarmed: Python would run it only after a long call of C code had returned.
+    handler, it is disarmed, so that SIGTERM ends the process at once. Python would run the handler
+    only after a long call of C code had returned.
     """
 
     def __init__(self) -> None:
@@ -196,7 +197,7 @@ class _Termination:
 
 
 def _call_soon_from_anywhere() -> Callable[[Callable[[], object]], object]:
-    """Return what has the caller's event loop call a function, even from a signal handler."""
+    """Return a `call_soon` of the caller's event loop that is safe in a signal handler."""
     if (task := asyncio_task()) is not None:
         return task.get_loop().call_soon_threadsafe
     from trio.lowlevel import current_trio_token  # noqa: PLC0415 - slow to import

@@ -148,7 +148,7 @@ class ClaimedTask(Worknode):
 
     @property
     def attempt(self) -> int:
-        """The number of this attempt at the task. Each claim has a higher one, with gaps."""
+        """The number of this attempt at the task. It rises with each claim, and may skip some."""
         return int(self["claim"]["attempt"])
 
     @property
@@ -455,7 +455,7 @@ class Task(ClaimedTask):
         Return the value of the task's next message from `m.send`; *default* after *timeout*.
 
         The outcome is stored like a step. Until there is one, this ends the run as `confirm` does.
-        *name* is as for `sleep`, and selects no message. A cancelled call takes no message.
+        *name* is as for `sleep`, and does not filter messages. A cancelled call takes no message.
         """
         return self._halting(self._waits.receiving(timeout, default, name), at_once=True)
 

@@ -80,7 +80,7 @@ def _bind(listener: socket.socket, path: Path) -> None:
             f"cannot create the socket {path}: {error.strerror or error}",
             hint="put the home on a local disk that has space: --home or MESH_HOME",
         ) from error
-    # A Mac's virtiofs refuses this. The socket's folder is private anyway.
+    # A Mac's virtiofs refuses to change the mode. The socket's folder is private anyway.
     with suppress(OSError):
         path.chmod(0o600)
 

@@ -197,7 +197,8 @@ class Reported:
         """
         Return the estimate of a further report, raised so that the report lowers no charge.
 
-        Only a report with a higher *cost_micros* may do that, and only by the estimated part.
+        Only a report with a higher *cost_micros* may lower the charge, and only by the part that
+        was estimated.
         """
         if estimate is None:
             return None

@@ -46,7 +46,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     Reject *writes* that change a trigger that the caller may not change.
 
     Return additional writes that record the API token used for a permitted change, the owner's
-    approval if the trigger starts a program, and the time if the timestamp will not tell it.
+    approval if the trigger starts a program, and the wall-clock time if the change's timestamp lies
+    in the future.
     """
     store = context.node.replica.store
     token = context.token

@@ -248,7 +248,7 @@ def question_writes(
 async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     node = context.node
     replica = context.node.replica
-    # Below an open address, the alert would keep the part from being pruned.
+    # Put the alert beside the address. Below it, the alert would keep the part from being pruned.
     parent = replica.store.parent(address_of(replica.store, task_id))
     assert parent is not None, "a task is never the root"
     short = short_id(replica, task_id)

@@ -7,8 +7,9 @@ queue is committed with the checkpoint, so a rebuild continues after a restart. 
 be written, the index is kept in memory instead.
 
 A rebuild queues tasks and finished items apart, as *history*, which gives way to all calls. Budgets
-and rates move those of their period among the changes (`covers`). A node that only works on tasks
-indexes the rest on demand. With `shelving`, routine changes become history too.
+and rates move the items of their period from the history to the queue of changes (`covers`). A node
+that only works on tasks indexes the rest on demand. With `shelving`, routine changes become history
+too.
 
 Trigrams are the most expensive part of an item, and a search can scan a text that lacks them. So a
 busy node defers them, and then adds those of a task once instead of after each change.
@@ -756,7 +757,7 @@ async def keep_indexed(
             elif index.exists or not only_if_used:
                 slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
                 index.shelving.is_allowed = may_shelve()
-                # Changes keep coming, whereas the history can wait.
+                # Index the changes first, since they keep coming. The history can wait.
                 await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
                 if index.is_shelving:
                     return PERIOD_S

@@ -233,7 +233,7 @@ class Tables:
         return row and Previous._make((*row[:-1], spent_by(Facts.decode(row[-1]).runs)))
 
     def write_runs(self, node: WorknodeId, item: Item) -> Previous | None:
-        """Store only the runs of a task that stays queued. A new row has no kind until then."""
+        """Store only the runs of a task that stays queued. A new row gets its kind in `write`."""
         execute = self.database.execute
         columns = self._columns(item)
         if (previous := self._previous(node)) is None:

@@ -25,8 +25,8 @@ class Problem:
 
     `subject` distinguishes several problems found by one check; for example, it names a process.
     With `has_notice`, channels that are told what needs a person get no alert about it.
-    `topic` is that of `senders`. `cause` stands for `found` when a problem that has returned is
-    compared with its earlier occurrences.
+    `topic` decides which nodes may send the alert; see `senders`. `cause`, if set, is compared
+    instead of `found` to tell whether a problem that has returned has a new cause.
     """
 
     subject: str

@@ -112,8 +112,9 @@ class Monitor:
         """
         Return those problems of `peers` that this node reports.
 
-        An alert that it has raised goes on until the member is back: also if another node turns
-        out to have raised it first, and if a failed commit has made this one forget whom it heard.
+        An alert that this node has raised goes on until the member is back. That holds even if
+        another node has raised it first, or a failed commit has made this node forget whom it
+        heard.
         """
         node = self.node
         raised = {about: it for (name, about), it in self.alerts.raised.items() if name == _PEERS}

@@ -41,7 +41,7 @@ class SwarmMetrics:
 
 @define
 class _Queue:
-    """The last scrape's time, and since when each task that it found ready had been so."""
+    """The time of the last scrape, and since when each of its ready tasks had been ready."""
 
     scraped_ms: int = 0
     ready_ms: dict[WorknodeId, int] = field(factory=dict)
@@ -84,7 +84,7 @@ def _add_tasks(node: Node, metrics: SwarmMetrics, columns: dict[WorknodeId, Colu
             metrics.tasks[swarm, column] += 1
         if swarms and column == "ready":
             # Some events leave no time behind, such as the end of a pause above the task. But if
-            # the last scrape did not find the task ready, that has happened since.
+            # the last scrape did not find the task ready, the task has become ready since then.
             seen_ms = before.ready_ms.get(task, before.scraped_ms)
             since_ms = max(min(seen_ms, now_ms), ready_since_ms(node, task, now_ms))
             queue.ready_ms[task] = since_ms

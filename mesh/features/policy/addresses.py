@@ -2,7 +2,8 @@
 The guard that passes an edit of a restarted task on to its current part.
 
 People and programs edit the address, while claims and retries go by the part's fields. A restart
-copies those fields again, so an edit that has crossed a restart takes effect at the next one.
+copies those fields again, so an edit that is concurrent with a restart takes effect at the next
+restart.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def _reject_part(context: Context, task: WorknodeId) -> None:
 
 
 def _status_writes(context: Context, part: WorknodeId, status: Value) -> list[Write]:
-    """Return the writes for a status such as `pending`. One that closes the address needs none."""
+    """Return the writes that give *part* its address's new status; none for a closed status."""
     context.node.tasks.refresh()
     row = context.node.tasks.row(part)
     if row is None or not row.is_open or row.parked is not None or status in CLOSED:

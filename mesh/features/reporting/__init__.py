@@ -23,7 +23,8 @@ How far the work is:
 - `batches` shows each batch's counts, pace, cost and failures.
 - `swarm_summary` shows a swarm's workers, queue, errors and run times.
 - `ready_times` says since when a task has been ready.
-- `failure_groups` groups the failures of both by cause, and `overdue_runs` finds runs that hang.
+- `failure_groups` groups a batch's or swarm's failures by cause, and `overdue_runs` finds runs that
+  hang.
 - `part_views` shows a restarted task with its current part.
 - `step_views` lists a task's steps and the children of its maps.
 

@@ -1,4 +1,4 @@
-"""What the web UI must know to show only what applies: the caller's rights, and the mesh's uses."""
+"""The caller's rights and the features in use, so that the web UI shows only what applies."""
 
 from __future__ import annotations
 

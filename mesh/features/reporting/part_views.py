@@ -12,7 +12,7 @@ from mesh.worknode.inputs import preview_of
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.parts import part_of, restarted_era
 
-#: The keys of `mesh show` that are always the last part's, and those that are while it is open.
+#: The keys of `mesh show` that come from the last part: always, and only while the task goes on.
 _OF_LAST_PART: Final = (
     "has_input", "input_preview", "attempts", "steps", "step_count", "step_errors",
     "discarded_steps", "mapped",
@@ -43,7 +43,7 @@ def input_keys(context: Context, task: WorknodeId) -> dict[str, Any]:
 def with_part(
     context: Context, address: Mapping[str, Any], task: WorknodeId, part: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return the view of an *address*, with what the view *part* of its last part *task* says."""
+    """Merge two views: that of an *address*, and *part*, the view of its last part *task*."""
     store = context.node.replica.store
     place = part_of(store, task)
     assert place is not None

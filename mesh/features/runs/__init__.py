@@ -9,7 +9,7 @@ The worker's own rules are in `mesh.runs`.
 A run, from start to end:
 
 - `worker_queue` holds idle jobs until each has a claim.
-- `due_schedules` keeps a job with `until_empty` there while a schedule is about to fire.
+- `due_schedules` keeps a job with `until_empty` from ending while a schedule is about to fire.
 - `running_tasks` watches the claims, and keeps a task from running twice at once on this machine.
 - `claim_status` tells `mesh work` whether a claim still holds.
 - `run_stops` decides whether a run must stop although its claim holds: for the brake, or a hard

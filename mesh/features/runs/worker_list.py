@@ -77,7 +77,7 @@ def all_workers(context: Context, root: WorknodeId) -> list[WorkerView]:
 
 
 def workers_for(context: Context, root: WorknodeId) -> Iterator[tuple[Machine, ListedWorker]]:
-    """Yield those workers with their machines. A subtree's token sees no worker above it."""
+    """Yield the workers for *root*, with their machines. A token sees none above its subtree."""
     store = context.node.replica.store
     for machine in _machines(context):
         for worker in machine.workers():

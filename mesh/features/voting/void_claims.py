@@ -29,7 +29,7 @@ async def ask_if_void(context: Context, task: WorknodeId, holder: NodeKey) -> No
         if not _is_unreported(context, task, holder):
             return
         question = {"node": id_text(task), "text": UNKNOWN_OUTCOME, "session": context.session}
-        # A member that may only claim leaves this to the next one that is turned away.
+        # A member that may only claim cannot ask, so the next node that is turned away does.
         with suppress(Denied, Conflict, Precondition):
             await perform(context, OPERATIONS["ask"], question)
             await context.submit([SetRegister(task, NS_PLAIN, VOID_HOLDER, holder)])

@@ -129,7 +129,8 @@ class _Candidates:
     keyed: set[WorknodeId] = field(factory=set)
     unfinished: set[WorknodeId] = field(factory=set)
     failed: list[WorknodeId] = field(factory=list)
-    #: Such a marker gets a write for each part and sender, and lasts as long as its task.
+    #: These markers are thinned, since each gets a write for every part and sender, and lasts as
+    #: long as its task.
     restart_markers: set[WorknodeId] = field(factory=set)
     #: All files, by hash and size.
     contents: dict[tuple[bytes, int], list[WorknodeId]] = field(factory=dict)

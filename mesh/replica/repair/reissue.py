@@ -442,8 +442,9 @@ def already_reissued(
             continue
         at, stamps = queue[0]
         # A future timestamp was replaced by the time of the reissue, like any new write, so such an
+        # entry only matches as part of a run.
         expected_stamps = [min(stamp, entry.header.hlc) for stamp in stamps]
-        # entry only matches as part of a run. A repeated claim may precede a result.
+        # A repeated claim may precede a result, and so leave a gap in the run.
         gap_max = 2 if any(op.code == OP_RESULT for op in ops) else 1
         is_in_run = expected_stamps == stamps or not matches or seq - matches[-1][1] <= gap_max
         if is_in_run and _stamps(entry, ops) == expected_stamps:

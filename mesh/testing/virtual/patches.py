@@ -120,7 +120,7 @@ def _select(real: Any, read: Any, write: Any, other: Any, timeout: float | None 
 
 
 def _process_wide(real: Any, opening: Callable[[], AbstractContextManager[Any]]) -> Any:
-    """Give each program its own, and close that at the end of the block."""
+    """Give each program its own process-wide object, which is closed at the end of the block."""
     if (me := MEMBERS.get(get_ident())) is None:
         return real(opening)
     key = (GROUP.get(), opening)
@@ -162,8 +162,8 @@ def _new_rlock() -> Any:
     return _thread.RLock() if caller.startswith("trio.") else vars(threading)["_PyRLock"]()
 
 
-#: The originals and replacements of what modules may also have imported by name. As bound methods,
-#: the replacements stay plain functions in the body of a class, as the built-in ones do.
+#: The originals and replacements of what modules may also have imported by name. The replacements
+#: are bound methods, so that, like built-in functions, they get no `self` in a class.
 _FUNCTIONS: Final = tuple(
     (real, MethodType(body, real))
     for real, body in (
@@ -275,7 +275,7 @@ def _run_in_turns(thread: threading.Thread, run: Callable[[], None], me: Member)
 def _start_uncached(
     _: object, function: Callable[[], object], deliver: Callable[..., object], name: Any = None
 ) -> None:
-    """A thread of trio's cache could be older than the block, or belong to a killed program."""
+    """Start a new thread. One from trio's cache could predate the block, or have been killed."""
     import outcome  # noqa: PLC0415 - it comes with trio
 
     def work() -> None:
@@ -560,7 +560,8 @@ def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
             *_chance(seed),
         ]
         patches += [*_Sockets(outside).patches(), *_subprocesses(outside)]
-        # A node imports all its code after a minute, lest an upgrade remove it. That takes seconds.
+        # After a minute, a node would import all its code, in case an upgrade removes the files.
+        # Skip that, since it takes seconds.
         patches.append(_Patch(server, "LOAD_S", math.inf))
         stack.callback(_rebind, [(new, old) for old, new in _replacements()])
         _rebind(_replacements())

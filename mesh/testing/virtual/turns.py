@@ -271,7 +271,7 @@ class Turns:
         return all(it.group is None for it in (*self._waiting, *self._away))
 
     def close(self) -> None:
-        """End the simulation. Threads outside programs go on in real time, and no others go on."""
+        """End the simulation. Only the threads that belong to no program go on, in real time."""
         with self._mutex:
             self.is_over = True
             MEMBERS.clear()
@@ -355,7 +355,11 @@ def _deadline_of(member: Member) -> float:
 
 @contextmanager
 def patiently() -> Iterator[None]:
-    """Let the calling thread, and for all their life those that it starts, keep long turns."""
+    """
+    Let the calling thread keep its turn for longer during the block.
+
+    The threads that it starts in the block may do so for their whole life.
+    """
     me = MEMBERS.get(_thread.get_ident())
     if me is None:
         yield

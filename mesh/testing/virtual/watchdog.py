@@ -64,6 +64,10 @@ def _place_of(innermost: FrameType) -> str:
 
 
 def _is_importing(frame: FrameType) -> bool:
-    """Whether the thread imports. If that cost its turn, a process's first run would differ."""
+    """
+    Whether the thread is importing a module.
+
+    If a slow import cost the thread its turn, a process's first run would differ from later ones.
+    """
     files = (it.f_code.co_filename for it, _ in traceback.walk_stack(frame))
     return any(file.startswith("<frozen importlib") for file in files)

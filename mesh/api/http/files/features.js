@@ -2,5 +2,5 @@
 
 import { background } from './router.js';
 
-/** Whether work is merged into a repository here. Until the node has answered, it is not. */
+/** Whether work is merged into a repository here. False until the node has answered. */
 export const hasRepositories = () => background('context', 'page_context')?.has_repositories ?? false;

@@ -89,7 +89,7 @@ export async function overview({ under, since }) {
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
       swarm && service(swarm),
-      // A service's tasks never run out, so their share says nothing.
+      // A service's tasks never run out, so the share of finished tasks says nothing.
       report && !(isSwarm && !report.batches.length) && progress(report),
       !isSwarm && report && trouble(report),
       h('div.split', {},

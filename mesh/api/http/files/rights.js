@@ -43,9 +43,9 @@ const NEEDS = {
   tell: ['CREATE'],
   waive: WRITE,
 };
-/** The items that one request asks about. */
+/** The most items that one request asks about. */
 const ITEMS_MAX = 500;
-/** Grants change seldom. */
+/** How long the rights are cached. Grants seldom change. */
 const KEPT_MS = 10_000;
 
 let rights = { root: [], anywhere: [], items: {} };

@@ -97,7 +97,7 @@ class Catches:
         if stored := self._followers.get(call.key):
             self._check_follower(call, stored)
         if self._raised and not call.arguments:
-            # The call may become a follower, and by then its values have been released.
+            # Take the checksum now. If the call becomes a follower, its values are gone by then.
             call.fingerprint.contents.checksum()
         similar = self._by_call.get(_identity(call))
         failed = similar.pop(call.fingerprint.contents.checksum(), None) if similar else None

@@ -17,7 +17,7 @@ from typing import Any, Final
 #: How many bytes or characters are read for one call, which is enough for a photo of 20 megapixels.
 #: Larger contents are sampled: this much of them is read, in evenly spread blocks.
 _READ_BYTES_MAX: Final = 64 * 1024 * 1024
-#: The members of a block. A prime, so that the blocks do not keep to some columns of an image.
+#: The length of a block. A prime, so that the blocks do not all hit the same columns of an image.
 _BLOCK_MEMBERS: Final = 4_093
 
 

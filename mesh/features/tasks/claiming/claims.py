@@ -251,7 +251,8 @@ async def _claim_selected(
                 # Another machine has claimed another task for the same slot, a moment earlier.
                 await context.submit([ReleaseTask(task)])
                 return None
-    # A cut has overtaken the claim. On the owner's side, the next claim skips a number.
+    # If a partition began while the task was being claimed, give the claim back. The owner's side
+    # then claims the task again, and skips an attempt number.
     if await is_cut_off_from_owner(node, task) or (not skips and must_skip_attempt(node, task)):
         if holds_attempt(context, task, attempt):
             await context.submit([ReleaseTask(task), *end_writes(context, task, SPLIT, attempt)])

@@ -2,7 +2,7 @@
 What the reconciler writes for a restarted task: its address and its part follow each other.
 
 Stages and offers are derived, and do not wait for these writes. Triggers, `mesh wait` and older
-nodes read the address's `status`, and a worker learns of a cancellation from its part's.
+nodes read the address's `status`, and a worker learns of a cancellation from the part's `status`.
 """
 
 from __future__ import annotations
