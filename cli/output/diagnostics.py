@@ -185,9 +185,9 @@ def _check_keys(status: Mapping[str, Any]) -> Iterator[Finding]:
     if ahead_ms > SKEW_MS_MAX and not status.get("revoked"):
         found = (
             f"this log's timestamps are {ahead_ms // 1000} s in the future: this clock is behind, "
-            "or it was ahead and peers defer the log"
+            "or it was ahead earlier, and peers therefore defer this node's writes"
         )
-        remedy = f"set the clock and wait; only if hours remain: {REKEY}"
+        remedy = f"set the clock and wait; only if that would take hours: {REKEY}"
         yield Finding("stamps", False, found, remedy)
     stranded = status.get("stranded") or {"entries": 0, "waits_for": []}
     if stranded["entries"]:

@@ -46,7 +46,7 @@ def _answered_lines(task: Mapping[str, Any]) -> list[str]:
         asked = truncate(one_line(question["text"]))
         signature = f"signed by {one_line(answer['signed_by'])}"
         if answer.get("counts") is False:
-            signature += ", which does not count: it is no approver's in this place"
+            signature += ", which does not count: its signer is no approver where the task is now"
         lines += [
             f"  answered  {asked}",
             f"            {truncate(one_line(answer['text']))}; {signature}",

@@ -513,7 +513,7 @@ def _timeout_error(request: _Request) -> MeshError:
     return Unavailable(
         "no majority of the voters responded within a second",
         hint=(
-            "`mesh voters list` shows which are reachable; they also grant no task that they know "
-            "to have ended; operations that need no vote still work"
+            "`mesh voters list` shows which are reachable; voters also refuse a task that they "
+            "know has ended; operations that need no vote still work"
         ),
     )

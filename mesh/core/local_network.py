@@ -8,7 +8,7 @@ from typing import Any, Final
 from mesh.core.addresses import is_private
 
 LOCAL_NETWORK_REMEDY: Final = (
-    "macOS 15 and later can refuse the local network without asking to a user's service, and to a "
+    "macOS 15 and later can silently deny the local network to a user's service, and to a "
     "process under tmux or one that outlives its SSH session; allow Python in System Settings > "
     "Privacy & Security > Local Network, or install the service with --system"
 )

@@ -113,7 +113,7 @@ def divergence_of(replica: Replica, task: WorknodeId) -> str | None:
     actions = [step for _, step in steps.discarded_actions()]
     kept_names = {_given_name(step) for step in steps.kept.steps}
     if others := [step for step in actions if _given_name(step) not in kept_names]:
-        return f"a discarded run took another path, and made {_named(others)}"
+        return f"a discarded run took another path, and ran {_named(others)}"
     if wait := _first_other_outcome(replica, task, steps):
         if after := [step for step in actions if step.hlc > wait.hlc]:
             return f"a discarded run got another outcome of {_named([wait])}, then {_named(after)}"

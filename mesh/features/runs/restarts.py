@@ -96,7 +96,8 @@ def _awaiting_writes(context: Context, place: Part) -> Iterator[Write]:
     subtasks = [it for it in awaited if backlog.parent(it) == place.id]
     if len(subtasks) > AWAITED_MAX:
         raise Precondition(
-            f"the task has {len(subtasks):,} open subtasks, and can restart with {AWAITED_MAX:,}",
+            f"the task has {len(subtasks):,} open subtasks, and can restart with at most "
+            f"{AWAITED_MAX:,}",
             hint="create them under task.address",
         )
     for subtask in subtasks:

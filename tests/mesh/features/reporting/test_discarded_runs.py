@@ -127,7 +127,7 @@ def same_path(node, task):
 @pytest.mark.parametrize(
     ("handler", "said"),
     [
-        (other_step, "took another path, and made "),
+        (other_step, "took another path, and ran "),
         (other_argument, "another outcome of receive, then tell"),
         (other_result, "another outcome of receive, and another result"),
         (failure, "it has failed on ohio"),
