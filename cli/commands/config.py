@@ -73,7 +73,7 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
     try:
         settings.change(home, name, values.get(name))
     except OSError as error:
-        linked = "it is a link, so edit its target, with the tool that manages that file"
+        linked = "it is a link, so edit the linked file, with the tool that manages it"
         raise LocalError(
             f"cannot update {home / settings.FILE}: {error.strerror}",
             hint=linked if settings.is_linked(home) else "check that its disk has space",

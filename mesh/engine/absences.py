@@ -232,7 +232,7 @@ class Absences:
         self, backlog: Backlog, task: WorknodeId, is_out_of_touch: Callable[[NodeKey], bool]
     ) -> bool:
         """
-        Whether a member beyond a cut may have claimed a task that belongs to this side.
+        Whether a member beyond a partition may have claimed a task that belongs to this side.
 
         That member gives the claim back. But the claim keeps its attempt number, and would beat a
         later claim with the same number when the sides meet.

@@ -141,7 +141,7 @@ def _follows_regions(node: Node, task: WorknodeId) -> bool:
 
 def must_skip_attempt(node: Node, task: WorknodeId) -> bool:
     """
-    Whether a claim must skip an attempt number, which the other side of a cut may have used.
+    Whether a claim must skip an attempt number, which a partition's other side may have used.
 
     The higher number wins, so the run goes on when the sides meet.
     """
