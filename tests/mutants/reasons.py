@@ -208,7 +208,7 @@ REASONS: Final = {
         "Violation: work that fails its check is not reviewed as passing",
     ),
     "a lander does not look for its task on the target": (
-        "test_nights_with_one_fault",
+        "test_nights_that_lose_replies_to_landings",
         "Violation: a checked landing reads as checked",
     ),
     "an obstacle is not reported": (

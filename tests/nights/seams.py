@@ -43,6 +43,8 @@ from tests.mesh.worker.forge.front import Request
 from tests.nights.programs import Program
 from tests.nights.services import unwrapped
 
+#: The trace's line for a push that has moved the target, although git reported a failure.
+LOST_LANDING = "the reply to a landing's push is lost"
 _NETWORK = {"fetch", "push", "ls-remote"}
 #: Commands that change nothing, and whose answer depends only on the repository.
 _READING = {
@@ -224,7 +226,8 @@ class Seams:
             and machine.ills["lost_push"]
             and night.random.random() < 0.5
         ):
-            night.log(machine.name, "the reply to a push is lost")
+            is_landing = result.code == 0 and ":refs/heads/main\t" in result.output
+            night.log(machine.name, LOST_LANDING if is_landing else "the reply to a push is lost")
             return Result(128, "", "fatal: the remote end hung up unexpectedly")
         return result
 
