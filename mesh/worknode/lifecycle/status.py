@@ -66,6 +66,15 @@ def _is_outdated(replayed: str, history: History) -> bool:
 
 
 def _is_spent(record: Worknode, task_state: TaskState) -> bool:
+    return task_state.failures > _retries_max(record)
+
+
+def is_last_retry(record: Worknode, task_state: TaskState) -> bool:
+    """Whether a task has failed before, and one more failure would use up its retries."""
+    return task_state.failures >= max(1, _retries_max(record))
+
+
+def _retries_max(record: Worknode) -> int:
     cell = record.cells.get((NS_PLAIN, "max_retries", REGISTER))
     tries = cell.value if isinstance(cell, RegisterCell) else None
-    return task_state.failures > (max(0, tries) if type(tries) is int else RETRIES_DEFAULT)
+    return max(0, tries) if type(tries) is int else RETRIES_DEFAULT

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from mesh.runs.pacer import Failure, Others, Outlook, Pacer, Source
 
@@ -150,6 +151,17 @@ def test_the_retry_of_a_single_task_is_left_to_other_workers(others):
     pacer, outlook = new_pacer(), Outlook(others=others, open=1, untried=1)
     spared = [is_spared(pacer, "t", at_s, BUG, outlook) for at_s in (0, 1)]
     assert spared == [False, others is not Others.NONE]
+
+
+@pytest.mark.parametrize("others", Others)
+@pytest.mark.parametrize("since", ["a like failure", "another failure", "a success"])
+def test_a_last_retry_is_left_to_other_workers_only_after_a_like_failure(others, since):
+    pacer, outlook = new_pacer(), Outlook(others=others, open=2, untried=0)
+    assert not is_spared(pacer, "other", 0, DOWN if since == "another failure" else BUG, outlook)
+    if since == "a success":
+        succeed(pacer, "third", 1)
+    spared = is_spared(pacer, "t", 2, BUG, evolve(outlook, is_last_retry=True))
+    assert spared == (since == "a like failure" and others is not Others.NONE)
 
 
 # -- rule 3 -------------------------------------------------------------------------------------
