@@ -59,7 +59,7 @@ def test_nights_that_lose_replies_to_landings(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(3_600)  # Twenty nights.
 @pytest.mark.parametrize("name", SWARM_KINDS)
 def test_swarms_keep(name, tmp_path):
     """Only the named invariant fails this test, so that each must catch its own seeded bug."""

@@ -49,6 +49,7 @@ def test_new_nights_of_agents(campaign, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(3_600)  # Ten nights.
 @pytest.mark.parametrize("name", KINDS)
 def test_agents_keep(name, tmp_path):
     """Only the named invariant fails this test, so that each must catch its own seeded bug."""
