@@ -30,9 +30,9 @@ def _small_windows(monkeypatch):
 
 def begun(m, inputs, under, key):
     """Return a map that has created its first tasks, of which one is done."""
-    outcomes = m.map(inputs, under=under, key=key)
     first = m.create(f"{key} 0", under=under, key=f"map:{key}:0", input=0)
     m.done(m.claim(first))
+    outcomes = m.map(inputs, under=under, key=key)
     next(outcomes)
     return outcomes
 
