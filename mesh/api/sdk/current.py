@@ -190,10 +190,12 @@ class _TwinInOtherLoop(_Twin, Task):
 
     async def _halting(self, call: Callable[[], Awaitable[_T]], *, at_once: bool = False) -> _T:
         perform: Callable[[], Awaitable[_T]] = partial(self._wait_for, call)
-        if isinstance(call, Receive):
-            # The caller can be cancelled after the session's event loop has ended the call.
-            perform = Receive(perform, call.give_back)
-        return await super()._halting(perform, at_once=at_once)
+        if not isinstance(call, Receive):
+            return await super()._halting(perform, at_once=at_once)
+        # The caller can be cancelled after the session's event loop has ended the call.
+        receive: Callable[[], Awaitable[_T]] = Receive(perform, call.give_back)
+        with self._steps.receipts.watching_caller(call.give_back):
+            return await super()._halting(receive, at_once=at_once)
 
     async def _compute(self, scope: Scope, function: Callable[[], Any], returns: Any) -> Any:
         steps = self._steps

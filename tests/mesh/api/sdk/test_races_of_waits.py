@@ -2,11 +2,13 @@
 
 import asyncio
 import gc
+from contextlib import suppress
 
 import anyio
 import pytest
 
 import mesh
+from mesh.api.sdk.current import _Twin
 from mesh.api.sdk.link import Link
 from mesh.api.sdk.run import Run
 from mesh.testing import Cluster
@@ -153,19 +155,88 @@ def test_a_run_that_fails_keeps_the_message_of_its_cancelled_receive(cluster, m,
     assert waiter.outcome == ("paid", [])
 
 
-def test_a_loser_in_another_event_loop_gives_back_what_has_not_reached_it(m, waiter):
-    async def agent():
-        task = mesh.current_task()
-        loser = asyncio.ensure_future(task.receive())
-        await asyncio.sleep(0)
-        # This event loop stands still until the session's has ended the call.
-        wait_until(lambda: waiter.shown.get("steps"))
-        loser.cancel()
+@pytest.fixture
+def serve_in_slow_loop(m, monkeypatch):
+    """Serve in an event loop that stands still at each call, until the session has ended it."""
+    submit = _Twin._submit
+
+    def slowly(*args):
+        future = submit(*args)
+        wait_until(future.done)
+        return future
+
+    def serve(waiter, agent):
+        async def main():
+            return await agent(mesh.current_task())
+
+        while waiter.shown.stage == "ready":
+            with next(m.work(under=waiter.swarm, replay=True)) as claimed:
+                claimed.result = asyncio.run(main())
+
+    monkeypatch.setattr(_Twin, "_submit", slowly)
+    return serve
+
+
+async def cancel_a_receive(task):
+    loser = asyncio.ensure_future(task.receive())
+    await asyncio.sleep(0)
+    loser.cancel()
+
+
+def test_a_loser_in_another_event_loop_gives_back_what_has_not_reached_it(
+    waiter, serve_in_slow_loop
+):
+    async def agent(task):
+        await cancel_a_receive(task)
+        return [await task.receive(timeout=0) for _ in range(3)]
+
+    waiter.send("paid", "sent")
+    serve_in_slow_loop(waiter, agent)
+    assert waiter.outcome == (["paid", "sent", None], [])
+
+
+def test_a_restart_in_another_event_loop_passes_the_losers_message_on(waiter, serve_in_slow_loop):
+    async def agent(task):
+        if task.input != "again":
+            await cancel_a_receive(task)
+            await task.restart("again")
         return await task.receive(timeout=0)
 
     waiter.send("paid")
-    m.serve(lambda _: asyncio.run(agent()), under=waiter.swarm, replay=True, until_empty=True)
+    serve_in_slow_loop(waiter, agent)
     assert waiter.outcome == ("paid", [])
+
+
+def test_a_step_in_another_event_loop_leaves_its_losers_message_to_a_retry(
+    cluster, m, serve_in_slow_loop
+):
+    async def agent(task):
+        await task.step("race", cancel_a_receive, task)
+        if task.attempt == 1:
+            raise ConnectionError
+        return await task.receive(timeout=0)
+
+    waiter = Waiter(cluster, m, retries=1)
+    waiter.send("paid")
+    serve_in_slow_loop(waiter, agent)
+    waiter.wait(minutes=1)
+    serve_in_slow_loop(waiter, agent)
+    assert waiter.outcome == ("paid", [])
+
+
+def test_a_branch_in_another_event_loop_keeps_what_it_receives_around_its_cancellation(
+    waiter, serve_in_slow_loop
+):
+    async def agent(task):
+        got = [await task.receive()]
+        asyncio.current_task().cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(0)
+        return [*got, await task.receive(timeout=0), await task.receive(timeout=0)]
+
+    waiter.send("paid", "sent")
+    serve_in_slow_loop(waiter, agent)
+    assert waiter.outcome == (["paid", "sent", None], [])
 
 
 @pytest.mark.parametrize("has_bug", [False, True])
