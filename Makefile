@@ -181,6 +181,7 @@ newest-python: $(READY)
 	  micromamba create -q -y -p $(abspath $(NEWEST_DIR)) -c conda-forge python pip && \
 	  $(NEWEST_DIR)/bin/python -m pip --quiet install --no-compile --editable '.[testing]' gevent google-genai \
 	    httpx hypothesis ipykernel langchain-core numpy 'pydantic-ai-slim[anthropic,openai]' \
+	    opentelemetry-exporter-otlp-proto-http opentelemetry-sdk sentry-sdk \
 	    pytest pytest-timeout pytest-trio ruff uvicorn; fi
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
