@@ -23,7 +23,7 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import walk
-from tests.mesh.features.index.workload import LABELS, WORDS, evict, phrase, work
+from tests.mesh.features.index.workload import LABELS, WORDS, disable_backoff, evict, phrase, work
 from tests.mesh.features.members import Member, mesh_of
 
 pytestmark = pytest.mark.integration
@@ -142,8 +142,7 @@ async def test_queries_match_a_scan_of_the_store(
         monkeypatch.setattr(module, "PAGE_ROWS", 7)
     monkeypatch.setattr("mesh.features.monitoring.stats.ps", AsyncMock(return_value=[]))
     monkeypatch.setattr("mesh.worknode.finished_tasks.PAGE_TASKS", 1)
-    # Otherwise the stage of a failed task would change with time.
-    monkeypatch.setattr("mesh.worknode.task.RETRY_MS_MAX", 0)
+    disable_backoff(monkeypatch)
     random = Random(seed)
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna

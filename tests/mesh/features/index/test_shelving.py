@@ -13,7 +13,7 @@ from mesh.features.policy.spending import spending_on
 from mesh.operations.timeslice import TimeSlices
 from mesh.testing import Cluster
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.index.workload import WORDS, evict, work
+from tests.mesh.features.index.workload import WORDS, disable_backoff, evict, work
 from tests.mesh.features.members import mesh_of
 from tests.mesh.node.pruned import prune
 
@@ -61,7 +61,10 @@ async def answers(member):
 @pytest.mark.full
 @pytest.mark.parametrize("event", ["none", "restart", "pruning"])
 @pytest.mark.parametrize("budget_from", [0, 4])
-async def test_budgets_stay_exact_and_queries_get_the_same_answers(tmp_path, event, budget_from):
+async def test_budgets_stay_exact_and_queries_get_the_same_answers(
+    tmp_path, monkeypatch, event, budget_from
+):
+    disable_backoff(monkeypatch)
     random, items = Random(f"{event} {budget_from}"), []
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")

@@ -6,6 +6,8 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
+import pytest
+
 from mesh.core.errors import LocalError
 from mesh.replica.state.eviction import prepare_snapshot
 from tests.mesh.features.members import Member
@@ -29,6 +31,11 @@ LABELS = ("ui", "UI kit", "Über", 'a"b')
 
 def phrase(random: Random) -> str:
     return " ".join(random.choices(WORDS, k=random.randint(1, 3)))
+
+
+def disable_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the stage of a task that `work` has failed from changing between two queries."""
+    monkeypatch.setattr("mesh.worknode.task.RETRY_MS_MAX", 0)
 
 
 async def work(member: Member, random: Random, items: list[str], steps: int) -> None:
