@@ -97,3 +97,14 @@ def _memory_of_a_small_node() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("mesh.features.monitoring.checks.own_memory", lambda: 64 << 20)
         yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _inner_runs_delete_no_folders() -> Iterator[None]:
+    """Keep a pytest that a test starts from deleting the temporary folders of earlier runs.
+
+    That can take longer than the test's timeout. The outer run deletes them when it ends.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTEST_ADDOPTS", "-o tmp_path_retention_count=1000000", prepend=" ")
+        yield

@@ -33,8 +33,6 @@ def run(tmp_path):
     def run(*options, **variables):
         (tmp_path / "ran").write_text("")
         command = [sys.executable, "-m", "pytest", "-p", "tests.resuming", "--resume=passed"]
-        # Otherwise pytest ends by deleting the folders of earlier runs, which can take minutes.
-        command.append("--basetemp=temporary")
         env = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
         code = subprocess.call([*command, *options], cwd=tmp_path, env=env | variables)
         return code, "".join(sorted((tmp_path / "ran").read_text()))
