@@ -43,10 +43,10 @@ from mesh.replica.replica import Replica
 from mesh.replica.transient import forgotten, lasting_members
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.shares import weight
-from mesh.triggers.effects import CREATED_BY
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.node_profile import published_posts, published_workers, workers_published_ms
+from mesh.worknode.overlaps import CREATED_BY
 from mesh.worknode.store import Store
 from mesh.worknode.task import skills_in
 from mesh.worknode.text import node_of

@@ -8,7 +8,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.triggers.control import View
 from mesh.triggers.cron import zone_of
-from mesh.triggers.trigger import Trigger
+from mesh.triggers.trigger import Trigger, names_stage
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.parts import current_part
@@ -18,7 +18,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.store import Store
 from mesh.worknode.task import row_of
 from mesh.worknode.text import Json
-from mesh.worknode.view import Views, kind_of
+from mesh.worknode.view import LazyView, Views, kind_of
 
 
 @define
@@ -28,24 +28,51 @@ class ConditionEvaluator:
     view: View
     wall_ms: int
     _views: Views = field(init=False)
+    #: The views as releases up to 0.10.0 evaluate them.
+    _views_without_stage: Views = field(init=False)
     _registry: KindRegistry = field(init=False)
     _predicates: dict[WorknodeId, Predicate] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         replica = self.view.replica
         self._registry = KindRegistry.from_store(replica.store)
-        self._views = Views(replica, registry=self._registry)
+        stage_of = partial(self.view.backlog.stage, now_ms=self.wall_ms)
+        self._views = Views(replica, registry=self._registry, stage_of=stage_of)
+        self._views_without_stage = Views(replica, registry=self._registry)
 
-    def matches(self, trigger: Trigger, node: WorknodeId) -> bool:
-        """Whether an item matches the trigger's filter. Raises UsageError if it is invalid."""
+    def matches(self, trigger: Trigger, node: WorknodeId, event_ms: int) -> bool:
+        """
+        Whether an item matches the trigger's filter, for an event at *event_ms*.
+
+        Raises:
+            UsageError: The filter is invalid.
+        """
         if not trigger.condition:
             return True
+        since_ms = trigger.stages_since_ms
+        has_stage = since_ms is not None and since_ms <= event_ms
+        views = self._views if has_stage else self._views_without_stage
+        return self._predicate(trigger)(with_failures(views, node))
+
+    def reads_stage(self, trigger: Trigger, node: WorknodeId) -> bool:
+        """Whether the trigger's filter reads the stage of a task, rather than a user's field."""
+        if (
+            not names_stage(trigger.condition)
+            or kind_of(self.view.replica.store, node) not in CLAIMABLE
+        ):
+            return False
+        if any(kind.field("stage") for kind in self._registry.kinds.values()):
+            return False
+        has_own_field = LazyView(self._views, node)["fields"].get("stage")
+        return not has_own_field and "stage" in self._predicate(trigger).names
+
+    def _predicate(self, trigger: Trigger) -> Predicate:
         predicate = self._predicates.get(trigger.node)
         if predicate is None:
             find = partial(resolve, self.view.replica)
             parsing = ParseContext(self._registry, self.wall_ms, zone_of(trigger.zone), find)
             predicate = self._predicates[trigger.node] = Predicate(trigger.condition, parsing)
-        return predicate(with_failures(self._views, node))
+        return predicate
 
 
 def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:

@@ -17,6 +17,7 @@ from crdt.classes import frozen
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
 from mesh.core.writes import Write
+from mesh.worknode.backlog import Backlog
 from mesh.worknode.reading import Readable
 
 #: The delay between the turns of two nodes, long enough for an entry to reach every node.
@@ -26,9 +27,11 @@ _ORDER: Final = b"worknode-mesh controller order"
 
 @frozen
 class View:
-    """What an automation controller reads: the replica, and the live nodes, this one included."""
+    """What an automation controller reads: the replica, its backlog, and the live nodes."""
 
     replica: Readable
+    backlog: Backlog
+    #: Includes this node.
     live: Callable[[], Sequence[NodeKey]]
 
 

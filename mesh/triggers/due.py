@@ -8,58 +8,72 @@ ask this, and must get the same answer.
 from __future__ import annotations
 
 from capability.ids import WorknodeId
-from mesh.triggers.conditions import is_open_task
-from mesh.triggers.cron import missed_firings
-from mesh.triggers.effects import Cause, Effect, effects, forbids_overlap, is_created_by, task_id_of
+from crdt.classes import frozen
+from mesh.core.errors import UsageError
+from mesh.triggers.cron import Firing, missed_firings
+from mesh.triggers.effects import Cause, Effect, effects, forbids_overlap, task_id_of
 from mesh.triggers.trigger import Trigger
-from mesh.worknode.names import is_archived
+from mesh.worknode.backlog import Backlog
 from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import Readable
-from mesh.worknode.store import Store
+
+
+@frozen
+class Hold:
+    """A schedule owes the task of a *firing*, which must not overlap with the active *task*."""
+
+    firing: Firing
+    task: WorknodeId
 
 
 def due_causes(trigger: Trigger, now_ms: int) -> list[Cause]:
     """Return the past times for which a cron trigger should have fired, latest first."""
     firings = missed_firings(trigger.schedule, trigger.zone, trigger.start_ms, now_ms)
+    if not firings and trigger.owed is not None:
+        firings = [trigger.owed]
     if forbids_overlap(trigger):
         firings = firings[:1]
     return [Cause(firing.name, firing.at_ms) for firing in firings]
 
 
 def lacking_effects(
-    replica: Readable, trigger: Trigger, cause: Cause
+    replica: Readable, backlog: Backlog, trigger: Trigger, cause: Cause, now_ms: int
 ) -> tuple[list[Effect], WorknodeId | None]:
     """
     Return the effects of a firing that are due and do not exist, and the task that delays one.
 
-    If the trigger forbids overlaps, the firing's task is not due while an earlier one is open.
+    If the trigger forbids overlaps, the firing's task is not due while an earlier one is active.
 
     Raises:
         LocalError: A field of a new item is invalid or refers to something missing.
     """
     store = replica.store
     lacking = [it for it in effects(replica, trigger, cause) if not was_created(store, it.node)]
-    if not forbids_overlap(trigger):
-        return lacking, None
-    task = task_id_of(trigger, cause)
-    earlier = None if was_created(store, task) else _open_task_of(replica, trigger)
+    earlier = _delaying_task(backlog, trigger, cause, now_ms)
     if earlier is None:
         return lacking, None
+    task = task_id_of(trigger, cause)
     return [effect for effect in lacking if effect.node != task], earlier
 
 
-def delays_next_task(store: Store, task: WorknodeId) -> bool:
-    """Whether *task* keeps its trigger from creating another, if the trigger forbids overlaps."""
-    return is_open_task(store, task) and not is_archived(store, task)
-
-
-def _open_task_of(replica: Readable, trigger: Trigger) -> WorknodeId | None:
-    """Return an open task that *trigger* has created, wherever it is now. Cost: O(open items)."""
-    store = replica.store
-    for item in store.unfinished():
-        origin = store.origins.get(item)
-        if origin is None or origin.parent != trigger.place:
-            continue
-        if is_created_by(replica, item, trigger.node) and delays_next_task(store, item):
-            return item
+def hold_of(backlog: Backlog, trigger: Trigger, now_ms: int) -> Hold | None:
+    """Return what keeps a schedule from creating a task that is due; None if nothing does."""
+    if trigger.type != "cron" or not forbids_overlap(trigger):
+        return None
+    try:
+        causes = due_causes(trigger, now_ms)
+    except UsageError:
+        # An invalid schedule owes nothing.
+        return None
+    for cause in causes:
+        if (task := _delaying_task(backlog, trigger, cause, now_ms)) is not None:
+            return Hold(Firing(cause.at_ms, cause.name), task)
     return None
+
+
+def _delaying_task(
+    backlog: Backlog, trigger: Trigger, cause: Cause, now_ms: int
+) -> WorknodeId | None:
+    if not forbids_overlap(trigger) or was_created(backlog.store, task_id_of(trigger, cause)):
+        return None
+    return backlog.turn(trigger.node, now_ms)

@@ -37,6 +37,7 @@ from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.inputs import INPUT
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
+from mesh.worknode.overlaps import CREATE_WITHOUT_OVERLAP, CREATED_BY
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -46,8 +47,6 @@ from mesh.worknode.text import Json, id_text, node_of, node_value
 _KEY: Final = b"worknode-mesh firing"
 #: The origin key of the folder of processes below the root.
 PROCESSES: Final = "processes"
-#: The field that names the trigger that created an item.
-CREATED_BY: Final = "trigger"
 #: A recipient that stands for the subject's assignees.
 ASSIGNEES: Final = "assignees"
 #: Marks the alerts that `mesh.triggers.escalations` handles.
@@ -58,8 +57,6 @@ PERSON: Final = "@"
 PROJECTS: Final = "_projects"
 #: An action of its own, so that an older node creates nothing rather than a task without its input.
 CREATE_WITH_INPUT: Final = "create_with_input"
-#: Likewise, so that an older node creates nothing rather than a task beside an open one.
-CREATE_WITHOUT_OVERLAP: Final = "create_without_overlap"
 _TITLE_CHARACTERS: Final = 120
 _GENERATION: Final = "_generation"
 
@@ -118,7 +115,7 @@ def creates_tasks(trigger: Trigger) -> bool:
 
 
 def forbids_overlap(trigger: Trigger) -> bool:
-    """Whether a trigger creates no task while one of its earlier tasks is open."""
+    """Whether a trigger creates no task while one of its earlier tasks is active."""
     return bool(trigger.action.get(CREATE_WITHOUT_OVERLAP))
 
 

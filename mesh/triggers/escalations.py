@@ -23,9 +23,10 @@ from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.triggers.agenda import NO_WORKNODE, Agenda
 from mesh.triggers.conditions import ConditionEvaluator, is_open_task
 from mesh.triggers.control import Action, View, describe_error, stagger_ms
-from mesh.triggers.effects import CREATED_BY, ESCALATES, PERSON
+from mesh.triggers.effects import ESCALATES, PERSON
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
+from mesh.worknode.overlaps import CREATED_BY
 from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
@@ -176,7 +177,9 @@ class Escalations:
         if is_archived(self.store, subject) or not is_open_task(self.store, subject):
             return True
         try:
-            return trigger is not None and not evaluator.matches(trigger, subject)
+            return trigger is not None and not evaluator.matches(
+                trigger, subject, evaluator.wall_ms
+            )
         except LocalError:
             return False
 

@@ -8,15 +8,17 @@ owner's node can write, and fires by that copy alone.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from capability.values import TAG_PAIRS, Value
-from crdt.cells import REGISTER, RegisterCell, dot_entry
+from crdt.cells import REGISTER, SET, RegisterCell, dot_entry
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
+from mesh.triggers.cron import Firing
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
@@ -30,6 +32,13 @@ APPROVED: Final = "_approved"
 #: The wall-clock time of a change whose timestamp was in the future, as after a clock's error. It
 #: is in the namespace of `APPROVED` if the trigger has that.
 CHANGED_AT: Final = "_changed_ms"
+#: The time that a schedule still owed at its last change, because an active task held it back. It
+#: is in the namespace of `CHANGED_AT`.
+OWED: Final = "_owed"
+#: The times from which a condition reads tasks' stages; the earliest counts. Releases up to 0.10.0
+#: stored such conditions without evaluating them, and an upgrade must not fire for all of history.
+STAGES_SINCE: Final = "_stages_since_ms"
+_STAGE: Final = re.compile(r"(?<![\w:])stage\b")
 #: The trigger types: a schedule, a condition that becomes true, a due date, or inactivity.
 TYPES: Final = ("cron", "event", "deadline", "idle")
 #: The registers that define a trigger, with their namespaces. A change to one restarts it: earlier
@@ -57,6 +66,8 @@ class Trigger:
         action: What to do, as `mesh.triggers.effects` reads it.
         owner: The node that created it; None if it was created with an idempotency key.
         program: The command and time limit of the program that it starts; usually empty.
+        owed: A time from before the last change for which a schedule has yet to fire.
+        stages_since_ms: From when its condition reads stages; None if that is not recorded.
     """
 
     node: WorknodeId
@@ -73,11 +84,18 @@ class Trigger:
     program: Mapping[str, Json] = field(factory=dict)
     is_paused: bool = False
     changed_ms: int | None = None
+    owed: Firing | None = None
+    stages_since_ms: int | None = None
 
     @property
     def start_ms(self) -> int:
         """The wall-clock time after which a schedule fires."""
         return self.since_ms if self.changed_ms is None else min(self.since_ms, self.changed_ms)
+
+
+def names_stage(condition: str) -> bool:
+    """Whether a condition may read `stage`, judging by its text."""
+    return _STAGE.search(condition) is not None
 
 
 def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
@@ -99,6 +117,8 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     program = to_json(values[PROGRAM])
     stamps = [reader.stamp(ns, name) for ns, name in _defining_fields(replica, node)]
     stamp = max(creation[1].hlc, *stamps)
+    changed_ms = _recorded_with_change(replica, node, CHANGED_AT, stamp)
+    stage_times = reader.members(NS_PLAIN, STAGES_SINCE, SET)
     return Trigger(
         node=node,
         place=origin.parent,
@@ -113,16 +133,29 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
         owner=NodeKey(origin.key[:32]) if origin.key_class == CLASS_OWN else None,
         program=program if isinstance(program, dict) else {},
         is_paused=is_paused,
-        changed_ms=_changed_ms(replica, node, stamp),
+        changed_ms=changed_ms if type(changed_ms) is int else None,
+        owed=_owed_firing(_recorded_with_change(replica, node, OWED, stamp)),
+        stages_since_ms=min((ms for ms in stage_times if type(ms) is int), default=None),
     )
 
 
-def _changed_ms(replica: Readable, node: WorknodeId, stamp: int) -> int | None:
-    """Return the wall-clock time that was recorded with the change that has this timestamp."""
+def _recorded_with_change(replica: Readable, node: WorknodeId, name: str, stamp: int) -> Value:
+    """Return a register's value, unless it is older than the change that has this timestamp."""
     reader = read_fields(replica, node)
     ns = NS_PLAIN if _approved(replica, node) is None else NS_SELF
-    value = reader.register(ns, CHANGED_AT)
-    return value if type(value) is int and reader.stamp(ns, CHANGED_AT) >= stamp else None
+    return reader.register(ns, name) if reader.stamp(ns, name) >= stamp else None
+
+
+def owed_value(firing: Firing) -> Value:
+    """Encode a firing for the register `OWED`."""
+    return (TAG_PAIRS, ("at_ms", firing.at_ms), ("name", firing.name))
+
+
+def _owed_firing(value: Value) -> Firing | None:
+    match to_json(value):
+        case {"at_ms": int(at_ms), "name": str(name)}:
+            return Firing(at_ms, name)
+    return None
 
 
 def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:

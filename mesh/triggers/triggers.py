@@ -18,14 +18,16 @@ from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
 from mesh.core.inputs import Now
+from mesh.core.writes import AddToSet
 from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
 from mesh.triggers.conditions import ConditionEvaluator, is_open, is_open_task
 from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.cron import next_firing
-from mesh.triggers.due import delays_next_task, due_causes, lacking_effects
+from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
 from mesh.triggers.pruned_activity import pruned_activity_ms
-from mesh.triggers.trigger import KIND, Trigger, read_trigger
+from mesh.triggers.stages import StageFollower, next_stage_ms, stage_changed_ms
+from mesh.triggers.trigger import KIND, STAGES_SINCE, Trigger, names_stage, read_trigger
 from mesh.worknode.markers import OF_RESTART
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.parts import address_of, current_part
@@ -75,8 +77,11 @@ class Triggers:
     _last_activity_ms: dict[WorknodeId, int] = field(factory=dict)
     #: The times of each trigger's latest rate-limited firings.
     _fired: dict[WorknodeId, deque[int]] = field(factory=dict)
-    #: Open tasks that delay the next task of a trigger without overlaps, and that trigger's item.
+    #: Active tasks that delay the next task of a trigger without overlaps, and that trigger's item.
     _awaited: dict[WorknodeId, Item] = field(factory=dict)
+    _stages: StageFollower = field(factory=StageFollower, repr=False)
+    #: When this node first saw each stored trigger on `stage` that lacks `STAGES_SINCE`.
+    _first_seen_ms: dict[WorknodeId, int] = field(factory=dict)
     _last_step_ms: int = 0
     _resumed_ms: int = 0
     _evaluator: ConditionEvaluator = field(init=False, repr=False)
@@ -119,13 +124,17 @@ class Triggers:
     def _load_changed(self, wall_ms: int) -> None:
         """Reload the triggers that have changed, and queue other changed items for matching."""
         is_watched = any(trigger.type != "cron" for trigger in self.known.values())
+        are_stages_watched = any(names_stage(it.condition) for it in self.known.values())
         for _ in range(min(len(self._changed), 10 * EVALUATIONS_MAX)):
             node = self._changed.pop()
-            if node in self._awaited and not delays_next_task(self.store, node):
-                self._agenda.put(self._awaited.pop(node), wall_ms)
+            if self._awaited and (item := self._awaited.pop(address_of(self.store, node), None)):
+                self._agenda.put(item, wall_ms)
             if kind_of(self.store, node) != KIND:
                 if is_watched:
                     self._candidates.add(node)
+                if are_stages_watched:
+                    backlog = self._evaluator.view.backlog
+                    self._candidates.update(self._stages.affected(backlog, node))
                 continue
             trigger = read_trigger(self._evaluator.view.replica, node)
             if trigger == self.known.get(node) or len(self.known) >= TRIGGERS_MAX:
@@ -175,7 +184,9 @@ class Triggers:
             updated_ms = self._updated_ms(node)
             for trigger in watching:
                 is_old = trigger.type == "event" and updated_ms < trigger.since_ms
-                if is_old or trigger.place not in ancestors:
+                if (
+                    is_old and not names_stage(trigger.condition)
+                ) or trigger.place not in ancestors:
                     continue
                 if trigger.type == "idle":
                     self._note_work(trigger, node, wall_ms)
@@ -207,21 +218,33 @@ class Triggers:
             elif item[1]:
                 causes = self._worknode_causes(trigger, item)
             else:
+                yield from self._begin_stages(trigger, item)
                 return
             for cause in causes:
                 yield from self._fire(trigger, item, cause)
         except Exception as error:  # noqa: BLE001 - invalid data from a member must not stop the node
             yield Action(trigger.node, trigger.place, (), describe_error(error))
 
+    def _begin_stages(self, trigger: Trigger, item: Item) -> Iterator[Action]:
+        """Record from when a trigger that an older release has stored reads stages."""
+        if trigger.stages_since_ms is not None or not names_stage(trigger.condition):
+            self._first_seen_ms.pop(trigger.node, None)
+            return
+        wall_ms = self._evaluator.wall_ms
+        since_ms = self._first_seen_ms.setdefault(trigger.node, wall_ms)
+        self._agenda.put(item, wall_ms + RETRY_MS)
+        write = AddToSet(trigger.node, NS_PLAIN, STAGES_SINCE, since_ms)
+        yield Action(trigger.node, trigger.place, (write,))
+
     def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Action]:
         """Yield a firing's outstanding actions if it is this node's turn; otherwise reschedule."""
         view = self._evaluator.view
         wall_ms = self._evaluator.wall_ms
-        missing, open_task = lacking_effects(view.replica, trigger, cause)
+        missing, open_task = lacking_effects(view.replica, view.backlog, trigger, cause, wall_ms)
         if open_task is not None:
             self._awaited[open_task] = item
-            # Look again later too, since archiving an ancestor ends the wait without changing the
-            # task itself.
+            # Look again later too, since an expiry or the archiving of an ancestor ends the wait
+            # without changing the task itself.
             self._agenda.put(item, wall_ms + RETRY_MS)
         if not missing:
             return
@@ -283,22 +306,29 @@ class Triggers:
             return
         if is_stub(self.store, subject):
             return
+        wall_ms = self._evaluator.wall_ms
+        backlog = self._evaluator.view.backlog
+        reads_stage = self._evaluator.reads_stage(trigger, subject)
+        if reads_stage and (next_ms := next_stage_ms(backlog, subject, wall_ms)) is not None:
+            self._agenda.put(item, next_ms)
         timing = (
             self._due(trigger, subject)
             if trigger.type == "deadline"
-            else self._state_since(subject)
+            else self._state_since(trigger, subject, reads_stage=reads_stage)
         )
         if timing is None:
             return
         name, at_ms, since_ms = timing
         if trigger.type == "event":
             at_ms += 1_000 * trigger.span_s
-        if since_ms < trigger.since_ms or not self._evaluator.matches(trigger, subject):
+        if since_ms < trigger.since_ms:
             return
-        if self._evaluator.wall_ms < at_ms:
+        is_match = self._evaluator.matches(trigger, subject, since_ms)
+        # A stage may come to match unnoticed, as when a slot of a full swarm becomes free.
+        if wall_ms < at_ms and (is_match or reads_stage):
             self._agenda.put(item, at_ms)
-            return
-        yield Cause(f"{id_text(subject)} {name}", at_ms, subject)
+        elif is_match:
+            yield Cause(f"{id_text(subject)} {name}", at_ms, subject)
 
     def _due(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
         """
@@ -330,16 +360,24 @@ class Triggers:
         where = "" if part == node else f" of {id_text(part)}"
         return f"attempt {claim.attempt}{where}", at_ms, at_ms
 
-    def _state_since(self, node: WorknodeId) -> tuple[str, int, int] | None:
+    def _state_since(
+        self, trigger: Trigger, node: WorknodeId, *, reads_stage: bool
+    ) -> tuple[str, int, int] | None:
         """
         Return an event firing as (key, time to fire, time of the event), like `_due`.
 
-        Both times are that of the item's latest change, in ms. The key is how often the item was
-        requeued, so the trigger fires once per item, and again after each requeue.
+        Both times are that of the item's latest change, in ms, which with *reads_stage* may be a
+        change of its stage. The key is how often the item was requeued, so the trigger fires once
+        per item, and again after each requeue.
         """
         record = self.store.worknodes.get(node)
         if record is None:
             return None
         resets = sum(is_status_change(step) and step.value in FREE for step in record.steps)
         at_ms = self._updated_ms(node)
+        if reads_stage and trigger.stages_since_ms is not None:
+            evaluator = self._evaluator
+            staged_ms = stage_changed_ms(evaluator.view.backlog, node, evaluator.wall_ms)
+            if staged_ms >= trigger.stages_since_ms:
+                at_ms = max(at_ms, staged_ms)
         return str(resets), at_ms, at_ms

@@ -53,6 +53,8 @@ class WaitReason(Enum):
     PAUSED = auto()
     #: An ancestor waits for a dependency or is cancelled.
     ANCESTOR = auto()
+    #: Its schedule forbids overlaps, and another task of that schedule has the turn.
+    OVERLAP = auto()
 
     # These depend on the caller.
     NO_PERMISSION = auto()
@@ -90,6 +92,7 @@ _ADVISORY: Final = frozenset(
         WaitReason.RECEIVING,
         WaitReason.PAUSED,
         WaitReason.ANCESTOR,
+        WaitReason.OVERLAP,
         WaitReason.MARKED,
         WaitReason.ASSIGNED,
         WaitReason.ROLE,

@@ -438,6 +438,12 @@ def has_marks(record: Worknode) -> bool:
     return _MARKS in record.cells
 
 
+def pause_written_hlc(record: Worknode) -> int:
+    """Return when an item was last paused or resumed; 0 if never."""
+    cell = record.cells.get(_PAUSE)
+    return cell.hlc if isinstance(cell, RegisterCell) else 0
+
+
 def shows_in_status(store: Store, item: WorknodeId) -> bool:
     """Whether an item is no task, and has the status `paused` while it is paused."""
     kind = kind_of(store, item)

@@ -16,7 +16,7 @@ from capability.ids import NodeKey
 from mesh.triggers.control import Controller, View
 from mesh.triggers.controllers import controllers_of
 from mesh.triggers.cron import CATCH_UP_MS
-from mesh.worknode.store import Store
+from mesh.worknode.backlog import Backlog
 from simulations.clock import WALL_MS_START
 from simulations.watch import Watcher
 
@@ -41,7 +41,7 @@ class AutomationLoad(Watcher):
     steady: dict[int, int | None] = field(factory=dict)
     #: The past periods in which a host ran with a correct clock, as (from, to) in wall ms.
     spans: list[tuple[int, int]] = field(factory=list)
-    _controllers: dict[int, tuple[Store, tuple[Controller, ...]]] = field(factory=dict)
+    _controllers: dict[int, tuple[Backlog, tuple[Controller, ...]]] = field(factory=dict)
 
     def start(self) -> None:
         for host in self.world.hosts:
@@ -64,9 +64,10 @@ class AutomationLoad(Watcher):
             return
         replica = host.running.replica
         known = self._controllers.get(host.number)
-        if known is None or known[0] is not replica.store:
-            known = self._controllers[host.number] = replica.store, controllers_of(replica.store)
-        view = View(replica, partial(self._live, host))
+        if known is None or known[0].store is not replica.store:
+            known = Backlog(replica.store), controllers_of(replica.store)
+            self._controllers[host.number] = known
+        view = View(replica, known[0], partial(self._live, host))
         for controller in known[1]:
             for act in controller.decide(view, host.now):
                 assert not act.problem, f"an automation controller failed: {act.problem}"

@@ -17,19 +17,24 @@ from capability.values import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import Denied
 from mesh.core.limits import SKEW_MS_MAX
-from mesh.core.writes import Create, Move, SetRegister, Write
-from mesh.features.policy.trigger_suspension import TOKEN_EXPIRY, has_lost_grant
+from mesh.core.writes import AddToSet, Create, Move, SetRegister, Write
+from mesh.features.policy.trigger_suspension import TOKEN_EXPIRY, has_lost_grant, why_suspended
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.tokens import Token
+from mesh.triggers.due import Hold, hold_of
 from mesh.triggers.trigger import (
     APPROVED,
     CHANGED_AT,
     KIND,
+    OWED,
     PROGRAM,
     SETTINGS,
+    STAGES_SINCE,
     Trigger,
     approval_of,
+    names_stage,
+    owed_value,
     read_trigger,
     settings_of,
 )
@@ -46,8 +51,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     Reject *writes* that change a trigger that the caller may not change.
 
     Return additional writes that record the API token used for a permitted change, the owner's
-    approval if the trigger starts a program, and the wall-clock time if the change's timestamp lies
-    in the future.
+    approval if the trigger starts a program, the wall-clock time if the change's timestamp lies in
+    the future, the time that a held schedule owes, and that a new condition reads stages.
     """
     store = context.node.replica.store
     token = context.token
@@ -79,15 +84,29 @@ def _check_change(
         approval = None if after[PROGRAM] is None else approval_of(after)
         yield SetRegister(trigger_id, NS_SELF, APPROVED, approval)
     now_ms = context.node.now().wall_ms
+    own_ns = NS_PLAIN if approval is None else NS_SELF
     # Timestamps never go back, so they stay in the future after a clock has been corrected.
     if milliseconds(replica.entry_store.clock.last) > now_ms + SKEW_MS_MAX:
-        yield SetRegister(trigger_id, NS_PLAIN if approval is None else NS_SELF, CHANGED_AT, now_ms)
+        yield SetRegister(trigger_id, own_ns, CHANGED_AT, now_ms)
+    if (hold := _hold_before_change(context, trigger_id)) is not None:
+        yield SetRegister(trigger_id, own_ns, OWED, owed_value(hold.firing))
+    if names_stage(str(changed.get("condition"))):
+        yield AddToSet(trigger_id, NS_PLAIN, STAGES_SINCE, 0)
     if token is not None and not token.is_browser:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, token.digest[:_TAG_CHARACTERS])
         yield SetRegister(trigger_id, NS_PLAIN, TOKEN_EXPIRY, token.expires_ms)
     elif read_fields(replica, trigger_id).register(NS_PLAIN, _TOKEN) is not None:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, None)
         yield SetRegister(trigger_id, NS_PLAIN, TOKEN_EXPIRY, None)
+
+
+def _hold_before_change(context: Context, trigger_id: WorknodeId) -> Hold | None:
+    """Return what a schedule owes. A paused or suspended one skips its times, and owes none."""
+    node = context.node
+    trigger = read_trigger(node.replica, trigger_id)
+    if trigger is None or why_suspended(node, trigger):
+        return None
+    return hold_of(node.tasks, trigger, node.now().wall_ms)
 
 
 def _check_move(context: Context, move: Move) -> None:

@@ -89,12 +89,16 @@ def _changes(
 
 
 async def _fire_missed(context: Context, trigger: Trigger) -> None:
-    """Fire what is due under the present settings, which the change is about to discard."""
+    """
+    Fire what is due under the present settings, which the change is about to discard.
+
+    A task that must not overlap stays owed, which `ownership` records with the change.
+    """
     node = context.node
     now_ms = context.node.now().wall_ms
     try:
         for cause in due_causes(trigger, now_ms):
-            lacking, _ = lacking_effects(node.replica, trigger, cause)
+            lacking, _ = lacking_effects(node.replica, node.tasks, trigger, cause, now_ms)
             for effect in lacking:
                 check_quotas(node, effect.writes)
                 await node.submit(effect.writes)

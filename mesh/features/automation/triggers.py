@@ -18,7 +18,7 @@ from mesh.core.writes import AddToSet, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.automation.presets import expand_template, in_current_wording
 from mesh.features.memory.messages import address_of
-from mesh.features.policy.trigger_suspension import why_suspended
+from mesh.features.policy.trigger_suspension import why_held, why_suspended
 from mesh.features.processes.supervisor import ProcessSupervisor
 from mesh.features.query.listing import parse_context
 from mesh.features.tree.handlers import archive
@@ -37,7 +37,6 @@ from mesh.triggers.conditions import with_failures
 from mesh.triggers.cron import check_schedule, next_firing, step_warning, zone_of
 from mesh.triggers.effects import (
     ASSIGNEES,
-    CREATE_WITHOUT_OVERLAP,
     PROJECTS,
     Cause,
     effects,
@@ -48,12 +47,13 @@ from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.triggers.triggers import TRIGGERS_MAX
 from mesh.worknode.compose import create_writes
 from mesh.worknode.names import WorknodeRef, is_archived, reference, short_id
+from mesh.worknode.overlaps import CREATE_WITHOUT_OVERLAP
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, iso, node_value, parse_duration
 from mesh.worknode.unfinished import find_below
-from mesh.worknode.view import Views, kind_of, walk
+from mesh.worknode.view import kind_of, walk
 
 #: Maximum number of upcoming firings or matching Worknodes that `trigger test` lists.
 SHOWN_MAX: Final = 5
@@ -283,7 +283,7 @@ async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
 
 
 def without_overlap(context: Context, task: Json) -> dict[str, Json]:
-    """Build the action that creates *task* only while the trigger has no open task."""
+    """Build the action that creates *task* only while the trigger has no active task."""
     require_version(context, _NO_OVERLAP_VERSION, "a schedule without overlaps", "allow overlaps")
     return {CREATE_WITHOUT_OVERLAP: task}
 
@@ -361,7 +361,9 @@ def trigger_view(context: Context, node: WorknodeId) -> TriggerView:
     assert trigger is not None, "it was looked up as one"
     is_inactive = trigger.is_paused or view["archived"]
     upcoming = None
-    problem = None if is_inactive else why_suspended(context.node, trigger)
+    problem = None
+    if not is_inactive:
+        problem = why_suspended(context.node, trigger) or why_held(context.node, trigger)
     if trigger.type == "cron" and not is_inactive and not problem:
         try:
             upcoming = next_firing(trigger.schedule, trigger.zone, context.node.now().wall_ms)
@@ -430,7 +432,7 @@ def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
     if trigger.type == "idle":
         yield Cause("", now_ms)
         return
-    views = Views(replica)
+    views = context.views()
     predicate = Predicate(trigger.condition, parse_context(context)) if trigger.condition else None
     for _, node in walk(replica.store, trigger.place):
         needed = "estimate" if trigger.schedule else "due"
@@ -459,9 +461,11 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
             "the trigger was removed, so it cannot be paused or resumed",
             hint="add it again: mesh trigger add",
         )
-    view = trigger_view(context, node)
     # Resuming a suspended trigger makes the caller responsible for it.
-    if view["problem"] or {view["status"], context.view(node)["status"]} != {status}:
+    trigger = read_trigger(context.node.replica, node)
+    is_suspended = trigger is not None and why_suspended(context.node, trigger) is not None
+    statuses = {trigger_view(context, node)["status"], context.view(node)["status"]}
+    if is_suspended or statuses != {status}:
         write = SetRegister(node, NS_WORK, "status", status)
         await context.submit([write])
     return trigger_view(context, node)

@@ -11,8 +11,9 @@ from crdt.hlc import milliseconds
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.features.access.rights import has_lost_permission
 from mesh.node.node import Node
+from mesh.triggers.due import hold_of
 from mesh.triggers.trigger import Trigger, defining_entries
-from mesh.worknode.names import ancestors_of
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import iso
 
@@ -42,6 +43,20 @@ def why_suspended(node: Node, trigger: Trigger) -> str | None:
     else:
         return None
     return f"suspended: {cause}; to take it over: mesh trigger resume"
+
+
+def why_held(node: Node, trigger: Trigger) -> str | None:
+    """Explain why a schedule without overlaps does not create the task that is due."""
+    now_ms = node.now().wall_ms
+    hold = hold_of(node.tasks, trigger, now_ms)
+    if hold is None:
+        return None
+    task = short_id(node.replica, hold.task)
+    stage = node.tasks.stage(hold.task, now_ms)
+    return (
+        f"held back: its task of {iso(hold.firing.at_ms)[:16]}Z waits for the end of task {task} "
+        f"({stage}); see: mesh why {task}"
+    )
 
 
 def has_lost_grant(node: Node, trigger: Trigger) -> bool:

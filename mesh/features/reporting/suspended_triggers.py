@@ -6,7 +6,7 @@ from typing import Final
 
 from mesh.features.index.items import State
 from mesh.features.index.service import lagging_index
-from mesh.features.policy.trigger_suspension import why_suspended
+from mesh.features.policy.trigger_suspension import why_held, why_suspended
 from mesh.operations.context import Context
 from mesh.triggers.trigger import KIND, read_trigger
 from mesh.worknode.names import short_id
@@ -15,14 +15,18 @@ _TRIGGERS: Final = f"SELECT id FROM item WHERE state = {State.OTHER} AND kind = 
 
 
 async def suspension_warnings(context: Context) -> list[str]:
-    """Name each suspended trigger, with the cause and the next step."""
+    """Name each suspended trigger and each held schedule, with the cause and the next step."""
     # Probes call this often, so it leaves the latest changes to the index's service.
     index = await lagging_index(context.node, history=False)
     replica = context.node.replica
     texts = []
     for (item,) in index.rows(_TRIGGERS, KIND) if index else ():
         trigger = read_trigger(replica, item) if context.can_see(item) else None
-        if trigger is not None and (why := why_suspended(context.node, trigger)):
-            noun = "schedule" if trigger.type == "cron" else "trigger"
+        if trigger is None:
+            continue
+        noun = "schedule" if trigger.type == "cron" else "trigger"
+        if why := why_suspended(context.node, trigger):
             texts.append(f"the {noun} {trigger.title!r:.60} is {why} {short_id(replica, item)}")
+        elif why := why_held(context.node, trigger):
+            texts.append(f"the {noun} {trigger.title!r:.60} is {why}")
     return texts

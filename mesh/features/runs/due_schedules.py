@@ -74,8 +74,9 @@ def _due_tasks(node: Node) -> Iterator[Effect]:
 def _due_tasks_of(node: Node, trigger: Trigger) -> Iterator[Effect]:
     if why_suspended(node, trigger):
         return
-    for cause in due_causes(trigger, node.now().wall_ms):
-        lacking, _ = lacking_effects(node.replica, trigger, cause)
+    now_ms = node.now().wall_ms
+    for cause in due_causes(trigger, now_ms):
+        lacking, _ = lacking_effects(node.replica, node.tasks, trigger, cause, now_ms)
         yield from (effect for effect in lacking if effect.node == task_id_of(trigger, cause))
 
 

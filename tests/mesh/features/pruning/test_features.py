@@ -100,7 +100,8 @@ async def test_the_bridge_goes_on_with_the_rows_that_are_left(tmp_path):
 )
 async def test_a_trigger_does_not_fire_again(tmp_path, type_, when):
     def due():
-        controller, view = Triggers(node.replica.store), View(node.replica, lambda: [node.node_key])
+        controller = Triggers(node.replica.store)
+        view = View(node.replica, node.tasks, lambda: [node.node_key])
         times = (evolve(node.now(), wall_ms=at_ms + step * SETTLE_MS) for step in range(3))
         return [action for now in times for action in controller.decide(view, now)]
 

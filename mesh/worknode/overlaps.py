@@ -1,0 +1,68 @@
+"""
+Which task of a schedule without overlaps has the turn.
+
+Such a schedule creates no task while one of its tasks is *active*: open, and neither failed nor
+expired. A redrive or a partition can still give it several. Then only one is offered, and the
+others wait for it. Like every rule of the backlog, this is advice: a claim by id passes it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER, RegisterCell
+from mesh.worknode.lifecycle.status import status_of
+from mesh.worknode.record import Worknode
+from mesh.worknode.store import Store
+from mesh.worknode.task_state import ENDED, FREE, TaskState, is_status_change, sort_key
+from mesh.worknode.text import node_of, to_json
+
+#: The field that names the trigger that created an item.
+CREATED_BY: Final = "trigger"
+#: An action of its own, so that an older node creates nothing rather than an overlapping task.
+CREATE_WITHOUT_OVERLAP: Final = "create_without_overlap"
+#: A write to one of these can revive a task without a change of its status.
+_LIMITS: Final = ("expires_after", "max_retries")
+
+
+def trigger_of(record: Worknode) -> WorknodeId | None:
+    """Return the trigger that a task names as its creator."""
+    cell = record.cells.get((NS_PLAIN, CREATED_BY, REGISTER))
+    return node_of(cell.value) if isinstance(cell, RegisterCell) else None
+
+
+def is_created_beside(store: Store, task: WorknodeId, trigger: WorknodeId) -> bool:
+    """
+    Whether *task* was created where *trigger* creates its tasks.
+
+    Any task can name a trigger. A member that may write only elsewhere must not stop it that way.
+    """
+    own = store.origins.get(task)
+    other = store.origins.get(trigger)
+    return own is not None and other is not None and own.parent == other.parent
+
+
+def has_action_without_overlap(record: Worknode) -> bool:
+    cell = record.cells.get((NS_PLAIN, "action", REGISTER))
+    action = to_json(cell.value) if isinstance(cell, RegisterCell) else None
+    return isinstance(action, dict) and bool(action.get(CREATE_WITHOUT_OVERLAP))
+
+
+def revived_hlc(store: Store, task: WorknodeId) -> int:
+    """
+    Return when a task was last brought back after it had ended or expired; 0 if never.
+
+    An answer or a renewal also writes the status `pending`, but the task keeps its turn.
+    """
+    record = store.worknodes[task]
+    limits = (record.cells.get((NS_PLAIN, name, REGISTER)) for name in _LIMITS)
+    stamps = [cell.hlc for cell in limits if isinstance(cell, RegisterCell)]
+    state = TaskState(store.order)
+    for step in sorted(record.steps, key=lambda step: sort_key(step, store.order)):
+        status = status_of(record, state) if state.highest_attempt else state.status
+        if status in ENDED and is_status_change(step) and step.value in FREE:
+            stamps.append(step.hlc)
+        state.apply(step)
+    return max(stamps, default=0)
