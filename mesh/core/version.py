@@ -8,6 +8,6 @@ MiB and each command 15 ms. A test checks that the two agree.
 from typing import Final
 
 DISTRIBUTION: Final = "worknode-mesh"
-VERSION: Final = "0.10.0"
+VERSION: Final = "0.11.0"
 #: How a node names its software to its peers.
 SOFTWARE: Final = f"{DISTRIBUTION}/{VERSION}"
