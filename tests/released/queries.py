@@ -101,6 +101,8 @@ def _queries_since_0_6(ids):
             yield "why", {"node": ids[name]}
     if "sleeping" in ids:
         yield from _queries_since_0_9(ids)
+    if "counting" in ids:
+        yield from _queries_since_0_10(ids)
 
 
 def _queries_since_0_7(ids):
@@ -114,6 +116,13 @@ def _queries_since_0_7(ids):
 def _queries_since_0_9(ids):
     yield "show", {"node": ids["Cubes"]}
     for name in ("sleeping", "listening", "behind", "authorized", "half paid", "graph killed"):
+        yield "history", {"node": ids[name]}
+        yield "why", {"node": ids[name]}
+
+
+def _queries_since_0_10(ids):
+    yield "show", {"node": ids["Translations"]}
+    for name in ("counting", "counted", "on trial", "digest", "translated", "untranslated"):
         yield "history", {"node": ids[name]}
         yield "why", {"node": ids[name]}
 

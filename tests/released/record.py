@@ -28,7 +28,7 @@ from pathlib import Path
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
-from tests.released import refund_agent, release, replaying_agents, waiting_agents
+from tests.released import lasting_agents, refund_agent, release, replaying_agents, waiting_agents
 from tests.released.home import HERE, IMPORTED, archived_file
 from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
@@ -308,6 +308,10 @@ leave_unfinished("/srv/sample/home")
 """
 WAITING_AGENTS = """
 from tests.released.waiting_agents import leave_unfinished
+leave_unfinished("/srv/sample/home")
+"""
+LASTING_AGENTS = """
+from tests.released.lasting_agents import leave_unfinished
 leave_unfinished("/srv/sample/home")
 """
 #: A limit per task, a rate that is used up, and an override.
@@ -710,6 +714,11 @@ def _leave_waiting_agents(laptop, ids):
     _require_stages(laptop, ids, **waiting_agents.STAGES)
 
 
+def _leave_lasting_agents(laptop, ids):
+    ids |= json.loads(run_python("-c", LASTING_AGENTS))
+    _require_stages(laptop, ids, **lasting_agents.STAGES)
+
+
 def _race_on_stops(laptop, ids):
     """Leave a pause that a resume had not seen, and a machine that is revoked with its ticket."""
     _create(laptop, ids, "metered", "contested")
@@ -847,6 +856,7 @@ def _write_home():
         _leave_steps(laptop, ids)
         _leave_replaying_agents(laptop, ids)
         _leave_waiting_agents(laptop, ids)
+        _leave_lasting_agents(laptop, ids)
         _run_script(laptop, LIMITS, ids)
         _race_on_stops(laptop, ids)
         _change_the_check(laptop, ids)

@@ -29,6 +29,7 @@ COMMITS = {
     "0.7.0": "05b0e22e96ac6d16335e328ecf702cd7b77e3e93",
     "0.8.0": "ff32363ab330587b54ba5a6729f8754e55c8d691",
     "0.9.0": "ef453f5eab3c100bb1d8943811ed99dedcb83ac8",
+    "0.10.0": "479277e24b9d81ba761d259d3f6c12d135c4fd8b",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS
@@ -46,6 +47,8 @@ SINCE_0_7 = tuple(COMMITS)[6:]
 SINCE_0_8 = tuple(COMMITS)[7:]
 #: The releases that have sleeps, messages, approvers, batches by input and durable graphs.
 SINCE_0_9 = tuple(COMMITS)[8:]
+#: The releases that have restarts, named waits, schedules without overlaps and shares by region.
+SINCE_0_10 = tuple(COMMITS)[9:]
 
 
 def release_source(release: str) -> Path:

@@ -20,10 +20,19 @@ from tests.mesh.integrations.desk import results as tool_results
 from tests.mesh.integrations.frameworks import FRAMEWORKS
 from tests.released.compare import differences
 from tests.released.home import HERE
+from tests.released.lasting_agents import counter_agent, digest_agent, trial_agent
 from tests.released.queries import read_home, read_lifecycles, read_task_file
 from tests.released.recorded import comparable_status, recorded, relocated, without_prose
 from tests.released.refund_agent import TITLES, refund_agent
-from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_6, SINCE_0_7, SINCE_0_8, SINCE_0_9
+from tests.released.release import (
+    COMMITS,
+    SINCE_0_2,
+    SINCE_0_6,
+    SINCE_0_7,
+    SINCE_0_8,
+    SINCE_0_9,
+    SINCE_0_10,
+)
 from tests.released.replaying_agents import credit_agent, framework_agent
 from tests.released.sample import stop_clock, unpack
 from tests.released.waiting_agents import (
@@ -34,6 +43,7 @@ from tests.released.waiting_agents import (
     payout_agent,
     reminder_agent,
 )
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.full
 
@@ -372,3 +382,49 @@ def test_a_graph_resumes_on_its_thread_without_paying_again(m, facts, model):  #
     assert sorted(effects) == ["look up 18", "refund 17", "refund 17"]
     # Each agent lacks its last request, and the killed sub-agent also the one for the refund.
     assert model.paid == 5
+
+
+@pytest.mark.parametrize("release", SINCE_0_10)
+def test_a_task_that_has_restarted_twice_goes_on_in_its_third_part(m, facts):
+    ids, effects = facts["ids"], []
+    assert m.show(ids["counting"])["part"]["number"] == 2
+    assert m.result(ids["counted"]) == 15
+    assert not m.send(ids["counting"], 1, key="1")
+    for amount in (6, 7, None):
+        m.send(ids["counting"], amount)
+    assert answer_until_done(m, counter_agent(effects), ids["Counters"]) == []
+    shown = m.show(ids["counting"])
+    assert (m.result(ids["counting"]), effects) == (28, [6, 7])
+    assert (shown["part"]["number"], shown["flags"]) == (3, [])
+
+
+@pytest.mark.parametrize("release", SINCE_0_10)
+def test_named_waits_keep_their_deadline_and_their_message(m, facts):
+    ids, effects = facts["ids"], []
+    m.send(ids["on trial"], "visa")
+    assert answer_until_done(m, trial_agent(effects), ids["Trials"]) == []
+    assert effects == ["charge visa for pro"]
+    assert m.show(ids["on trial"])["flags"] == []
+
+
+@pytest.mark.parametrize("release", SINCE_0_10)
+def test_a_held_schedule_makes_up_for_one_time_once_its_task_has_ended(m, monkeypatch, facts):
+    ids = facts["ids"]
+    assert [task.id for task in m.list(under=ids["Digests"], kind="task")] == [ids["digest"]]
+    m.send(ids["digest"], "approved")
+    with next(iter(m.work(under=ids["Digests"], replay=True))) as task:
+        task.result = digest_agent(task)
+    assert m.result(ids["digest"]) == "approved"
+    # A node fires nothing in its first ten seconds.
+    stop_clock(monkeypatch, {"now_ms": facts["now_ms"] + 20_000})
+    wait_until(lambda: len(m.list(under=ids["Digests"], kind="task")) == 2)
+
+
+@pytest.mark.parametrize("release", SINCE_0_10)
+def test_a_swarm_with_shares_by_region_waits_for_its_absent_member(m, facts):
+    ids, served = facts["ids"], []
+    assert m.show(ids["Translations"]).fields["share_by"] == "region"
+    assert m.show(ids["untranslated"])["wait"]["code"] == "apart"
+    m.update(ids["Translations"], set={"when_apart": "continue"})
+    m.serve(lambda task: served.append(task.id), under=ids["Translations"], until_empty=True)
+    assert served == [ids["untranslated"]]
