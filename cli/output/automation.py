@@ -101,6 +101,9 @@ def ask(data: TaskQuestions) -> str:
 
 
 def answer(data: FullAnswered) -> str:
+    if "hint" in data:
+        # The hint is also a warning, which the command prints.
+        return f"{done('noted your no on', data)}  [{one_line(data['status'])}]"
     lines = [f"{done('answered', data)}  [{one_line(data['status'])}]"]
     is_answered = all(question["answer"] for question in data.get("questions", ()))
     if is_answered and data.get("stage") == "needs_answer":

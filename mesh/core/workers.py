@@ -24,6 +24,11 @@ HANDOVER_S: Final = 20.0
 _JOB_SESSION: Final = re.compile(r"@worker-\d+[:.]")
 
 
+def asks_unknown_outcome(question: str) -> bool:
+    """Whether a question is `UNKNOWN_OUTCOME`, to which a worker may have added the cause."""
+    return question.startswith(UNKNOWN_OUTCOME)
+
+
 def job_session(number: int, worker: Process, name: str = "") -> str:
     """Return the session of a worker's job. Each needs its own, even if the worker has a *name*."""
     return of_process(f"worker-{number}.{name}" if name else f"worker-{number}", worker)

@@ -20,12 +20,14 @@ from capability.permissions import APPROVE, COMMENT, WRITE
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
+from mesh.core.workers import asks_unknown_outcome
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
 from mesh.features.agents.approvers import may_sign_approval
 from mesh.features.agents.authority import is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
 from mesh.features.agents.questions import (
     ASKED_AGAIN,
+    NO,
     YES,
     Question,
     Terms,
@@ -41,7 +43,7 @@ from mesh.features.agents.questions import (
     threads_of,
     yes_or_no,
 )
-from mesh.features.memory.handlers import caller_name, title_from
+from mesh.features.memory.handlers import caller_name, comment_on, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
 from mesh.features.runs.running_tasks import RunningTasks
@@ -77,6 +79,8 @@ class Answered(TaskQuestions):
     """The same, with the ids of the questions that an answer was for."""
 
     answered: list[str]
+    #: The next step, if the answer has left the task waiting.
+    hint: NotRequired[str]
 
 
 class StepQuestion(TypedDict):
@@ -320,11 +324,26 @@ async def answer(context: Context, args: AnswerArgs) -> Answered:
             hint=f"the task goes on without an answer; see: mesh show {short_id(replica, task_id)}",
         )
     answered = open_threads(replica, task_id) if only is None else [only]
+    if yes_or_no(text) == NO and any(asks_unknown_outcome(it.question["text"]) for it in answered):
+        return await _decline_rerun(context, task_id)
     if only is not None and only.is_confirmation:
         await _answer_confirmation(context, task_id, only, text)
     else:
         await record_answer(context, task_id, text, only=only)
     return {**_view(context, task_id), "answered": [it.question["id"] for it in answered]}
+
+
+async def _decline_rerun(context: Context, task_id: WorknodeId) -> Answered:
+    """Note a no to running an interrupted exclusive task again, and leave the question open."""
+    replica = context.node.replica
+    await context.submit([comment_on(context, task_id, "No: do not run this task again.")])
+    short = short_id(replica, address_of(replica.store, task_id))
+    hint = (
+        f"task {short} does not run again, and keeps waiting; if its work is done: "
+        f"mesh done {short}; otherwise: mesh cancel {short}"
+    )
+    context.warn(hint)
+    return {**_view(context, task_id), "answered": [], "hint": hint}
 
 
 def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread | None:

@@ -18,7 +18,7 @@ from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN
 from capability.permissions import APPROVE, PLAN, WRITE
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.limits import GROUP_OPS_MAX
-from mesh.core.workers import UNKNOWN_OUTCOME
+from mesh.core.workers import asks_unknown_outcome
 from mesh.core.writes import (
     AddToSet,
     Append,
@@ -286,7 +286,9 @@ def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) 
     else:
         asked = [one["text"] for one in questions_of(context, task_id) if not one["answer"]]
         # A claim whose token has ended is blocked without a question.
-        is_unknown = state.status == "blocked" and (not asked or UNKNOWN_OUTCOME in asked)
+        is_unknown = state.status == "blocked" and (
+            not asked or any(map(asks_unknown_outcome, asked))
+        )
     if is_freed and is_unknown and not permission_filter(context, APPROVE)(task_id):
         raise Denied(
             f"the exclusive task {short_id(replica, task_id)} may be partly or wholly done, so "

@@ -6,9 +6,12 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from capability.permissions import APPROVE
 from crdt.cells import SET
 from mesh.core.errors import Conflict, MeshError, Precondition
+from mesh.core.workers import asks_unknown_outcome
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, Write
+from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
@@ -17,6 +20,7 @@ from mesh.features.agents.claim_views import (
     work_view,
     writer_for,
 )
+from mesh.features.agents.questions import open_threads
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
@@ -289,12 +293,20 @@ def _reject_blocked(context: Context, task_id: WorknodeId) -> None:
     An agent may mark its task as blocked and still exit normally; that must not complete the task.
     """
     replica = context.node.replica
-    if replica.store.task_state(task_id).status == "blocked" and not context.is_person:
+    is_blocked = replica.store.task_state(task_id).status == "blocked"
+    if is_blocked and not context.is_person and not _may_settle_outcome(context, task_id):
         short = short_id(replica, task_id)
         raise Precondition(
             f"task {short} is marked as blocked, so it cannot be finished",
             hint=f"release it, or unblock it first: mesh update {short} --set status=in_progress",
         )
+
+
+def _may_settle_outcome(context: Context, task_id: WorknodeId) -> bool:
+    """Whether an exclusive task was interrupted, and the caller may decide what becomes of it."""
+    threads = open_threads(context.node.replica, task_id)
+    is_unknown = any(asks_unknown_outcome(thread.question["text"]) for thread in threads)
+    return is_unknown and permission_filter(context, APPROVE)(task_id)
 
 
 async def _complete(
