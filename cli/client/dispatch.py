@@ -10,6 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from mesh.core.errors import Unavailable
+from mesh.operations.empty_limits import require_limits
+from mesh.operations.specs import OPERATIONS
 from mesh.storage.errors import HomeInUse
 
 if TYPE_CHECKING:
@@ -37,6 +39,8 @@ def call(
 
     `App.call` describes the arguments.
     """
+    if name in OPERATIONS:
+        require_limits(OPERATIONS[name], arguments)
     if is_write and "MESH_TASK_ID" in os.environ:
         from mesh.observe.prose import masked_arguments  # noqa: PLC0415 - only under `mesh work`
 

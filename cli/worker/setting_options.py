@@ -10,11 +10,14 @@ import click
 from attrs import evolve
 from click.core import ParameterSource
 
+from mesh.operations.empty_limits import require_limit
 from mesh.worker.project.clone import CloneSettings
 from mesh.worker.project.setting import Group, Kind, Setting
 from mesh.worker.project.table import ROWS, SETTINGS
 
 _SETTINGS: Final = "mesh.settings"
+#: The options that limit what a worker takes, or what its agents may do.
+_LIMITS: Final = ("under", "trust", "wrap")
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
@@ -97,7 +100,13 @@ def section(title: Group | str) -> Callable[[_Command], _Command]:
 
 
 class SectionedCommand(click.Command):
-    """A command whose help has a heading for each `section` of its options."""
+    """The command of a worker or lander, whose help has a heading for each `section`."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        typed = {"under": ctx.params.get("under"), **clone_settings(ctx).typed}
+        for name in _LIMITS:
+            require_limit(f"--{name}", typed.get(name))
+        return super().invoke(ctx)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         sections: dict[str, list[tuple[str, str]]] = {}

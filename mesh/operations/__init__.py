@@ -15,6 +15,7 @@ The path of a call:
 
 - `dispatch` performs a call, and hides redacted secrets in its result.
 - `arguments` validates the arguments, and fills in their defaults.
+- `empty_limits` refuses an empty value that would widen a right or a worker.
 - `access_log` records the call, if that log is turned on.
 - `context` gives the handler the node and the caller, and passes its writes through the guards.
 - `envelope` wraps the result or the error in JSON, and gives each error its HTTP status.

@@ -14,6 +14,7 @@ from mesh.operations import provisional
 from mesh.operations.access_log import log_access
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
+from mesh.operations.empty_limits import require_limits
 from mesh.operations.envelope import as_mesh_error, failure, status_of
 from mesh.operations.spec import Handler, Operation
 from mesh.operations.specs import OPERATIONS
@@ -51,6 +52,7 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
     Raises:
         MeshError: The operation failed. After a UsageError, nothing was done.
     """
+    require_limits(operation, args)
     arguments = scoped_arguments(context, operation, check(operation.arguments, args))
     node = context.node
     emit = context.emit

@@ -50,6 +50,9 @@ class Argument(NamedTuple):
         file: Enables `--file PATH`, which supplies the text or, for `pairs`, the value with this
             name.
         is_cli_argument: Whether it appears on the command line, rather than only in the API.
+        is_limit: Whether it limits a right or a worker. An empty value is then refused, unless the
+            call only reads.
+        only_with: The flag without which this limit has no effect.
     """
 
     name: str
@@ -69,6 +72,8 @@ class Argument(NamedTuple):
     file: str = ""
     is_cli_argument: bool = True
     is_any_of: bool = False
+    is_limit: bool = False
+    only_with: str = ""
 
     @property
     def is_repeatable(self) -> bool:

@@ -44,6 +44,7 @@ from mesh.api.sdk.step_waits import Waits
 from mesh.api.sdk.steps import Steps, check_name
 from mesh.api.sdk.values import Duration, seconds_of
 from mesh.core.errors import Conflict, MeshError, UsageError
+from mesh.operations.empty_limits import require_limit
 
 if TYPE_CHECKING:
     from mesh.api.sdk.blocking import Blocking
@@ -801,6 +802,8 @@ def _without_await(value: Any) -> Any:
 
 
 def task_filters(under: Named | None, skills: Iterable[str] | None) -> dict[str, Any]:
+    # An older node would serve every swarm.
+    require_limit("under", name_of(under))
     return {"under": name_of(under), "skills": joined(skills)}
 
 

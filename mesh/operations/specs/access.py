@@ -38,6 +38,7 @@ _REVOKE: Final = Operation(
             "on",
             value="ITEM",
             help="Revoke only the permissions that `mesh grant` gave for this item.",
+            is_limit=True,
         ),
         Argument(
             "reason", bytes_max=_REASON_BYTES_MAX, help="The reason, visible to every member."
@@ -171,6 +172,7 @@ _ADOPT: Final = Operation(
                 "Of the revoked node's rejected writes, restore only those to this item. "
                 "Default: all."
             ),
+            is_limit=True,
         ),
         Argument(
             "dry_run",
@@ -263,6 +265,7 @@ _APPROVE: Final = Operation(
             default="member",
             bytes_max=_LABEL_BYTES_MAX,
             help="The role of the new machine; see `mesh roles`.",
+            is_limit=True,
         ),
         Argument(
             "under",
@@ -270,6 +273,7 @@ _APPROVE: Final = Operation(
             help=(
                 "Limit the new machine to this item and the items below it. Default: everything."
             ),
+            is_limit=True,
         ),
     ),
     has_custom_command=True,
@@ -296,11 +300,13 @@ _GRANT: Final = Operation(
             "on",
             place="ITEM",
             help="The subtree that the permissions apply to. Default: everything.",
+            is_limit=True,
         ),
         Argument(
             "role",
             bytes_max=_LABEL_BYTES_MAX,
             help="The role to grant; see `mesh roles`. Default: read and write.",
+            is_limit=True,
         ),
         Argument(
             "ttl",
@@ -309,6 +315,7 @@ _GRANT: Final = Operation(
             help=(
                 "How long the permissions last: 30m, 2d. Default: 1h, or with --role until revoked."
             ),
+            is_limit=True,
         ),
     ),
     effect="write",
@@ -417,6 +424,7 @@ TOKENS: Final = Family(
                     default="30d",
                     bytes_max=64,
                     help="How long the token is valid: 12h, 30d.",
+                    is_limit=True,
                 ),
                 Argument(
                     "may",
@@ -427,6 +435,7 @@ TOKENS: Final = Family(
                         "What the API token allows: `read`, `work` (the default: read and change "
                         "items), `all`, or the name of one API operation. Repeatable."
                     ),
+                    is_limit=True,
                 ),
                 Argument(
                     "as",
@@ -444,6 +453,7 @@ TOKENS: Final = Family(
                         "Confine the API token to this item and the items below it; every node "
                         "rejects its writes elsewhere."
                     ),
+                    is_limit=True,
                 ),
             ),
             help="Create a token for the HTTP API.",

@@ -56,6 +56,7 @@ _INVITE: Final = Operation(
             default="member",
             bytes_max=64,
             help="The role of the invited machine; see `mesh roles`.",
+            is_limit=True,
         ),
         Argument(
             "under",
@@ -64,12 +65,14 @@ _INVITE: Final = Operation(
                 "Limit the invited machine to this item and the items below it. Default: "
                 "everything."
             ),
+            is_limit=True,
         ),
         Argument(
             "ttl",
             default="1h",
             bytes_max=64,
             help="How long the ticket is valid: 30m, 2d.",
+            is_limit=True,
         ),
         Argument(
             "uses",

@@ -114,7 +114,7 @@ GATES: Final = Family(
         Operation(
             "gate_remove",
             "mesh.features.policy.gates:remove",
-            (_NAME, _ON),
+            (_NAME, _ON._replace(is_limit=True)),
             effect="write",
             help="Remove a gate, so that later deliveries need not pass it.",
             answer="the removed gate",

@@ -35,7 +35,11 @@ _WAITS: Final = Argument(
     "waits", "flag", default=False, is_cli_argument=False, help="Whether the caller will ask again."
 )
 _UNDER: Final = Argument(
-    "under", option="--under/--parent", value="ITEM", help="Consider only tasks in this subtree."
+    "under",
+    option="--under/--parent",
+    value="ITEM",
+    help="Consider only tasks in this subtree.",
+    is_limit=True,
 )
 _SKILLS: Final = Argument(
     "skills",
@@ -65,6 +69,7 @@ _TRUST: Final = Argument(
     default=(),
     value="MEMBER",
     help="Count as ready only the tasks that `mesh work --trust MEMBER` would take. Repeatable.",
+    is_limit=True,
 )
 _REPAIRS: Final = Argument(
     "repairs",
@@ -151,7 +156,7 @@ _READY: Final = Operation(
         ),
         BRIEF,
         _UNDER,
-        *FILTERS,
+        *(it._replace(is_limit=it.type != "flag") for it in FILTERS),
         _SKILLS,
         _CHECKS,
         _RESPECT,
@@ -297,7 +302,7 @@ _DONE: Final = Operation(
             help="Find a goal met. The value is the `basis` in its brief, which names the work.",
         ),
         Argument("claim_next", "flag", default=False, help="Also claim the next ready task."),
-        _UNDER._replace(help="Claim the next task only from this subtree."),
+        _UNDER._replace(help="Claim the next task only from this subtree.", only_with="claim_next"),
         _SKILLS,
         _OFFLINE,
         _PERSON,
@@ -465,7 +470,11 @@ TASKS: Final = Family(
 )
 
 _GOALS_ON: Final = Argument(
-    "on", option="--on/--under", value="ITEM", help="The project or goal. Default: all."
+    "on",
+    option="--on/--under",
+    value="ITEM",
+    help="The project or goal. Default: all.",
+    is_limit=True,
 )
 BREAKDOWNS: Final = Family(
     "tasks",
@@ -497,7 +506,9 @@ BREAKDOWNS: Final = Family(
             "project_mode",
             "mesh.features.tasks.managing.unattended:mode",
             (
-                Argument("node", value="ITEM", help="The project. Default: the root."),
+                Argument(
+                    "node", value="ITEM", help="The project. Default: the root.", is_limit=True
+                ),
                 Argument("unattended", "flag", default=False, help="Let it work unattended."),
             ),
             effect="write",

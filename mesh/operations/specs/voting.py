@@ -11,6 +11,7 @@ _UNDER: Final = Argument(
     "under",
     value="ITEM",
     help="The subtree whose voters or consistency levels to set or list. Default: the whole tree.",
+    is_limit=True,
 )
 _OTHERS: Final = Argument(
     "others",
