@@ -13,14 +13,16 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from crdt.classes import define, field
-from mesh.features.imports.records import Issue, Link, Remark
-from mesh.worknode.fuzzy_match import as_choice
+from mesh.features.imports.records import IF_FAILED, Issue, Link, Remark
 
 PARENT: Final = "parent-child"
 OTHER_PARENTS: Final = "also_child_of"
+#: In beads, the owner of such a link waits for the children of its target.
+AFTER_CHILDREN: Final = "waits-for"
 #: Fields by link type. As in beads, a link of type `blocks` belongs to the issue that waits.
 LINK_FIELDS: Final[Mapping[str, str]] = {
     "blocks": "depends_on",
+    IF_FAILED: "depends_on",
     "discovered-from": "discovered_from",
     "related": "related",
     "relates-to": "related",
@@ -72,6 +74,8 @@ class Hierarchy:
     implied: set[str] = field(factory=set, init=False)
     links: dict[str, dict[str, dict[str, None]]] = field(factory=dict, init=False)
     remarks: list[Remark] = field(factory=list, init=False)
+    #: The issues that wait for the children of each issue.
+    _after_children: dict[str, list[Issue]] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
         for issue in self.issues.values():
@@ -89,23 +93,43 @@ class Hierarchy:
                 self.implied.add(source_id)
         self._break_cycles()
         self._limit_depth()
+        self._link_to_children()
 
     def _is_known(self, source_id: str) -> bool:
         return source_id in self.issues or self.known(source_id)
 
     def _add_link(self, issue: Issue, link: Link) -> None:
-        type_ = as_choice(link.type).replace("_", "-")
+        type_ = link.standard_type
         if not self._is_known(link.target):
-            name = type_ if type_ in {PARENT, *LINK_FIELDS} else link.type
+            name = type_ if type_ in {PARENT, AFTER_CHILDREN, *LINK_FIELDS} else link.type
             self._remark(issue, f"{name} {link.target}: no such issue, kept as text")
             self._link(issue, TEXT_LINKS, f"{name} {link.target}")
         elif type_ == PARENT:
             self._add_parent(issue, link.target)
+        elif type_ == AFTER_CHILDREN:
+            self._after_children.setdefault(link.target, []).append(issue)
         elif type_ in LINK_FIELDS:
             self._link(issue, LINK_FIELDS[type_], link.target)
         else:
             self._remark(issue, f"link type {link.type!r:.40} is unknown, kept as text")
             self._link(issue, TEXT_LINKS, f"{link.type} {link.target}")
+
+    def _link_to_children(self) -> None:
+        """
+        Make an issue that waits for another's children depend on them, and on that other issue.
+
+        The other issue may be closed while its children are open, or have yet to get them.
+        """
+        for target, waiting in self._after_children.items():
+            for issue in waiting:
+                # A parent waits for its children, so this link would close a cycle.
+                if self.parents.get(issue.id) != target:
+                    self._link(issue, "depends_on", target)
+        for child, parent in self.parents.items():
+            waiting = self._after_children.get(parent, [])
+            if all(issue.id != child for issue in waiting):
+                for issue in waiting:
+                    self._link(issue, "depends_on", child)
 
     def _add_parent(self, issue: Issue, parent: str) -> None:
         if self.parents.get(issue.id, parent) != parent:

@@ -20,7 +20,7 @@ from mesh.core.errors import UsageError
 from mesh.core.limits import TEXT_BYTES_MAX
 from mesh.features.imports.documents import Document, read_documents
 from mesh.worknode.compose import TITLE_BYTES_MAX
-from mesh.worknode.fuzzy_match import choice_of, is_deferred, priority_of
+from mesh.worknode.fuzzy_match import as_choice, choice_of, is_deferred, priority_of
 from mesh.worknode.text import from_json, instant_value, parse_nanoseconds
 
 #: Issues per file; further ones are reported and left out.
@@ -86,6 +86,10 @@ class Remark:
         return {"line": self.line, "reason": self.reason}
 
 
+#: In beads, the owner of such a link runs only if its target fails.
+IF_FAILED: Final = "conditional-blocks"
+
+
 @frozen
 class Link:
     """A relation, such as `blocks`, from the issue *owner* to *target*, as the source names it."""
@@ -93,6 +97,10 @@ class Link:
     type: str
     target: str
     owner: str
+
+    @property
+    def standard_type(self) -> str:
+        return as_choice(self.type).replace("_", "-")
 
 
 @frozen
@@ -168,6 +176,12 @@ def read_issue(document: Document) -> Issue:
     registers["status"] = _status(registers.get("source_status"))
     assignee = (source.text("assignee") or "").strip()
     links = tuple(_links(source, source_id))
+    if registers["status"] == "pending" and (condition := _condition(links, source_id)):
+        # A dependency alone would start it after a success, such as a rollback after a deployment.
+        registers["status"] = "blocked"
+        source.warnings.append(
+            f"it is to run only if {condition} fails, so it is blocked; `mesh reopen` starts it"
+        )
     comments = tuple(_comments(source))
     labels = _labels(source)
     # Last, because it collects what the others could not read.
@@ -262,6 +276,12 @@ def split_text(name: str, text: str, warnings: list[str]) -> dict[str, Value]:
     if len(parts) > 1:
         warnings.append(f"{name} is too long for one field; it continues in {name}_2")
     return parts
+
+
+def _condition(links: Iterable[Link], source_id: str) -> str | None:
+    """Return an issue without whose failure the issue *source_id* must not run."""
+    own = (link for link in links if link.owner == source_id)
+    return next((link.target for link in own if link.standard_type == IF_FAILED), None)
 
 
 def _status(source_status: Value) -> str:
