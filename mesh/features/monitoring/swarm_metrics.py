@@ -13,8 +13,11 @@ from mesh.features.reporting.ready_times import ready_since_ms
 from mesh.features.runs.own_workers import OwnWorker, own_workers
 from mesh.features.runs.run_times import RunTimes
 from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
-from mesh.node.node import Node
+from mesh.features.tasks.claiming.eligibility import over_budget
+from mesh.operations.context import Context
+from mesh.worknode.gates import checked_task
 from mesh.worknode.obstacles import Column
+from mesh.worknode.task import Row
 
 
 @define
@@ -47,8 +50,9 @@ class _Queue:
     ready_ms: dict[WorknodeId, int] = field(factory=dict)
 
 
-def swarm_metrics(node: Node, columns: dict[WorknodeId, Column]) -> SwarmMetrics:
+def swarm_metrics(context: Context, columns: dict[WorknodeId, Column]) -> SwarmMetrics:
     """Return the figures for one scrape; *columns* has the state of each open task."""
+    node = context.node
     workers = [(it, it.subtree(node)) for it in own_workers(node)]
     labels = node.services.get(SwarmLabels)
     labels.update(node, (subtree for _, subtree in workers if subtree is not None))
@@ -61,14 +65,34 @@ def swarm_metrics(node: Node, columns: dict[WorknodeId, Column]) -> SwarmMetrics
         metrics.tasks.update({(swarm, state): 0 for state in get_args(Column)})
         metrics.oldest_ready_s[swarm] = 0.0
     if swarms:
-        _add_tasks(node, metrics, columns)
+        _add_tasks(context, metrics, columns)
     for worker, subtree in workers:
         swarm = OTHER if subtree is None else labels.by_item[subtree]
         _add_worker(metrics, swarm, worker, node.now().wall_ms)
     return metrics
 
 
-def _add_tasks(node: Node, metrics: SwarmMetrics, columns: dict[WorknodeId, Column]) -> None:
+@define
+class _Budgets:
+    """Says which ready tasks a budget holds back. More workers would not start those."""
+
+    context: Context
+    _is_over: dict[WorknodeId, bool] = field(factory=dict)
+
+    def hold_back(self, task: WorknodeId, row: Row) -> bool:
+        store = self.context.node.replica.store
+        # Thousands of tasks may share a parent. Only those that have run, or check another task,
+        # or have a budget of their own can differ from it.
+        is_special = store.worknodes[task].steps or row.has_budget or checked_task(store, task)
+        subject = task if is_special or row.parent is None else row.parent
+        if subject not in self._is_over:
+            self._is_over[subject] = over_budget(self.context, subject) is not None
+        return self._is_over[subject]
+
+
+def _add_tasks(context: Context, metrics: SwarmMetrics, columns: dict[WorknodeId, Column]) -> None:
+    node = context.node
+    budgets = _Budgets(context) if node.tasks.budgeted() else None
     labels = node.services.get(SwarmLabels)
     now_ms = node.now().wall_ms
     before = node.services.get(_Queue)
@@ -82,7 +106,7 @@ def _add_tasks(node: Node, metrics: SwarmMetrics, columns: dict[WorknodeId, Colu
         swarms = by_parent[row.parent]
         for swarm in swarms:
             metrics.tasks[swarm, column] += 1
-        if swarms and column == "ready":
+        if swarms and column == "ready" and not (budgets and budgets.hold_back(task, row)):
             # Some events leave no time behind, such as the end of a pause above the task. But if
             # the last scrape did not find the task ready, the task has become ready since then.
             seen_ms = before.ready_ms.get(task, before.scraped_ms)
