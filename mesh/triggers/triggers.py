@@ -28,7 +28,7 @@ from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.stages import StageFollower, next_stage_ms, stage_changed_ms
 from mesh.triggers.trigger import KIND, STAGES_SINCE, Trigger, names_stage, read_trigger
-from mesh.worknode.markers import OF_RESTART
+from mesh.worknode.markers import OF_RESTART, marker_kind
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.parts import address_of, current_part
 from mesh.worknode.pruned import is_stub
@@ -178,7 +178,7 @@ class Triggers:
             node = self._candidates.pop()
             # A restarted task is one task, so a change of a part counts as a change of its address.
             node = address_of(self.store, node)
-            if kind_of(self.store, node) == OF_RESTART:
+            if marker_kind(self.store, node) == OF_RESTART:
                 continue
             ancestors = set(ancestors_of(self.store, node))
             updated_ms = self._updated_ms(node)

@@ -117,7 +117,7 @@ def field_of(
     if warn is not None and name == "exclusive" and kind.name in CLAIMABLE:
         warn("this field does not make a task exclusive; only `mesh create --exclusive` does")
     if known is not None:
-        return known
+        return _as_used(known, unknown, warn)
     original_name, name = name, name.removeprefix(NEW)
     if (
         not name
@@ -145,6 +145,15 @@ def field_of(
             raise UsageError(problem, hint=hint)
         warn(f"{problem}, so it is treated as a custom field; {hint}")
     return kind.field(name) or Field(name, unknown, "any", NS_PLAIN)
+
+
+def _as_used(known: Field, used_as: FieldType, warn: Callable[[str], None] | None) -> Field:
+    """Return a declared field, or a custom one if it `is_tolerant` and is used as another type."""
+    if not known.is_tolerant or used_as == known.type:
+        return known
+    if warn is not None:
+        warn(f"{known.name} is a setting with one value; as a {used_as} it is only stored")
+    return Field(known.name, used_as, "any", NS_PLAIN)
 
 
 # -- writes -------------------------------------------------------------------------------------

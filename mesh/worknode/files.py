@@ -18,7 +18,7 @@ from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
 from crdt.cells import SET, Cell, DotCell, dot_entry
 from crdt.classes import statically_frozen
 from crdt.hlc import milliseconds
-from mesh.worknode.markers import OF_RESTART
+from mesh.worknode.markers import OF_RESTART, marker_kind
 from mesh.worknode.parts import part_of
 from mesh.worknode.reading import FieldReader
 from mesh.worknode.store import Store
@@ -132,9 +132,7 @@ def is_internal(store: Store, node: WorknodeId) -> bool:
     """
     if (record := file_record(store, node)) is not None:
         return record.role in INTERNAL_ROLES
-    creation = store.creation(node)
-    is_marker = creation is not None and creation[1].kind == OF_RESTART
-    return is_marker or part_of(store, node) is not None
+    return marker_kind(store, node) == OF_RESTART or part_of(store, node) is not None
 
 
 def _text(value: Value) -> str:

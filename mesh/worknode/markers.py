@@ -1,7 +1,7 @@
 """
 Markers: items that keep a task from the workers of older nodes.
 
-A marker is below its task and blocks it. A node that knows the marker's kind ignores that block.
+A marker is below its task and blocks it. A node that knows the marker ignores that block.
 Up to version 0.3.0, workers would complete a judged goal without a verdict, and run any command for
 a revert. Up to 0.9.0, they would run a restarted task from its beginning.
 """
@@ -30,6 +30,16 @@ MARKER_KINDS: Final = {
 
 def marker_id(task: WorknodeId, kind: str) -> WorknodeId:
     return worknode_id(task, CLASS_SHARED, _key(kind))
+
+
+def marker_kind(store: Store, item: WorknodeId) -> str | None:
+    """Return the kind of an item that is a marker. A user's item of the same kind is none."""
+    # Test the kind first, since an origin may be on disk.
+    creation = store.creation(item)
+    if creation is None or (kind := creation[1].kind) not in MARKER_KINDS:
+        return None
+    origin = store.origins.get(item)
+    return kind if origin is not None and item == marker_id(origin.parent, kind) else None
 
 
 def _key(kind: str) -> bytes:

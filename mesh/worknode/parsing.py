@@ -62,6 +62,12 @@ def parse(field: Field, raw: Json, parsing: ParseContext) -> Value:
         return _PARSERS[field.value](field, raw, parsing)
     except UsageError as error:
         hint = error.hint if not field.help else f"{error.hint}; {field.help}".lstrip("; ")
+        if field.is_tolerant:
+            parsing.warn(
+                f"{field.name} is a setting, and {raw!r:.60} is only a custom value of it, without "
+                f"effect: {error.message}; {hint}"
+            )
+            return _PARSERS["any"](field, raw, parsing)
         raise UsageError(
             f"invalid value for field {field.name!r}: {error.message}", hint=hint
         ) from error

@@ -66,6 +66,8 @@ class Field:
     `least` and `most` limit integers. `help` explains values that are not obvious. `default` is
     shown while the field is unset, and is never stored. A `renamed` field is still stored under its
     old name, so no data is rewritten, and nodes that do not know the new name share the value.
+    A field that `is_tolerant` was added to a built-in kind under a name that users may have used. A
+    value that does not fit it is stored as that of a custom field, with a warning.
     """
 
     name: str
@@ -78,6 +80,7 @@ class Field:
     default: Value = None
     help: str = ""
     renamed: str = ""
+    is_tolerant: bool = False
 
     @property
     def cell(self) -> CellKey:

@@ -7,7 +7,6 @@ from random import Random
 
 import pytest
 
-from mesh.core.errors import UsageError
 from tests.regions.scene import BY_REGION, THREE, TWO, regional
 from tests.tiers import tiered
 
@@ -257,8 +256,7 @@ def test_setting_the_field_says_what_else_it_needs(caplog):
         assert not warnings_of(m.update, "/Docs", set={"when_apart": "share"})
         assert not warnings_of(m.create, "Part", kind="swarm", under="/Docs", set=by_region)
         assert not warnings_of(m.create, "Both", kind="swarm", set=BY_REGION)
-        with pytest.raises(UsageError, match="machine, region"):
-            m.update("/Docs", set={"share_by": "skills"})
+        assert "machine, region" in warnings_of(m.update, "/Both", set={"share_by": "skills"})
         scene.cluster.kill("ohio")
         scene.cluster.sleep(1)
         assert "ohio; one before 0.10.0 ignores share_by" in warnings_of(

@@ -171,8 +171,10 @@ def voters_write(subtree: WorknodeId, keys: Collection[NodeKey]) -> Write:
 
 def _member(context: Context, reference: str, among: Sequence[NodeKey] = ()) -> NodeKey:
     keys = {target.node for target in nodes_of(context, reference) if target.node is not None}
-    # A node that has left the mesh can still be removed by its key.
-    keys |= {key for key in among if key.hex().startswith(reference.lower())}
+    if not keys and reference:
+        # A node that has left the mesh can still be removed by its key. A name such as `b` comes
+        # first, although it may begin another voter's key.
+        keys = {key for key in among if key.hex().startswith(reference.lower())}
     if not keys:
         raise NotFound(
             f"no member of this mesh is named {reference!r:.80}",

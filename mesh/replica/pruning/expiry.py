@@ -20,7 +20,7 @@ from mesh.worknode.approval import unmet_gates
 from mesh.worknode.folders import folder_named
 from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.status import status_of
-from mesh.worknode.markers import MARKER_KINDS
+from mesh.worknode.markers import marker_kind
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.node_profile import folder_of, has_left, profile_id
 from mesh.worknode.pruned import needs_review
@@ -35,7 +35,7 @@ from mesh.worknode.view import kind_of
 
 DISCONNECTED: Final = "disconnected"
 #: Kinds that are part of the task above them.
-_PARTS: Final = frozenset({"result", files.KIND, "folder", "plan", *MARKER_KINDS})
+_PARTS: Final = frozenset({"result", files.KIND, "folder", "plan"})
 #: Kinds that outlast the archiving of an ancestor.
 _LASTING: Final = frozenset({"decision", "issue", "document", "report", "trigger"})
 _CANCELLATIONS: Final = (stops.Cancelled, stops.CancelledGoal)
@@ -134,7 +134,7 @@ class Expiry:
         file = files.file_record(store, item)
         if file is not None and (file.is_pinned or file.is_deleted):
             return file.is_deleted
-        if kind in _PARTS:
+        if kind in _PARTS or marker_kind(store, item):
             is_part = any(is_task(store, it) or kind_of(store, it) == STUB for it in above)
             return is_part and not stops.standing(store, item)
         if kind == STUB:

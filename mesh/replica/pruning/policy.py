@@ -22,7 +22,7 @@ from mesh.worknode import files
 from mesh.worknode.delivery import LAND
 from mesh.worknode.gates import checked_task
 from mesh.worknode.lifecycle.history import history_of, is_plain
-from mesh.worknode.markers import MARKER_KINDS, OF_RESTART
+from mesh.worknode.markers import OF_RESTART, marker_kind
 from mesh.worknode.names import is_archived
 from mesh.worknode.node_profile import folder_of
 from mesh.worknode.reading import read_fields
@@ -33,7 +33,7 @@ from mesh.worknode.view import kind_of
 
 #: Kinds that a key may create again, since that repeats no work.
 _RENEWABLE: Final = frozenset(
-    {*CONTAINERS, "agent", "plan", "view", "trigger", "result", files.KIND, *MARKER_KINDS}
+    {*CONTAINERS, "agent", "plan", "view", "trigger", "result", files.KIND}
 )
 
 
@@ -143,7 +143,7 @@ class _Candidates:
             self.contents.setdefault((file.digest, file.size), []).append(item)
         if kind in CLAIMABLE and not is_plain(store.worknodes[item]):
             self._note_landing(item)
-        if kind == OF_RESTART:
+        if marker_kind(store, item) == OF_RESTART:
             self.restart_markers.add(item)
         if reason is Stays.FAILED:
             self.failed.append(item)
@@ -188,7 +188,7 @@ class _Candidates:
             return is_firing(self.replica, item)
         if kind in _RENEWABLE or store.origins[item].key_class != CLASS_SHARED:
             return False
-        return checked_task(store, item) is None
+        return marker_kind(store, item) is None and checked_task(store, item) is None
 
 
 def _needed_by_authority(replica: Replica, before_ms: int) -> Iterator[tuple[WorknodeId, ...]]:
