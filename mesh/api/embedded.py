@@ -21,6 +21,7 @@ from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.link import Caller
 from mesh.api.sdk.session import Session
 from mesh.api.sdk.state import SessionState
+from mesh.api.sdk.termination import TERMINATION
 from mesh.core.addresses import is_ssh
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
@@ -245,8 +246,9 @@ async def _embedded(running: plain.Node) -> AsyncIterator[tuple[Node, TaskGroup]
     node = Node(running._parts, background)  # noqa: SLF001 - it is the same node
     running.services.on_close(node.services.close)
     try:
-        async with background:
-            yield node, background.group
+        with TERMINATION.session():
+            async with background:
+                yield node, background.group
     finally:
         await node.leave()
 

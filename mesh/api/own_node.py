@@ -25,6 +25,7 @@ from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.connection import Unopened
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.session import Session
+from mesh.api.sdk.termination import TERMINATION
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
@@ -88,6 +89,7 @@ class Membership(Unopened):
 
     def __enter__(self) -> Blocking:
         with ExitStack() as stack:
+            stack.enter_context(TERMINATION.session())
             thread = NodeThread(_running(self._plan))
             stack.callback(_stop, thread)
             thread.started.result()
@@ -100,6 +102,7 @@ class Membership(Unopened):
 
     async def __aenter__(self) -> Session:
         async with AsyncExitStack() as stack:
+            stack.enter_context(TERMINATION.session())
             thread = NodeThread(_running(self._plan))
             stack.push_async_callback(_stop_async, thread)
             await _outcome(thread.started)

@@ -340,8 +340,9 @@ class Connection(Unopened):
     async def __aenter__(self) -> Session:
         self._background = BackgroundTasks()
         self._session = self._open(self._background)
-        await self._session.check_available()
         with ExitStack() as alive:
+            alive.enter_context(TERMINATION.session())
+            await self._session.check_available()
             if isinstance(self._session, SocketSession):
                 alive.enter_context(self._session.showing_alive())
             await self._background.__aenter__()
@@ -361,15 +362,17 @@ class Connection(Unopened):
                 await self._session.leave()
 
     def __enter__(self) -> Blocking:
-        self._portal = open_portal()
-        portal = self._calls = self._portal.__enter__()
-        try:
-            self._context = portal.wrap_async_context_manager(self)
-            session = self._context.__enter__()
-        except BaseException:
-            self._portal.__exit__(*sys.exc_info())
-            raise
-        self._signals.enter_context(TERMINATION.handled_for_threads())
+        with ExitStack() as signals:
+            signals.enter_context(TERMINATION.session(is_synchronous=True))
+            self._portal = open_portal()
+            portal = self._calls = self._portal.__enter__()
+            try:
+                self._context = portal.wrap_async_context_manager(self)
+                session = self._context.__enter__()
+            except BaseException:
+                self._portal.__exit__(*sys.exc_info())
+                raise
+            self._signals = signals.pop_all()
         return Blocking(session, portal)
 
     def __exit__(self, *_: object) -> None:

@@ -84,6 +84,10 @@ class BackgroundTasks:
         """Whether `asyncio.run` has cancelled each task directly, as it does at its end."""
         return self._holder is not None and self._holder.cancelling() > 0
 
+    def is_ending(self) -> bool:
+        """Whether the tasks have been cancelled, in either way."""
+        return self.group.cancel_scope.cancel_called or self.is_program_ending()
+
     def start(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> bool:
         """Start a task; return False if the block is ending."""
         if self.group.cancel_scope.cancel_called:

@@ -16,6 +16,7 @@ from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.events import Events
 from mesh.api.sdk.helpers import RETRY_S, BackgroundTasks
+from mesh.api.sdk.termination import TERMINATION
 from mesh.core import sessions
 from mesh.core.errors import BackPressure, NotFound, Unknown, UsageError
 from mesh.observe.processes import inspect_process
@@ -100,6 +101,11 @@ class Link:
     @property
     def caller(self) -> Caller:
         return self.client.caller
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the SDK has got SIGTERM, or the connection is closing."""
+        return TERMINATION.is_requested or self.background.is_ending()
 
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         return await self.client.ask(operation, **arguments)

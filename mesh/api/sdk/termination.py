@@ -1,65 +1,147 @@
-"""SIGTERM as an orderly end of every `serve`, also if the program has its own handler for it."""
+"""
+SIGTERM as an orderly end of every `serve`. The manual has the rule as a table, in `signals.md`.
+
+The SDK *borrows* the signal while it has something to do with it, and then gives back the action
+that it has found. At any other time the signal acts as it would without the SDK, even during a long
+call of C code, which would delay a handler in Python.
+
+Only the main thread can enter a handler in Python's table, while any thread can borrow. So the main
+thread enters `_Termination._handle` in advance: for its own `serve`, and for a synchronous session,
+beside which another thread may serve. It never replaces a handler that the program has in Python.
+"""
 
 from __future__ import annotations
 
+import _thread
 import asyncio
+import atexit
 import inspect
+import math
 import os
 import signal
+import sys
 import threading
+import time
 import traceback
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from types import FrameType
-from typing import Final, NoReturn
+from typing import Final, NoReturn, TypeVar
 
 import anyio
 
+from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import asyncio_task
+from mesh.api.sdk.signal_actions import Action
+from mesh.core.limits import SIGNAL_ECHO_S
 
+#: How long a program may take to end if SIGTERM has come while its main thread was in no `serve`.
+#: It counts from the end of the last grace, and equals the usual time limit of a hand-over.
+EXIT_S_MAX: Final = 30.0
+_EXIT_CODE: Final = 128 + signal.SIGTERM
 _POLL_S: Final = 0.05
+_T = TypeVar("_T")
+
+
+class _Loan:
+    """SIGTERM's entry in Python's table of handlers, and its action in the system."""
+
+    def __init__(self, handler: Callable[[int, FrameType | None], None]) -> None:
+        self._handler = handler
+        #: The action that calls Python's handler, and the one that the signal has without the SDK.
+        self._own = Action()
+        self.found = Action()
+        self._is_borrowed = False
+        #: Whether C code has set a handler during a loan. That handler may call `_own` for good.
+        self._is_called_from_c = False
+
+    @property
+    def is_entered(self) -> bool:
+        return signal.getsignal(signal.SIGTERM) == self._handler
+
+    def enter(self) -> None:
+        """On the main thread, enter the handler and borrow, unless the program has a handler."""
+        if signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+            return
+        found = Action.current()
+        # A subinterpreter, as under mod_wsgi, has no signals.
+        with suppress(ValueError):
+            signal.signal(signal.SIGTERM, self._handler)
+            self.found = found
+            self._own = Action.current()
+            self._is_borrowed = True
+
+    def withdraw(self) -> None:
+        """Undo `enter`, if this is the main thread."""
+        self.give_back()
+        if self.is_entered and is_main_thread() and not self._is_called_from_c:
+            action = Action.current()
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            action.restore()
+
+    def borrow(self) -> None:
+        if self.is_entered and not self._is_borrowed:
+            self.read_found()
+            self._own.restore()
+            self._is_borrowed = True
+
+    def give_back(self) -> None:
+        if not self.is_entered:
+            return
+        # The action is also ours if the program has saved our handler, and has entered it again.
+        if Action.current().function == self._own.function:
+            self.found.restore()
+        elif self._is_borrowed:
+            self._is_called_from_c = True
+        self._is_borrowed = False
+
+    def read_found(self) -> None:
+        """Note a handler that C code has set since the last loan."""
+        action = Action.current()
+        if not self._is_borrowed and action.function != self._own.function:
+            self.found = action
 
 
 class _Termination:
     """
-    Turns SIGTERM into an orderly end of every `serve`, unless the program handles it itself.
+    The process's one request to end.
 
-    Only the main thread can set a signal's handler. It does so for its own `serve`, and for a
-    synchronous session, which the `serve` of other threads may use. While no `serve` needs that
-    handler, it is disarmed, so that SIGTERM ends the process at once. Python would run the handler
-    only after a long call of C code had returned.
+    Attributes:
+        is_requested: Whether SIGTERM has come, and the main thread has yet to raise SystemExit.
     """
 
     def __init__(self) -> None:
+        self._loan = _Loan(self._handle)
+        self._forking = threading.local()
+        self._reset()
+        os.register_at_fork(
+            before=self._hold_signal,
+            after_in_parent=self._release_signal,
+            after_in_child=self._forget_parent,
+        )
+
+    def _reset(self) -> None:
         self.is_requested = False
-        #: The main thread's calls of `serve`, and its synchronous sessions.
-        self._users = 0
-        self._sessions = 0
+        #: Until this time, a further signal belongs to the same request.
+        self._echo_until_s = -math.inf
+        #: Whether the last `serve` to end must interrupt the main thread, which is in none.
+        self._is_exit_owed = False
+        #: The main thread's calls of `serve`, and its sessions.
+        self._main_serves: set[object] = set()
+        self._sessions: set[object] = set()
         #: The grace of each `serve` that may hold tasks, on any thread.
         self._graces_s: dict[object, float] = {}
-        #: For each such `serve`, the function that wakes it. It must be safe in a signal handler.
+        #: What is called at the signal. Each must be safe in a signal handler.
         self._wakers: dict[object, Callable[[], object]] = {}
-        #: While the handler is disarmed, the function in C that would call it.
-        self._disarmed: int | None = None
-        #: Whether the signal has come while only other threads were serving.
-        self._is_exit_owed = False
-        #: Ensures that only one thread finds its `serve` to be the last, or arms the handler.
-        self._changing = threading.Lock()
-        os.register_at_fork(after_in_child=self._forget_parent)
-
-    def _forget_parent(self) -> None:
-        self._changing = threading.Lock()
-        self._sessions = 0
-        self._graces_s = {}
-        self._wakers = {}
-        # A process pool ends its forked workers with SIGTERM, so they need the default action.
-        self._restore()
+        #: Guards the loan, and lets only one `serve` find itself to be the last. It is reentrant,
+        #: since a signal's handler runs inside whatever the main thread is doing.
+        self._changing = threading.RLock()
 
     @property
     def is_handled(self) -> bool:
         """Whether SIGTERM would begin a grace, or has begun one."""
-        return self.is_requested or self._has_signal
+        return self.is_requested or self._loan.is_entered
 
     @property
     def has_other_handler(self) -> bool:
@@ -70,130 +152,238 @@ class _Termination:
         return bool(self._graces_s)
 
     @property
-    def _has_signal(self) -> bool:
-        return signal.getsignal(signal.SIGTERM) == self._request
+    def _has_grace(self) -> bool:
+        return any([*self._graces_s.values()])
 
-    def _request(self, *_: object) -> None:
-        if self._users:
-            self._announce()
-            self._restore()
-        elif self._is_exit_owed and not self.is_serving:
-            self._is_exit_owed = False
-            self.is_requested = False
-            self._restore()
-            raise SystemExit(128 + signal.SIGTERM)
-        elif not self.is_requested and any([*self._graces_s.values()]):
+    @property
+    def _is_echo(self) -> bool:
+        return time.monotonic() < self._echo_until_s
+
+    # -- the signal -----------------------------------------------------------------------------
+
+    def _handle(self, _number: int = 0, _frame: FrameType | None = None) -> None:
+        if self._is_exit_owed and not self.is_serving:
+            self.exit()
+        elif self._is_echo:
+            return
+        elif self.is_requested:
+            self._end_process()
+        elif self._main_serves:
+            self._request()
+        elif self._has_grace:
+            self._request()
             self._is_exit_owed = True
-            self._announce()
-        elif self._has_signal:
-            self._restore()
-            signal.raise_signal(signal.SIGTERM)
+            self._end_serve(None)  # The last one may have ended just now.
+        elif not self._loan.is_entered:
+            # The program's own handler has called this one. It may rely on this call to end the
+            # process, or may be about to end in its own way.
+            self._request()
+            _call_later(EXIT_S_MAX, self._end_overdue_process)
+        else:
+            self._end_process()
 
-    def _announce(self) -> None:
+    def _request(self) -> None:
+        self._expect_echo()
         self.is_requested = True
         for wake in [*self._wakers.values()]:
             with suppress(RuntimeError):  # Its event loop has ended.
                 wake()
 
-    def _install(self) -> None:
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            # A subinterpreter, as under mod_wsgi, has no signals.
-            with self._changing, suppress(ValueError):
-                signal.signal(signal.SIGTERM, self._request)
-                self._disarmed = None
+    def _expect_echo(self) -> None:
+        self._echo_until_s = time.monotonic() + SIGNAL_ECHO_S
+        _call_later(SIGNAL_ECHO_S + _POLL_S, self._update_loan)
 
-    def _arm_if_needed(self) -> None:
-        """Have the system call the handler only while it has something to do. For any thread."""
+    def exit(self) -> NoReturn:
+        """Raise SystemExit on the main thread, so that the program leaves its `with` blocks."""
+        if self._is_exit_owed:
+            # The signal of `_end_serve` may still be on its way.
+            self._expect_echo()
+        self._is_exit_owed = False
+        self.is_requested = False
+        if not self._loan.found.is_default:
+            atexit.register(bool, _ActionAtExit(self._loan.found))
+        raise_exit(SystemExit(_EXIT_CODE))
+
+    def _end_process(self) -> NoReturn:
+        """End at once, after any handler in C."""
+        self._loan.found.take()
+        Action().take()
+        # The system drops a signal with the default action if it is for process 1.
+        os._exit(_EXIT_CODE)
+
+    def _end_overdue_process(self) -> None:
+        log_warning(
+            f"SIGTERM: the program has not exited within {EXIT_S_MAX:g} s, so it is ended now; "
+            "have it stop its other threads, and see: mesh help --page signals"
+        )
+        self._end_process()
+
+    def _update_loan(self) -> None:
+        """Borrow the signal, or give it back. For any thread."""
         with self._changing:
-            is_needed = self._users or self.is_requested or any([*self._graces_s.values()])
-            if not self._has_signal:
-                self._disarmed = None
-            elif is_needed and self._disarmed is not None:
-                _set_action(self._disarmed)
-                self._disarmed = None
-            elif not is_needed and self._disarmed is None:
-                self._disarmed = _set_action(None)
+            if self._needs_signal():
+                self._loan.borrow()
+            elif self._main_serves or self._sessions or self.is_serving:
+                self._loan.give_back()
+            else:
+                self._loan.withdraw()
 
-    def _restore(self) -> None:
-        if self._has_signal and _is_main_thread():
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    def _needs_signal(self) -> bool:
+        if self._is_echo or self._is_exit_owed:
+            return True
+        if not self.is_requested and (self._main_serves or self._has_grace):
+            return True
+        if _is_first_process() and (self._main_serves or self._sessions):
+            self._loan.read_found()
+            return self._loan.found.is_default
+        return False
+
+    # -- forks ----------------------------------------------------------------------------------
+
+    def _hold_signal(self) -> None:
+        """Keep a signal for a new child pending. Python discards one that arrives in a fork."""
+        self._forking.is_holding = False
+        if self._loan.is_entered:
+            blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+            self._forking.is_holding = signal.SIGTERM not in blocked
+
+    def _release_signal(self) -> None:
+        if getattr(self._forking, "is_holding", False):
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+
+    def _forget_parent(self) -> None:
+        """Give the signal back, since a process pool ends its forked workers with it."""
+        self._reset()
+        self._update_loan()
+        self._release_signal()
+
+    # -- the main thread ------------------------------------------------------------------------
+
+    @contextmanager
+    def _counted(self, among: set[object]) -> Iterator[None]:
+        key = object()
+        try:
+            with self._changing:
+                among.add(key)
+                self._loan.enter()
+                self._update_loan()
+            yield
+        finally:
+            among.discard(key)
+            self._update_loan()
+
+    def session(self, *, is_synchronous: bool = False) -> AbstractContextManager[None]:
+        """
+        Return the block of a session. On the main thread, it may enter the SDK's handler.
+
+        A synchronous session does so for the `serve` of other threads. In process 1 every session
+        does, since the signal would otherwise be dropped.
+        """
+        if is_main_thread() and (is_synchronous or _is_first_process()):
+            return self._counted(self._sessions)
+        return nullcontext()
 
     @contextmanager
     def handled(self) -> Iterator[bool]:
         """
-        Handle SIGTERM during the block, if this is the main thread and the program has no handler.
+        Wrap a call of `serve`. After SIGTERM, the main thread's last one raises SystemExit.
 
-        After the signal, the last such block to end raises SystemExit, so that the program leaves
-        its enclosing `with` statements too. Yield whether this is the main thread, whose block
-        must therefore end with `wait_for_graces`.
+        Yield whether this is the main thread, whose block must end with `wait_for_graces`.
         """
-        if not _is_main_thread():
+        if not is_main_thread():
             yield False
             return
-        self._install()
-        self._users += 1
-        self._arm_if_needed()
-        must_exit = False
         try:
-            yield True
-        finally:
-            self._users -= 1
-            if not self._users:
-                if not self._sessions:
-                    self._restore()
-                must_exit, self.is_requested = self.is_requested, False
+            with self._counted(self._main_serves):
                 self._is_exit_owed = False
-                self._arm_if_needed()
-        if must_exit:
-            raise_exit(SystemExit(128 + signal.SIGTERM))
+                yield True
+        except BaseException:
+            # The program gets this error in place of SystemExit.
+            if not self._main_serves:
+                self.is_requested = False
+            raise
+        if self.is_requested and not self._main_serves:
+            self.exit()
 
     async def wait_for_graces(self) -> None:
         """After SIGTERM, wait until every `serve` of the process has ended."""
         while self.is_requested and self.is_serving:  # noqa: ASYNC110 - they are on other threads
             await anyio.sleep(_POLL_S)
 
-    @contextmanager
-    def handled_for_threads(self) -> Iterator[None]:
-        """
-        Like `handled`, but only for a `serve` with a grace on another thread.
-
-        SystemExit is raised in the main thread when the last `serve` has ended. Without such a
-        `serve`, the signal has its default action.
-        """
-        if not _is_main_thread():
-            yield
-            return
-        self._install()
-        self._sessions += 1
-        self._arm_if_needed()
-        try:
-            yield
-        finally:
-            self._sessions = max(self._sessions - 1, 0)
-            if not (self._sessions or self._users or self.is_serving):
-                self._restore()
+    # -- any thread -----------------------------------------------------------------------------
 
     @contextmanager
-    def serving(self, grace_s: float, wake: Callable[[], object]) -> Iterator[None]:
-        """
-        Keep the process from exiting at SIGTERM until the block has ended, on any thread.
-
-        At the signal, *wake* is called in the calling task's event loop.
-        """
+    def _waking(self, wake: Callable[[], object]) -> Iterator[None]:
         key = object()
         self._wakers[key] = partial(_call_soon_from_anywhere(), wake)
-        self._graces_s[key] = grace_s
-        self._arm_if_needed()
         try:
             yield
         finally:
             self._wakers.pop(key, None)
-            with self._changing:
-                self._graces_s.pop(key, None)
-                if self._is_exit_owed and not self.is_serving:
-                    # Only a signal interrupts whatever the main thread is waiting for.
-                    os.kill(os.getpid(), signal.SIGTERM)
-            self._arm_if_needed()
+
+    async def until_requested(self, call: Callable[[], Awaitable[_T]]) -> _T | None:
+        """Return the result of *call*. At SIGTERM, cancel it and return None."""
+        with anyio.CancelScope() as scope, self._waking(scope.cancel):
+            if not self.is_requested:
+                return await call()
+        return None
+
+    @contextmanager
+    def serving(self, grace_s: float, wake: Callable[[], object]) -> Iterator[None]:
+        """
+        Keep the process from exiting at SIGTERM until the block has ended.
+
+        At the signal, *wake* is called in the calling task's event loop.
+        """
+        key = object()
+        with self._waking(wake):
+            self._graces_s[key] = grace_s
+            try:
+                self._update_loan()
+                yield
+            finally:
+                self._end_serve(key)
+                self._update_loan()
+
+    def _end_serve(self, key: object) -> None:
+        with self._changing:
+            self._graces_s.pop(key, None)
+            if self._is_exit_owed and not self.is_serving:
+                # After SystemExit, Python would wait without limit for the other threads.
+                _call_later(EXIT_S_MAX, self._end_overdue_process)
+                # Only a signal interrupts whatever the main thread is waiting for.
+                os.kill(os.getpid(), signal.SIGTERM)
+
+
+class _ActionAtExit:
+    """
+    Passes the signal to a handler in C, which usually ends the process and so must come last.
+
+    As the argument of a function of `atexit`, it is freed once all such functions have run.
+    """
+
+    def __init__(self, action: Action) -> None:
+        self._action = action
+        self._pid = os.getpid()
+
+    def __del__(self) -> None:
+        if os.getpid() != self._pid:
+            return
+        for stream in (sys.stdout, sys.stderr):
+            with suppress(Exception):  # It may be closed or missing.
+                stream.flush()
+        self._action.take()
+
+
+def _call_later(delay_s: float, function: Callable[[], object]) -> None:
+    """Call *function* on a daemon thread. Unlike `threading`, this is safe in a signal handler."""
+
+    def call() -> None:
+        time.sleep(delay_s)
+        function()
+
+    with suppress(RuntimeError):  # Python is exiting.
+        _thread.start_new_thread(call, ())
 
 
 def _call_soon_from_anywhere() -> Callable[[Callable[[], object]], object]:
@@ -205,26 +395,12 @@ def _call_soon_from_anywhere() -> Callable[[Callable[[], object]], object]:
     return current_trio_token().run_sync_soon
 
 
-def _set_action(function: int | None) -> int | None:
-    """
-    Have SIGTERM call a *function* in C, or take its default action; return the previous function.
-
-    Unlike `signal.signal`, this works on any thread, and leaves the handler in Python in place.
-    Where Python lacks `ctypes`, it does nothing.
-    """
-    try:
-        import ctypes  # noqa: PLC0415 - only a synchronous session needs it
-
-        prototype = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_void_p)
-        set_signal = prototype(("PyOS_setsig", ctypes.pythonapi))
-    except (ImportError, AttributeError):
-        return None
-    previous: int | None = set_signal(signal.SIGTERM, function)
-    return previous
+def is_main_thread() -> bool:
+    return threading.get_ident() == threading.main_thread().ident
 
 
-def _is_main_thread() -> bool:
-    return threading.current_thread() is threading.main_thread()
+def _is_first_process() -> bool:
+    return os.getpid() == 1
 
 
 TERMINATION: Final = _Termination()

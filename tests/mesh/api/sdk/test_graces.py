@@ -97,6 +97,7 @@ def test_without_a_grace_or_at_a_second_signal_the_process_dies(node_home, m, jo
     with busy_worker(node_home, jobs, style) as worker:
         if style != "no grace":
             begin_grace(worker)
+            assert_stays(worker)
         worker.terminate()
         assert worker.wait(WAIT_S_MAX) == -signal.SIGTERM
 

@@ -1,0 +1,104 @@
+"""A real program does what each cell of the manual's table for SIGTERM says."""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.cli.machine import ROOT
+from tests.mesh.api.sdk.serving import stages
+from tests.namespaces import FIRST_PROCESS, first_process_of, needs_namespaces
+from tests.waiting import WAIT_S_MAX, wait_until
+
+pytestmark = [pytest.mark.integration, pytest.mark.full]
+
+PAGE = ROOT / "docs/reference/python/signals.md"
+PROGRAM = Path(__file__).with_name("signalled_program.py")
+
+
+def cells():
+    """Yield the call, the thread, the column and the words of each cell."""
+    table = PAGE.read_text().split("\n\n| Call ")[1].partition("\n\n")[0]
+    header, _, *rows = (line.strip("| ").split(" | ") for line in table.splitlines())
+    for call, thread, *texts in rows:
+        for column, text in zip(header[1:], texts, strict=True):
+            yield call.replace("`", ""), thread, column, text.split(", ")
+
+
+def cases():
+    for call, thread, column, words in cells():
+        styles = ["sync"]
+        is_main_loop = thread == "Main" and call != "No loop"
+        if is_main_loop and column in {"None", "In C", "Process 1"}:
+            styles += ["asyncio", "trio"]
+        for style in styles:
+            marks = [needs_namespaces] if column == "Process 1" else []
+            # The SDK takes no part in these, or they differ from others only by the event loop.
+            if (column in {"Earlier", "Later"} and "grace" not in call) or style == "trio":
+                marks.append(pytest.mark.slow)
+            name = f"{call}-{thread}-{column}-{style}"
+            yield pytest.param((call, thread, column, style), words, marks=marks, id=name)
+
+
+@contextmanager
+def started(folder, home, under, cell):
+    wrapper = FIRST_PROCESS if "Process 1" in cell else ()
+    command = [*wrapper, sys.executable, PROGRAM, home, under, *cell]
+    with (
+        (folder / "events").open("w") as output,
+        subprocess.Popen(command, cwd=folder, stdout=output) as process,
+    ):
+        try:
+            wait_until(lambda: "ready" in events(folder), "the program is ready")
+            yield process
+        finally:
+            process.kill()
+
+
+def events(folder):
+    """Return the words that the program has printed. `faulthandler` prints a stack instead."""
+    lines = (folder / "events").read_text().splitlines()
+    words = ("handler" if line.startswith("Stack") else line for line in lines)
+    return [word for word in words if not word.startswith(" ")]
+
+
+@pytest.mark.parametrize(("cell", "words"), list(cases()))
+def test_a_program_does_what_its_cell_says(tmp_path, node_home, m, jobs, *, cell, words):
+    call, _, column, _ = cell
+    tasks = [m.create(str(n), under=jobs, priority=n, retries=0) for n in range(2)]
+    printed = ["ready"]
+
+    def expect(word):
+        printed.append(word)
+        wait_until(lambda: len(events(tmp_path)) >= len(printed), word)
+        assert events(tmp_path)[: len(printed)] == printed
+
+    with started(tmp_path, node_home, jobs, cell) as process:
+        if column == "A fork":
+            assert events(tmp_path) == [*words, "ready"]
+            return
+        os.kill(first_process_of(process) if column == "Process 1" else process.pid, signal.SIGTERM)
+        for word in words:
+            if word == "finish":
+                wait_until(lambda: "grace" not in call or (tmp_path / "grace").exists())
+                (tmp_path / "finish").touch()
+                wait_until(lambda: stages(m, tasks[:1]) == ["done"], "the task is done")
+            elif word == "release":
+                wait_until(lambda: stages(m, tasks[:1]) == ["ready"], "the task is released")
+            elif word == "limit":
+                (tmp_path / "limit").touch()
+                expect(word)
+            elif word != "die":
+                expect(word)
+        if words == ["handler"]:
+            (tmp_path / "finish").touch()
+            expect("again")
+            return
+        is_exit = "exit" in words or column == "Process 1"
+        assert process.wait(WAIT_S_MAX) == (128 + signal.SIGTERM if is_exit else -signal.SIGTERM)
+    assert events(tmp_path) == printed
+    assert stages(m, tasks[1:]) == ["ready"]
