@@ -14,10 +14,9 @@ import signal
 from contextlib import suppress
 from typing import Final, NoReturn
 
-_PASSED_ON: Final = frozenset(
-    {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2}
-)
-_AWAITED: Final = _PASSED_ON | {signal.SIGCHLD}
+#: These do nothing unless the command handles them, just as if it were process 1 itself.
+_HARMLESS: Final = frozenset({signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2})
+_AWAITED: Final = _HARMLESS | {signal.SIGINT, signal.SIGTERM, signal.SIGCHLD}
 #: A shell's exit code for a process that a signal has ended is this plus the signal's number.
 _SIGNALLED: Final = 128
 
@@ -30,6 +29,10 @@ def fork_command() -> None:
     if command := os.fork():
         _reap(command)
     _leave_process_group()
+    for number in _HARMLESS:
+        # Unlike SIG_IGN, a handler is not inherited by the programs that the command starts.
+        if signal.getsignal(number) == signal.SIG_DFL:
+            signal.signal(number, lambda *_: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
-import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -48,6 +47,7 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
     """
     import trio  # noqa: PLC0415 - `--help` needs none
 
+    from cli.stop_requests import StopRequests  # noqa: PLC0415 - as above
     from mesh.api.bridge.bridge import SESSION, Bridge  # noqa: PLC0415 - as above
     from mesh.api.bridge.rows import Source  # noqa: PLC0415 - as above
     from mesh.api.sdk.connection import connect  # noqa: PLC0415 - as above
@@ -56,7 +56,7 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
     counts = {"there": 0, "here": 0}
 
     async def end_with(scope: trio.CancelScope) -> None:
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        with StopRequests().received() as signals:
             async for _ in signals:
                 scope.cancel()
 

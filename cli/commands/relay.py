@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import os
 import re
-import signal
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -103,6 +102,7 @@ async def _run(app: App, listen: Address, public: RelayUrl | None, token: str) -
     """Serve until a signal arrives. An error is returned, since trio would wrap it in a group."""
     import trio  # noqa: PLC0415 - as above
 
+    from cli.stop_requests import StopRequests  # noqa: PLC0415 - as above
     from mesh.transport import tcp  # noqa: PLC0415 - as above
     from mesh.transport.relay.server import Relay  # noqa: PLC0415 - as above
 
@@ -116,7 +116,7 @@ async def _run(app: App, listen: Address, public: RelayUrl | None, token: str) -
         return tcp.AddressInUse(error.message, hint=hint)
     except MeshError as error:
         return error
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+    with StopRequests().received() as signals:
         _announce(app, tcp.bound_addresses(listeners), public, token)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(Relay(token, report).serve, listeners)

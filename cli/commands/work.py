@@ -32,6 +32,7 @@ from cli.worker.setting_options import SectionedCommand, section, setting_option
 from cli.worker.shown_settings import settings_text, shown_settings
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
+from mesh.core.limits import SIGNAL_ECHO_S
 from mesh.core.transient import is_transient
 from mesh.observe.process_locks import showing_alive
 from mesh.observe.processes import identity
@@ -50,8 +51,6 @@ from mesh.worker.shell import Shell
 #: Commands that one worker runs at once. Each has a thread.
 JOBS_MAX: Final = 64
 _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
-#: A further signal after this time ends the worker at once. `timeout` sends its signal twice.
-_REPEAT_S: Final = 1.0
 
 
 @command("work", cls=SectionedCommand)
@@ -286,6 +285,7 @@ def _run(app: App, worker: Worker, jobs: int) -> int:
     finally:
         if received and received[0] != signal.SIGINT:
             # The parent should see that the worker was ended by this signal.
+            signal.signal(received[0], signal.SIG_DFL)
             signal.raise_signal(received[0])
     return 0
 
@@ -303,7 +303,7 @@ def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
             first_s = time.monotonic()
             received.append(number)
             stopping.set()
-        elif time.monotonic() - first_s > _REPEAT_S:
+        elif time.monotonic() - first_s > SIGNAL_ECHO_S:
             # The watchdog kills the commands, and the node releases the tasks.
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)

@@ -291,21 +291,22 @@ async def _ping_watchdog(manager: ServiceManager) -> None:
 
 
 async def _stop_on_signals(node: Any, stop: Any, task_status: Any) -> None:
-    import trio  # noqa: PLC0415 - as above
+    from cli.stop_requests import StopRequests  # noqa: PLC0415 - as above
 
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+    with StopRequests().received() as signals:
         task_status.started()
         if await anext(signals) == signal.SIGTERM:
             await _outlast_workers(node, signals)
         stop.set()
-        await trio.sleep_forever()
+        async for _ in signals:
+            continue
 
 
 async def _outlast_workers(node: Any, signals: AsyncIterator[int]) -> None:
     """
     Keep the node up for the workers that have got SIGTERM too.
 
-    A second signal ends the wait for their graces.
+    A second request ends the wait for their graces.
     """
     import trio  # noqa: PLC0415 - as above
 
