@@ -8,8 +8,9 @@ a worker pauses or resumes, and at most every `REWORD_MS` when only the reason c
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Final
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final, TypeAlias
 
 from capability.ids import NodeKey
 from capability.ops import NS_SELF
@@ -41,17 +42,46 @@ REWORD_MS: Final = 30 * 60_000
 STOPPED_MS: Final = 3 * 86_400_000
 
 
-def worker_name(process: Process, number: int | None) -> str:
-    """Return the name of a `mesh work` process, or of the Python loop with *number*."""
+#: A `mesh work` process, or one of a process's Python loops with its number.
+WorkerId: TypeAlias = tuple[Process, int | None]
+
+
+def worker_names(workers: Collection[WorkerId]) -> dict[WorkerId, str]:
+    """
+    Name the workers of one machine, each differently.
+
+    Workers in different containers may have the same process id. Only those get their long names,
+    since a node of 0.10.0 finds a worker's trouble by the short one.
+    """
+    counts = Counter(map(_short_name, set(workers)))
+    names = {}
+    for worker in workers:
+        is_unique = counts[_short_name(worker)] == 1
+        names[worker] = _short_name(worker) if is_unique else _long_name(worker)
+    return names
+
+
+def _short_name(worker: WorkerId) -> str:
+    process, number = worker
     return str(process.pid) if number is None else f"{process.pid}-{number}"
+
+
+def _long_name(worker: WorkerId) -> str:
+    process, _ = worker
+    return f"{_short_name(worker)}@{process.began}"
+
+
+def reason_of(worker: WorkerId, reasons: Mapping[str, str]) -> str | None:
+    """Return a worker's entry of `pause_reasons`, under whichever name its node has listed it."""
+    return reasons.get(_long_name(worker)) or reasons.get(_short_name(worker))
 
 
 def _own(node: Node, field: str) -> dict[str, str]:
     """Return the reasons that belong in one field of the profile, by worker."""
     home = node.home.path
-    found: list[tuple[Process, int | None, str]] = []
+    found: dict[WorkerId, str] = {}
     if field == _PAUSED:
-        found = [(it.process, None, it.pause_reason()) for it in registrations(home)]
+        found = {(it.process, None): it.pause_reason() for it in registrations(home)}
     for loop in loop_registrations(home):
         trouble = loop.trouble()
         by_field = {
@@ -59,12 +89,11 @@ def _own(node: Node, field: str) -> dict[str, str]:
             _HELD_JOBS: trouble.held_jobs,
             _SLOWED: trouble.slowdown,
         }
-        found.append((loop.process, loop.number, by_field[field]))
-    reasons = [
-        (worker_name(process, number), reason[:_REASON_CHARACTERS_MAX])
-        for process, number, reason in found
-        if reason and is_running(process)
-    ]
+        found[loop.process, loop.number] = by_field[field]
+    if not any(found.values()):
+        return {}
+    names = worker_names([(process, number) for process, number in found if is_running(process)])
+    reasons = [(names[it], found[it][:_REASON_CHARACTERS_MAX]) for it in names if found[it]]
     return dict(reasons[:WORKERS_MAX])
 
 

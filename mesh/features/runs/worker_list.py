@@ -13,7 +13,7 @@ from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import agent_of, process_of
 from mesh.features.runs.own_workers import WorkerState, own_workers, state_of
-from mesh.features.runs.paused_workers import pause_reasons, worker_name
+from mesh.features.runs.paused_workers import WorkerId, pause_reasons, reason_of, worker_names
 from mesh.features.runs.published_workers import FIELD, ListedWorker, listed, published_by
 from mesh.features.runs.takers import stopped_machines
 from mesh.operations.args import WorkerListArgs
@@ -44,7 +44,8 @@ class WorkerView(TypedDict):
     A `mesh work` process, or a Python loop.
 
     Attributes:
-        name: The process id, and for a loop also its number.
+        name: The process id, and for a loop also its number. If another worker of the machine has
+            the same, `@` and the start of the process follow.
         swarm: The path of the item below which it takes tasks, and `under` that item's id.
         skills: None if it takes tasks with any skills.
         jobs: None for `work()`, where the program decides how many tasks run at once.
@@ -118,20 +119,31 @@ class Machine:
         self.is_away = is_away
 
     def workers(self) -> Iterator[ListedWorker]:
+        return iter(self._workers)
+
+    @cached_property
+    def _workers(self) -> list[ListedWorker]:
         if self._is_own:
-            return listed(self._node, own_workers(self._node))
-        return published_by(self._node, self._author)
+            return list(listed(self._node, own_workers(self._node)))
+        return list(published_by(self._node, self._author))
+
+    @cached_property
+    def _names(self) -> dict[WorkerId, str]:
+        return worker_names([(worker.process, worker.number) for worker in self._workers])
+
+    def _pause_reason(self, worker: ListedWorker) -> str | None:
+        return reason_of((worker.process, worker.number), self._pauses)
 
     def view(self, worker: ListedWorker) -> WorkerView:
         context = self._context
         replica = self._node.replica
         status = worker.status
-        name = worker_name(worker.process, worker.number)
+        name = self._names[worker.process, worker.number]
         claims = self._claims_of(worker)
         # A frozen worker's status lacks the tasks that it was given as it froze.
         is_current = self._is_own and not worker.is_frozen
         busy = status.busy if is_current else min(len(claims), status.jobs or len(claims))
-        reason = self._pauses.get(name)
+        reason = self._pause_reason(worker)
         state = state_of(is_frozen=worker.is_frozen, is_paused=bool(reason), busy=busy)
         return {
             "name": name,
@@ -152,7 +164,7 @@ class Machine:
 
     def free_jobs(self, worker: ListedWorker) -> int:
         """Return how many more tasks another machine's worker takes now. `work()` counts as one."""
-        if worker.is_frozen or worker_name(worker.process, worker.number) in self._pauses:
+        if worker.is_frozen or self._pause_reason(worker):
             return 0
         return max(0, (worker.status.jobs or 1) - len(self._claims_of(worker)))
 
