@@ -17,9 +17,11 @@ from cli.parsing.from_spec import handwritten
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType
 from cli.repeating import INTERVAL_S_MIN, call_running, repeat
+from mesh.core.errors import Precondition
 from mesh.operations.spec import Operation
 
 if TYPE_CHECKING:
+    from mesh.features.monitoring.handlers import CheckResult
     from mesh.features.tasks.claiming.progress import AgentView
     from mesh.features.tasks.claiming.ready import BacklogCounts
 
@@ -79,10 +81,28 @@ def _agents(found: list[AgentView], backlog: BacklogCounts) -> tuple[Any, str]:
     return found, "\n".join(lines)
 
 
-@handwritten("health")
+@handwritten(
+    "health",
+    click.Option(
+        ["--workers"],
+        is_flag=True,
+        help="Check only whether a worker in this container needs a restart. This needs no node.",
+    ),
+)
 def health(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """Run the node's health checks and print the results; exit with 1 if a critical one fails."""
-    checks = app.call(operation.name, args)
+    checks = [_check_workers(app)] if args.pop("workers") else app.call(operation.name, args)
     code = int(any(check["critical"] and not check["ok"] for check in checks))
     app.done(checks, shown(checks), code=code)
     return code
+
+
+def _check_workers(app: App) -> CheckResult:
+    from cli.worker_probe import check_workers  # noqa: PLC0415 - only for this option
+
+    if not app.home.exists:
+        raise Precondition(
+            f"{app.home.path} is not the home of a node, so it lists no workers",
+            hint="give the probe the same MESH_HOME as the workers",
+        )
+    return check_workers(app.home.path)

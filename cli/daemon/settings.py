@@ -27,7 +27,6 @@ from typing import Any, Final, NamedTuple
 import click
 
 from cli.parsing.addresses import (
-    ADDRESS,
     LISTEN,
     LISTEN_DEFAULT,
     LOOPBACK,
@@ -117,16 +116,17 @@ def _programs(value: Any) -> tuple[str, ...]:
 
 
 def _address(value: Any) -> Address:
-    return ADDRESS.convert(tuple(value) if isinstance(value, list) else value, None, None)
+    return LISTEN.convert(tuple(value) if isinstance(value, list) else value, None, None)
 
 
 def _token(value: Any) -> str:
-    if not isinstance(value, str) or not _TOKEN.fullmatch(value):
+    # A secret that is made from a file has that file's last newline.
+    if not isinstance(value, str) or not _TOKEN.fullmatch(value.strip()):
         raise ValueError(
             "a token has 16 to 1,024 printable ASCII characters and no space; make one with "
             "`openssl rand -hex 24`"
         )
-    return value
+    return value.strip()
 
 
 def _channels(value: Any) -> tuple[str, ...]:

@@ -52,8 +52,6 @@ class AddressType(click.ParamType[Address]):
 #: The default address of the web UI and the HTTP API.
 HTTP_DEFAULT: Final = "127.0.0.1:7380"
 
-#: An address to dial; without a host, this machine.
-ADDRESS: Final = AddressType("0.0.0.0")  # noqa: S104 - not bound to
 #: An address to listen on; without a host, every interface. This repeats
 #: `mesh.transport.tcp.EVERYWHERE`, which is too slow to import for every command.
 LISTEN: Final = AddressType("::")

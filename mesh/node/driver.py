@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from copy import copy
 from typing import Any, Final, Generic, Protocol, TypeVar, assert_never
 
@@ -53,7 +53,7 @@ from mesh.core.inputs import (
     Tick,
 )
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
-from mesh.core.records import PutSnapshot, Record
+from mesh.core.records import PutMeta, PutSnapshot, Record
 from mesh.gossip.bursts import BURST_MS
 from mesh.node import step
 from mesh.node.clock import Clock, system_now
@@ -75,6 +75,11 @@ GATHER_S: Final = 0.02
 #: The delay before a rebuild after a second consecutive failure; it doubles up to the maximum.
 RECOVER_S_MIN: Final = 0.5
 RECOVER_S_MAX: Final = 15.0
+#: After a failed commit, the disk is tried this often, with about as much as a large write takes.
+#: An idle node would otherwise never learn that it can write again. Guesses.
+TRIAL_S: Final = 5.0
+_TRIAL_BYTES: Final = 64 * 1024
+_TRIAL_KEY: Final = "trial"
 #: Maximum number of discovered addresses kept for replaying to a rebuilt engine.
 HINTS_MAX: Final = 256
 
@@ -142,6 +147,7 @@ class Driver(Generic[E]):
     Attributes:
         engine: The current engine, for reading only; it is replaced after a failed commit.
         failure: The error because of which writes are currently refused, or None.
+        commit_error: The error of the latest commit, or None if that has succeeded.
     """
 
     engine: E
@@ -156,6 +162,7 @@ class Driver(Generic[E]):
     _in_thread: Callable[..., Awaitable[Any]] = field(factory=Worker)
     _run_file_job: Callable[[FileJob], None] = lambda _: None
     failure: MeshError | None = None
+    commit_error: MeshError | None = None
     inbox: Inbox = field(factory=Inbox)
     requests: Requests = field(factory=Requests)
     readers: Readers = field(factory=Readers)
@@ -170,6 +177,7 @@ class Driver(Generic[E]):
     _hints: OrderedDict[Address, Found] = field(factory=OrderedDict)
     _first_link: int = 0
     _failures: int = 0
+    _trial_at_s: float = math.inf
     _ticked_ms: int = 0
     _gather_until_s: float = -math.inf
     #: When the next `Tick` is due, as known before this batch.
@@ -286,7 +294,9 @@ class Driver(Generic[E]):
                 if self.failure is not None:
                     await self._recover()
                     continue
-                until_s = self._wait_until_s()
+                if trio.current_time() >= self._trial_at_s:
+                    await self._try_disk()
+                until_s = min(self._wait_until_s(), self._trial_at_s)
                 if self._may_wait:
                     await self.inbox.wait(until_s)
                 if self._may_wait:
@@ -448,10 +458,7 @@ class Driver(Generic[E]):
             records = _CrashPointRecords(records)
         if records:
             try:
-                # Shielded, so that stopping the node does not leave the transaction's outcome
-                # unknown.
-                with trio.CancelScope(shield=True):
-                    await self._in_thread(self._store.commit, records)
+                await self._store_records(records)
             except Exception as error:
                 if self._recorder is not None:
                     self._recorder.committed(is_durable=False)
@@ -470,6 +477,24 @@ class Driver(Generic[E]):
             self._failures = 0
             self._note_change()
         reach("after_committed")
+
+    async def _store_records(self, records: list[Record]) -> None:
+        try:
+            # Shielded, so that stopping the node does not leave the transaction's outcome unknown.
+            with trio.CancelScope(shield=True):
+                await self._in_thread(self._store.commit, records)
+        except Exception as error:
+            self.commit_error = step.storage_error(error)
+            self._trial_at_s = trio.current_time() + TRIAL_S
+            raise
+        self.commit_error = None
+        self._trial_at_s = math.inf
+
+    async def _try_disk(self) -> None:
+        """Commit a value that means nothing, and delete it again."""
+        with suppress(Exception):  # `commit_error` has it.
+            await self._store_records([PutMeta(_TRIAL_KEY, bytes(_TRIAL_BYTES))])
+            await self._store_records([PutMeta(_TRIAL_KEY, b"")])
 
     def _note_change(self) -> None:
         changed, self.next_change = self.next_change, trio.Event()

@@ -189,7 +189,7 @@ class Node:
     def status(self) -> dict[str, object]:
         """Return the node's status report: its peers, sync state, addresses and queue lengths."""
         parts = self._parts
-        failure = self.failure
+        failure = self.write_problem
         heard_ms = {
             link: int(connection.received_s * 1000) for link, connection in parts.links.open.items()
         }
@@ -245,6 +245,11 @@ class Node:
     def failure(self) -> MeshError | None:
         """The error that currently prevents writing to disk, or None."""
         return self._parts.driver.failure
+
+    @property
+    def write_problem(self) -> MeshError | None:
+        """Like `failure`, but it lasts while the node tries again, until a commit succeeds."""
+        return self.failure or self._parts.driver.commit_error
 
     def known_peers(self) -> Sequence[PeerView]:
         """Return the peers that this node dials or is connected to. Cost: O(peers)."""

@@ -53,6 +53,13 @@ class RegistryFile(ABC):
         except OSError:
             return None
 
+    def status_written_s(self) -> float | None:
+        """Return when the status was last written, by the wall clock; None if there is none."""
+        try:
+            return self._path(_STATUS).stat().st_mtime
+        except OSError:
+            return None
+
     def remove(self) -> None:
         for suffix in (ACTIVE, _DRAINING, _STATUS):
             with suppress(OSError):

@@ -18,6 +18,8 @@ from crdt.classes import define, field
 
 VERSION_VARIABLE: Final = "MESH_WORKER_VERSION"
 BEAT_S: Final = 10.0
+#: A worker that lives, but has written nothing for this long, is frozen.
+FROZEN_S: Final = 3 * BEAT_S
 #: The least time between two writes.
 CHANGE_S: Final = 1.0
 VERSION_CHARACTERS_MAX: Final = 64
@@ -59,6 +61,20 @@ class WorkerStatus(NamedTuple):
     busy: int = 0
     held: int = 0
     steps: tuple[RunningStep, ...] = ()
+
+
+def why_restart(pid: int, status: WorkerStatus, *, is_frozen: bool) -> str | None:
+    """
+    Say why a worker needs a restart; None if it needs none.
+
+    A paused worker needs none, since a restart would not end the outage that has paused it.
+    """
+    name = f"the worker with process id {pid}"
+    if is_frozen:
+        return f"{name} is frozen"
+    if status.held and status.held == status.jobs:
+        return f"all jobs of {name} are held by stopped handlers that have not returned"
+    return None
 
 
 def own_version() -> str | None:

@@ -23,6 +23,7 @@ from starlette.routing import Route
 
 from crdt.classes import field, frozen
 from mesh.core.effects import Log
+from mesh.core.errors import MeshError
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.handlers import health
 from mesh.features.monitoring.metric_formats import prometheus
@@ -31,6 +32,7 @@ from mesh.features.monitoring.stats import scrape
 from mesh.features.runs.own_workers import OwnWorker, own_workers
 from mesh.node.node import Node
 from mesh.operations.context import Context
+from mesh.storage.worker_status import why_restart
 from mesh.transport import tcp
 
 _TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
@@ -78,17 +80,7 @@ def _status(*, is_healthy: bool) -> int:
 
 
 def _why_restart(worker: OwnWorker) -> str | None:
-    """
-    Say why a worker needs a restart; None if it needs none.
-
-    A paused worker needs none, since a restart would not end the outage that has paused it.
-    """
-    name = f"the worker with process id {worker.registration.process.pid}"
-    if worker.is_frozen:
-        return f"{name} is frozen"
-    if worker.status.held and worker.status.held == worker.status.jobs:
-        return f"all jobs of {name} are held by stopped handlers that have not returned"
-    return None
+    return why_restart(worker.registration.process.pid, worker.status, is_frozen=worker.is_frozen)
 
 
 def application(node: Node, token: str = "") -> Starlette:
@@ -104,14 +96,17 @@ def application(node: Node, token: str = "") -> Starlette:
 
 async def serve_metrics(node: Node, address: tuple[str, int], token: str = "") -> None:
     """Serve the endpoints until cancelled; if *address* is in use, only log an error."""
+    try:
+        listeners = await tcp.bind([address])
+    except MeshError as error:
+        fields = (("address", tcp.text_of(address)), ("error", error.message))
+        node.log(Log("error", "metrics.failed", fields))
+        return
     config = Config()
-    config.bind = [tcp.text_of(address)]
+    # The server closes these descriptors.
+    config.bind = [f"fd://{listener.socket.detach()}" for listener in listeners]
     config.accesslog = None
     config.errorlog = None
     config.include_server_header = False
-    try:
-        # Starlette's and the server's application types differ only in name.
-        await serve(application(node, token), config)  # type: ignore[arg-type]
-    except OSError as error:
-        fields = (("address", tcp.text_of(address)), ("error", str(error)))
-        node.log(Log("error", "metrics.failed", fields))
+    # Starlette's and the server's application types differ only in name.
+    await serve(application(node, token), config)  # type: ignore[arg-type]

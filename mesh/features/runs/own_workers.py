@@ -9,7 +9,7 @@ call of `own_workers` reads the files, and the monitor makes one every few secon
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final, Literal, TypeAlias
+from typing import Literal, TypeAlias
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field, frozen
@@ -19,10 +19,8 @@ from mesh.node.stalls import Stalls
 from mesh.observe.processes import is_running
 from mesh.storage.loop_registry import LoopRegistration, loop_registrations
 from mesh.storage.worker_registry import Registration, registrations
-from mesh.storage.worker_status import BEAT_S, WorkerStatus, parse_status
+from mesh.storage.worker_status import FROZEN_S, WorkerStatus, parse_status
 from mesh.worknode.resolve import resolve
-
-FROZEN_S: Final = 3 * BEAT_S
 
 AnyRegistration: TypeAlias = Registration | LoopRegistration
 #: `away` is for the workers of a machine that does not respond.

@@ -5,7 +5,9 @@ from __future__ import annotations
 import click
 import pytest
 
-from cli.parsing.addresses import ADDRESS
+from cli.parsing.addresses import AddressType
+
+ADDRESS = AddressType("0.0.0.0")
 
 
 @pytest.mark.parametrize(
