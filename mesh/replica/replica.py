@@ -125,6 +125,7 @@ class Replica:
         writer.blocked = (reader.meta(META_BLOCKED) or b"").decode(errors="replace")
         recovery = Recovery.load(reader, entry_store, signer.public)
         if recovery.is_active and writer.blocked != DIVERGED_STORED:
+            recovery.watch_original(now)
             writer.blocked = recovery.explain(())
         return cls(
             mesh_id=mesh_id,
@@ -384,9 +385,16 @@ class Replica:
         self.entry_store.schedule_displacement_check(now.mono_ms)
 
     def wake(self, now: Now) -> list[Effect]:
-        """Apply the parked entries that are due, and report items displaced by concurrent moves."""
+        """
+        Apply the parked entries that are due, and report items displaced by concurrent moves.
+
+        A restored home also looks for writes of its original.
+        """
         self.track_clocks(now)
         self.entry_store.wake(now)
+        if self.recovery.original is not None:
+            self.recovery.watch_original(now)
+            return self.finish()
         return self.events()
 
     def _pin_joins(self, now: Now) -> list[Effect]:
@@ -414,9 +422,9 @@ class Replica:
 
     @property
     def wake_mono_ms(self) -> int | None:
-        """When a parked entry, reissue step or displacement check is due, in monotonic ms."""
+        """When `wake` or a step of the reissue is due, in monotonic ms."""
         wake = self.entry_store.next_wake_ms()
-        dues = [self.reissue.due_ms, self.entry_store.displacement_due_ms]
+        dues = [self.reissue.due_ms, self.entry_store.displacement_due_ms, self.recovery.due_ms]
         if wake is not None:
             dues.append(wake - self.clock_offset_ms)
         return min([due for due in dues if due is not None], default=None)

@@ -5,6 +5,7 @@ A home that is older than its peers' copies of its log must not write: its next 
 sequence number and fork the log. `rebuild` creates a safe home from whatever is readable, and
 `recovery` blocks writes until the node's own entries have come back from its peers. Own entries
 that may conflict with the peers' copy are *set aside* meanwhile, and appended again afterwards.
+`original` keeps a restored home from writing while the home that was backed up still does.
 
 If the key cannot continue, `rekey` moves the home to a new key and `reissue` signs the *stranded*
 entries again under it: those of the old key that peers lack or reject. `startup_rows` and

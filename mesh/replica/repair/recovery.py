@@ -30,7 +30,7 @@ from capability.entry import (
 from capability.errors import CapabilityError, FormError
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES, Signer
-from capability.lane import Placement
+from capability.lane import Lane, Placement
 from capability.ops import REMOVING, STRICT, Create, Op
 from crdt.classes import define, field
 from crdt.codec import Value, decode, encode
@@ -42,6 +42,7 @@ from mesh.core.inputs import Now
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEntry, PutMeta, Record
 from mesh.core.status_texts import DIVERGED, RECOVERING
+from mesh.replica.repair.original import QUIET_MS, OriginalWatch
 from mesh.replica.repair.settled import Settled
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.transient import lasting_members
@@ -100,8 +101,8 @@ class Recovery:
     former_keys: frozenset[NodeKey] = frozenset()
     #: Whether the home has no record of any peer, or of sending anything.
     has_no_peers: bool = False
-    #: Own entries after this time come from another node running with the same key; wall-clock ms.
-    restored_ms: int | None = None
+    #: Only a home that was restored from a backup has an original.
+    original: OriginalWatch | None = None
     #: The heads of this node's two logs that each peer has reported since start-up.
     reported_heads: dict[NodeKey, tuple[SignedHeader | None, ...]] = field(factory=dict)
     #: Records that are not persisted yet.
@@ -114,9 +115,9 @@ class Recovery:
         former = former_keys(reader.meta(META_FORMER_KEYS))
         has_no_peers = not reader.peers() and reader.meta("sent") is None
         restored = reader.meta(META_RESTORED)
-        restored_ms = int(restored) if restored and restored.isdigit() else None
+        original = OriginalWatch.since(int(restored)) if restored and restored.isdigit() else None
         mode = reader.meta(META_RECOVER) or b""
-        return cls(entry_store, author, mode, set_aside, former, has_no_peers, restored_ms)
+        return cls(entry_store, author, mode, set_aside, former, has_no_peers, original)
 
     @property
     def is_active(self) -> bool:
@@ -141,20 +142,27 @@ class Recovery:
         ledger = self.entry_store.ledger
         return ledger.pruning is not None and not ledger.is_keeper(ledger.pruning.order.keeper)
 
-    def is_original_running(self) -> bool:
-        """
-        Whether the node from whose backup this one was restored is still running.
+    def watch_original(self, now: Now) -> None:
+        """Judge the own entries and heads that peers have sent. `is_over` needs that first."""
+        if self.original is not None:
+            self.original.look(self._own_lanes(), self._newest_own_stamp(), now)
 
-        It is if peers sent entries signed with this node's key and dated after the restore.
-        """
-        if self.restored_ms is None:
-            return False
-        lanes = (
-            self.entry_store.ledger.lane(self.author, number)
-            for number in (LANE_AUTHORITY, LANE_DATA)
-        )
-        last_stamps = (lane.facts(len(lane))[0] for lane in lanes if lane is not None and len(lane))
-        return any(milliseconds(last) > self.restored_ms for last in last_stamps)
+    def _own_lanes(self) -> list[Lane]:
+        lanes = (self.entry_store.ledger.lane(self.author, n) for n in (LANE_AUTHORITY, LANE_DATA))
+        return [lane for lane in lanes if lane is not None and len(lane)]
+
+    def _newest_own_stamp(self) -> int:
+        stored = [lane.stamp for lane in self._own_lanes()]
+        heads = (head for stated in self.reported_heads.values() for head in stated if head)
+        return max([*stored, *(head.header.hlc for head in heads)], default=0)
+
+    def _may_original_run(self) -> bool:
+        return self.original is not None and not self.original.has_stopped(self._newest_own_stamp())
+
+    @property
+    def due_ms(self) -> int | None:
+        """When to call `watch_original` although nothing has arrived, in monotonic ms."""
+        return self.original.quiet_ms if self.original is not None else None
 
     def absent(self) -> list[NodeKey]:
         """Return the members yet to tell this restored node how much of its log they have."""
@@ -166,7 +174,7 @@ class Recovery:
 
     def is_over(self) -> bool:
         """Whether enough peers have reported, and all own entries that they have are stored."""
-        if self.is_original_running():
+        if self._may_original_run():
             return False
         if self.mode == WAIT_FOR_NOBODY:
             return self.has_all_reported()
@@ -184,11 +192,16 @@ class Recovery:
 
     def explain(self, names: Sequence[str]) -> str:
         """Explain why writes are blocked. *names* are the members that have not reported."""
-        if self.is_original_running():
+        if self.original is not None and self.original.is_running:
             return ORIGINAL_RUNNING
         if names:
             more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
             cause = f"{', '.join(names[:_NAMED_MAX])}{more} to report how much of its log they have"
+        elif self.due_ms is not None:
+            cause = (
+                f"{QUIET_MS // 1_000} s without a write by the home that was backed up, since a "
+                "clock that is ahead has dated that home's last writes"
+            )
         elif self._awaits_order():
             cause = "a peer to send the keeper's pruning"
         else:
@@ -220,6 +233,7 @@ class Recovery:
                 fresh.append(entry)
         records += [PutMeta(key, b"") for key in _RECOVERY_META_KEYS]
         self.mode = b""
+        self.original = None
         self.set_aside = ()
         fields = (("entries", len(fresh)), ("signed_anew", resigner.resigned_count))
         recovered = Log("info", "node.recovered", fields)
