@@ -307,7 +307,7 @@ class Verbs:
 
         This returns the trigger. A later call with the same *under* and *key* replaces it.
         *timezone*, such as `"Europe/Berlin"`, is by default that of the node. With *overlap* false,
-        no task is created while an earlier task of this schedule is open.
+        no task is created while an earlier task of this schedule may still run.
         """
         given = masked({"input": None if input is None else json_text(input, "the input")})
         arguments = {"cron": cron, "title": title, "key": key, "timezone": timezone, **given}

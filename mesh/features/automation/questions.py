@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import NotRequired, TypedDict
+from typing import NotRequired, TypedDict, cast
 
 import trio
 
@@ -330,7 +330,12 @@ async def answer(context: Context, args: AnswerArgs) -> Answered:
         await _answer_confirmation(context, task_id, only, text)
     else:
         await record_answer(context, task_id, text, only=only)
-    return {**_view(context, task_id), "answered": [it.question["id"] for it in answered]}
+    return _answered(context, task_id, answered)
+
+
+def _answered(context: Context, task_id: WorknodeId, threads: list[Thread]) -> Answered:
+    ids = [thread.question["id"] for thread in threads]
+    return cast("Answered", {**_view(context, task_id), "answered": ids})
 
 
 async def _decline_rerun(context: Context, task_id: WorknodeId) -> Answered:
@@ -343,7 +348,7 @@ async def _decline_rerun(context: Context, task_id: WorknodeId) -> Answered:
         f"mesh done {short}; otherwise: mesh cancel {short}"
     )
     context.warn(hint)
-    return {**_view(context, task_id), "answered": [], "hint": hint}
+    return {**_answered(context, task_id, []), "hint": hint}
 
 
 def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread | None:

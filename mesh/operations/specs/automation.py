@@ -64,7 +64,7 @@ _ADD: Final = Operation(
             "no_overlap",
             "flag",
             default=False,
-            help="Create no task while an earlier task of this cron trigger is open.",
+            help="Create no task while an earlier task of this cron trigger may still run.",
         ),
         Argument(
             "notify",
@@ -178,7 +178,7 @@ _SCHEDULE: Final = Operation(
             "overlap",
             "flag",
             default=True,
-            help="If false, create no task while an earlier task of this schedule is open.",
+            help="If false, create no task while an earlier task of this schedule may still run.",
         ),
     ),
     effect="write",
@@ -383,7 +383,10 @@ QUESTIONS: Final = Family(
             effect="write",
             acts=True,
             help="Answer a task's question and make the task ready.",
-            text="The next attempt receives the question and the answer.",
+            text=(
+                "The next attempt receives the question and the answer. After a `no`, an "
+                "interrupted exclusive task keeps waiting, and the result has a `hint`."
+            ),
             answer=f"{_RESULT}; `answered` has the ids of those that it was for",
             needs="COMMENT, and WRITE or, for a confirmation, APPROVE. A yes to a confirmation "
             "with `approver=True` needs APPROVE",

@@ -162,6 +162,21 @@ async def test_tasks_that_are_redriven_together_run_in_their_order(tmp_path, clo
             await anna.do("done", node=task)
 
 
+async def test_a_task_that_is_marked_as_failed_while_it_runs_takes_its_turn_again(tmp_path, clock):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        nights = await Nights.begin(anna, clock)
+        first = await nights.next()
+        await anna.do("claim", node=first)
+        await anna.do("update", node=first, status="failed")
+        second = await nights.next()
+        await anna.do("reopen", node=first)
+        assert await nights.ready() == [second]
+        # A person who names the task passes the wait, and then the other task waits.
+        await anna.do("claim", node=first)
+        assert await nights.ready() == []
+
+
 async def test_a_redriven_task_does_not_wait_for_one_that_depends_on_it(tmp_path, clock):
     async with mesh_of(tmp_path) as mesh:
         nights = await Nights.begin(mesh.anna, clock)
