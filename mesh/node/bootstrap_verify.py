@@ -23,7 +23,7 @@ from capability.entry import decode_entry
 from capability.ids import NodeKey
 from mesh.core.chunks import META_BACKFILL
 from mesh.core.effects import Log
-from mesh.core.errors import MeshError, StorageError
+from mesh.core.errors import StorageError
 from mesh.core.records import PutMeta
 from mesh.node.bootstrap_checks import SIGNATURES, STATE
 from mesh.node.driver import Driver
@@ -107,7 +107,9 @@ async def _verify(
                 await trio.to_thread.run_sync(store.commit, [PutMeta(META_UNVERIFIED, b"")])
                 (await _running_engine(driver)).replica.entry_store.unverified_n = 0
                 log(Log("info", "loan.checked", (("entries", received_count),)))
-    except (MeshError, OSError, ValueError) as error:
+    except _Replaced:
+        raise
+    except Exception as error:  # noqa: BLE001 - a failed check must not end the node's program
         # The next start retries; until then each entry is verified before it is forwarded.
         log(Log("error", "loan.not_checked", (("error", str(error)),)))
     finally:

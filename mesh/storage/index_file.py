@@ -86,7 +86,8 @@ def find_damage(home: Path) -> str:
     try:
         with (
             closing(sqlite3.connect(f"{(home / NAME).as_uri()}?mode=ro", uri=True)) as source,
-            closing(sqlite3.connect(name, isolation_level=None)) as copy,
+            # Under instrumentation, `connect` returns a proxy, which `backup` refuses as a target.
+            closing(sqlite3.Connection(name, isolation_level=None)) as copy,
         ):
             copy.execute("PRAGMA synchronous = OFF")
             source.backup(copy)

@@ -502,7 +502,8 @@ def copy_database(source_path: Path, path: Path) -> None:
         raise storage_error(path, "create the copy", error) from error
     try:
         # Use a separate connection, so that any thread can call this.
-        with side_reader(source_path) as source, closing(sqlite3.connect(path)) as copy:
+        # Under instrumentation, `connect` returns a proxy, which `backup` refuses as a target.
+        with side_reader(source_path) as source, closing(sqlite3.Connection(path)) as copy:
             source.backup(copy)
     except StorageError:
         path.unlink(missing_ok=True)
