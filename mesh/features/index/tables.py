@@ -193,8 +193,9 @@ class Tables:
         self.deferred: int = database.execute("SELECT count(*) FROM deferred").fetchone()[0]
 
     def _last_of_range(self, offset: int) -> int:
-        query = "SELECT coalesce(max(seq) + ?1, 0) FROM due WHERE seq > -?1 AND seq < ?2 - ?1"
-        return int(self.database.execute(query, (offset, _SHELF // 2)).fetchone()[0])
+        query = "SELECT coalesce(max(seq) + ?, 0) FROM due WHERE seq > ? AND seq < ?"
+        values = (offset, -offset, _SHELF // 2 - offset)
+        return int(self.database.execute(query, values).fetchone()[0])
 
     def begin(self) -> None:
         """Start a transaction unless one is open."""
