@@ -129,7 +129,15 @@ def _process_wide(real: Any, opening: Callable[[], AbstractContextManager[Any]])
     return me.turns.shared[key]
 
 
-class _Lock:
+class _AnyLock(type):
+    """From Python 3.13, `threading.Lock` is a class, so programs may test locks against it."""
+
+    def __instancecheck__(cls, instance: object) -> bool:
+        is_real = cls is _Lock and type(instance) is type(_one_at_a_time)
+        return is_real or super().__instancecheck__(instance)
+
+
+class _Lock(metaclass=_AnyLock):
     """A `threading.Lock`, on which conditions, events, queues and futures are built."""
 
     def __init__(self) -> None:
