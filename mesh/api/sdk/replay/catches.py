@@ -23,6 +23,7 @@ error is forgotten as well.
 from __future__ import annotations
 
 import json
+import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -41,6 +42,7 @@ from mesh.core import step_keys
 #: The errors of steps that a run keeps track of, as many as a task may have steps. A guess.
 ERRORS_MAX: Final = 10_000
 _TEXT_CHARACTERS_MAX: Final = 200
+_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 @define(eq=False)
@@ -111,6 +113,9 @@ class Catches:
     def _check_follower(self, call: Scope, stored: Follower) -> None:
         """Check a call whose number was first used after an error that has been forgotten."""
         current = self._as_follower(call)
+        if "portable" in stored and stored["portable"]["python"] != _PYTHON:
+            stored = _in_portable_form(stored)
+            current = _in_portable_form(current)
         # A call in a `finally` is the same call whether the steps before it fail or succeed,
         # although its closure may differ. So a changed digest counts only if the call now cleans up
         # after the error of a different step.
@@ -305,10 +310,20 @@ class Catches:
             "digest": call.arguments or call.fingerprint.digest,
             "functions": call.fingerprint.functions,
             "handles": handles,
+            "portable": {
+                "python": _PYTHON,
+                "digest": call.arguments or call.fingerprint.portable_digest,
+                "functions": call.fingerprint.portable_functions,
+            },
         }
         if not call.arguments and (contents := call.fingerprint.contents.checksum()):
             follower["contents"] = contents
         return follower
+
+
+def _in_portable_form(follower: Follower) -> Follower:
+    portable = follower["portable"]
+    return {**follower, "digest": portable["digest"], "functions": portable["functions"]}
 
 
 def _differ(stored: Follower, current: Follower) -> bool:

@@ -13,6 +13,7 @@ so only a bounded part of them is read, and a large value is *abridged* to its s
 from __future__ import annotations
 
 import hashlib
+import re
 import sys
 from collections import UserDict, deque
 from collections.abc import (
@@ -26,16 +27,21 @@ from collections.abc import (
     ValuesView,
 )
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 from numbers import Number
 from types import (
     BuiltinMethodType,
+    ClassMethodDescriptorType,
+    CodeType,
     FunctionType,
     MappingProxyType,
+    MethodDescriptorType,
     MethodType,
+    MethodWrapperType,
     ModuleType,
     SimpleNamespace,
+    WrapperDescriptorType,
 )
 from typing import Any, Final
 
@@ -60,6 +66,16 @@ _DEPTH_MAX: Final = 40
 _NO_DATA: Final = "?"
 #: How many functions are read for one call: the step's own, and those in arguments and closures.
 _FUNCTIONS_MAX: Final = 20
+#: Before Python 3.12, a comprehension is a function, and so part of the names of lambdas in it.
+_COMPREHENSION: Final = re.compile(r"<(?:list|set|dict)comp>\.")
+#: The callables that digests know only by their class, although they have a name.
+_NAMED_BUILT_INS: Final = (
+    ClassMethodDescriptorType,
+    MethodDescriptorType,
+    MethodWrapperType,
+    WrapperDescriptorType,
+    type(cache(len)),
+)
 
 
 @frozen
@@ -76,6 +92,8 @@ class Fingerprint:
         uncompared: Identifies the parts of the arguments that are not compared between runs. It is
             valid only within one run.
         contents: The abridged values. Calls with equal fingerprints may still differ in these.
+        portable_digest: Like `digest`, but equal in all versions of Python.
+        portable_functions: Likewise for `functions`. It ignores the order of a lambda's names.
     """
 
     digest: str = ""
@@ -84,6 +102,8 @@ class Fingerprint:
     functions: str = field(default="", eq=False)
     uncompared: tuple[object, ...] = field(default=(), eq=False)
     contents: Contents = field(factory=Contents, eq=False)
+    portable_digest: str = field(default="", eq=False)
+    portable_functions: str = field(default="", eq=False)
 
 
 class Uncompared:
@@ -129,16 +149,19 @@ def digests_of(
             data.append(f"{place}={text}")
     if function is not None:
         everything.append(reader.read_function(function))
-    given = (function, *(value for _, value in arguments))
-    functions = _digest([salt, *map(_name_of_function, filter(callable, given))])
+    functions = list(filter(callable, (function, *(value for _, value in arguments))))
+    mark = ABRIDGED if reader.has_abridged else ""
     digest = _digest([salt, *everything])
+    portable = [_COMPREHENSION.sub("", text) for text in everything]
     fingerprint = Fingerprint(
-        f"{ABRIDGED}{digest}" if reader.has_abridged else digest,
+        mark + digest,
         reader.identities(),
         (*reader.objects, *uncompared),
-        functions,
+        _digest([salt, *map(_name_of_function, functions)]),
         tuple(it.identity if isinstance(it, Uncompared) else id(it) for it in uncompared),
         Contents(reader.sampled),
+        mark + (digest if portable == everything else _digest([salt, *portable])),
+        _digest([salt, *map(_portable_name, functions)]),
     )
     return _digest([salt, *data]) if data else "", fingerprint
 
@@ -158,6 +181,25 @@ def _name_of_function(function: object) -> str:
     return _own_name(function)
 
 
+def _portable_name(function: object) -> str:
+    while isinstance(function, partial):
+        function = function.func
+    if isinstance(function, FunctionType) and function.__name__ == "<lambda>":
+        code = function.__code__
+        return " ".join(sorted({*_names_in(code), *code.co_freevars}))
+    return _own_name(function)
+
+
+def _names_in(code: CodeType) -> Iterator[str]:
+    """Yield the names and string constants, also those of comprehensions that are not inlined."""
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names_in(constant)
+        elif isinstance(constant, str):
+            yield constant
+
+
 def qualified_name(function: object) -> str:
     """
     Return a name for spans and metrics, which comes from the code and never from its data.
@@ -166,6 +208,8 @@ def qualified_name(function: object) -> str:
     """
     while isinstance(function, partial):
         function = function.func
+    if isinstance(function, _NAMED_BUILT_INS):
+        return str(getattr(function, "__qualname__", None) or _own_name(function))
     public_name = vars(function).get("public_name") if isinstance(function, FunctionType) else None
     return str(public_name or _own_name(function))
 

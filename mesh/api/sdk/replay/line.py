@@ -17,6 +17,14 @@ from mesh.core import step_keys
 _FUNCTION_CHARACTERS_MAX: Final = 120
 
 
+class PortableDigests(TypedDict):
+    """What stands for a follower's digests in a version of Python other than `python`."""
+
+    python: str
+    digest: str
+    functions: str
+
+
 class Follower(TypedDict):
     """
     A call that came after an error which has since been forgotten.
@@ -26,7 +34,7 @@ class Follower(TypedDict):
     item it is about, so `after` has the key of the stored step before the question. `functions` is
     a digest of the function names, which distinguishes a clean-up from another call for the same
     item. `contents` is the checksum of the large values of which `digest` has only a sample; a
-    worker of 0.9.0 stores none.
+    worker of 0.9.0 stores none. Workers before 0.11.0 neither store nor read `portable`.
     """
 
     digest: str
@@ -34,6 +42,7 @@ class Follower(TypedDict):
     handles: str | None
     after: NotRequired[str]
     contents: NotRequired[str]
+    portable: NotRequired[PortableDigests]
 
 
 class ErrorNote(TypedDict):
