@@ -12,9 +12,11 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
+from contextvars import ContextVar
 from datetime import datetime
+from functools import lru_cache
 from importlib import import_module
 from typing import Any, Final
 
@@ -33,6 +35,7 @@ _CONTEXT: Final = "opentelemetry.context"
 _DISABLED: Final = "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"
 _TASK_KINDS: Final = ("task", "subtask")
 NO_SPAN: Final = nullcontext()
+_INNERMOST: Final[ContextVar[_Current | None]] = ContextVar("mesh span", default=None)
 
 
 def _tracer() -> Any:
@@ -45,7 +48,14 @@ def _tracer() -> Any:
     if isinstance(provider, api.ProxyTracerProvider | api.NoOpTracerProvider):
         return None
     disabled = {name.strip() for name in os.environ.get(_DISABLED, "").split(",")}
-    return None if disabled & {_NAME, "*"} else provider.get_tracer(_NAME, VERSION)
+    return None if disabled & {_NAME, "*"} else _cached_tracer(provider.get_tracer)
+
+
+@lru_cache(1)
+def _cached_tracer(get_tracer: Callable[[str, str], Any]) -> Any:
+    """Take the method, since its provider may be unhashable."""
+    # Each `get_tracer` changes the filters of `warnings`, which then shows every warning again.
+    return get_tracer(_NAME, VERSION)
 
 
 def _propagator() -> Any:
@@ -73,15 +83,21 @@ class _Current:
         self._span = span
 
     def __enter__(self) -> None:
-        self._context = sys.modules[_API].set_span_in_context(self._span)
-        self._token = sys.modules[_CONTEXT].attach(self._context)
+        context = sys.modules[_API].set_span_in_context(self._span)
+        self._token = sys.modules[_CONTEXT].attach(context)
+        self._innermost_token = _INNERMOST.set(self)
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        contexts = sys.modules[_CONTEXT]
-        # The block may end in another context, as when its coroutine is garbage collected.
-        # OpenTelemetry would then log an error.
-        if contexts.get_current() is self._context:
-            contexts.detach(self._token)
+        # The block may end amid other code, as when its coroutine is garbage collected. Detaching
+        # would then take that code's span away, or make OpenTelemetry log an error.
+        if _INNERMOST.get() is not self:
+            return
+        try:
+            _INNERMOST.reset(self._innermost_token)
+        except ValueError:  # This is a copy of the block's context.
+            return
+        # This also drops what the block has attached and left behind, such as baggage.
+        sys.modules[_CONTEXT].detach(self._token)
 
 
 class _UntilEnd(_Current):
@@ -97,6 +113,19 @@ class _UntilEnd(_Current):
 
 
 # -- creations ------------------------------------------------------------------------------------
+
+
+class _Sending(_UntilEnd):
+    """Names the *destination* once the node has found it. A text that names nothing may be data."""
+
+    def __init__(self, span: Any, destination: str) -> None:
+        super().__init__(span)
+        self._destination = destination
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if error is None and self._destination:
+            self._span.set_attribute("messaging.destination.name", self._destination)
+        super().__exit__(kind, error, trace)
 
 
 def sending(operation: str, args: dict[str, Any]) -> AbstractContextManager[None]:
@@ -116,7 +145,8 @@ def sending(operation: str, args: dict[str, Any]) -> AbstractContextManager[None
     if traceparent := carrier.get(TRACEPARENT):
         for creation in creations:
             creation["set"] = _with_traceparent(creation.get("set") or [], traceparent)
-    return _UntilEnd(span)
+    parents = {str(creation.get("under") or "") for creation in creations}
+    return _Sending(span, parents.pop() if len(parents) == 1 else "")
 
 
 def _creations(operation: str, args: dict[str, Any]) -> list[dict[str, Any]]:
