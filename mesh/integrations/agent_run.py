@@ -16,7 +16,7 @@ names are unique, so the framework may call those steps from any task or thread,
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import cache
@@ -29,6 +29,7 @@ from mesh.api.sdk.context_managers import contextmanager
 from mesh.api.sdk.current import asynchronous, current_task, is_any_task_running
 from mesh.api.sdk.errors import Fail, Halted, Snooze, Stopped, Unsupported, log_warning
 from mesh.api.sdk.failures import with_causes
+from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.replay.digests import Uncompared
 from mesh.api.sdk.steps import SIBLINGS_S_MAX, Steps
 from mesh.api.sdk.work import Task
@@ -143,6 +144,16 @@ def has_task(agent: str) -> bool:
 
 def current_steps() -> Steps:
     return async_task()._steps  # noqa: SLF001 - hidden only from programs
+
+
+async def count_failed_request(responses: Sequence[object], provider: str | None) -> None:
+    """Count what a failed request was paid for. A budget does not replace the request's error."""
+    if not responses:
+        return
+    journal = Journal(current_task())
+    if not journal.is_settled:
+        journal.note_response(responses, provider or "")
+        await journal.aperform(journal.report_spending)
 
 
 def provider_of(provider: object) -> str | None:

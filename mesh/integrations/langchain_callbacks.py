@@ -14,6 +14,7 @@ from langchain_core.outputs import LLMResult
 from langchain_core.tracers.context import register_configure_hook
 
 from mesh.api.sdk.journal import Journal
+from mesh.api.sdk.responses import paid_before, reports_tokens
 
 
 class Work(NamedTuple):
@@ -97,15 +98,30 @@ class Meter(Listener):
         return Work(account.journal, partial(account.journal.allow_request, account.flag))
 
     def _after_response(self, response: LLMResult, **_: Any) -> Work | None:
+        return self._count(_messages(response))
+
+    def _after_error(
+        self, error: BaseException, *, response: LLMResult | None = None, **_: Any
+    ) -> Work | None:
+        """Count a reply that the client could not parse, or what a stream has reported so far."""
+        streamed = list(filter(reports_tokens, _messages(response))) if response else []
+        paid = paid_before(error) or streamed
+        return self._count(paid) if paid else None
+
+    def _count(self, responses: list[object]) -> Work | None:
         account = self._callers_account()
         if account is None or account.journal.is_settled:
             return None
-        # Each of a request's alternatives reports the usage of the whole request.
-        firsts = [alternatives[0] for alternatives in response.generations if alternatives]
-        messages = [getattr(first, "message", first) for first in firsts]
-        account.journal.note_response(messages, account.provider)
+        account.journal.note_response(responses, account.provider)
         return Work(account.journal, account.journal.report_spending)
 
     on_chat_model_start: Any = callback(_before_request)
     on_llm_start: Any = callback(_before_request)
     on_llm_end: Any = callback(_after_response)
+    on_llm_error: Any = callback(_after_error)
+
+
+def _messages(response: LLMResult) -> list[object]:
+    # Each of a request's alternatives reports the usage of the whole request.
+    firsts = [alternatives[0] for alternatives in response.generations if alternatives]
+    return [getattr(first, "message", first) for first in firsts]

@@ -37,14 +37,17 @@ from pydantic_ai.durable_exec import (
 )
 from pydantic_ai.messages import ModelResponse, ToolCallPart
 from pydantic_ai.models import Model
+from pydantic_ai.native_tools import AdvisorTool
 
 from crdt.classes import field, frozen
 from mesh.api.sdk.current import current_task
 from mesh.api.sdk.errors import Fail
+from mesh.api.sdk.responses import ADVISOR_MODEL, paid_before
 from mesh.integrations.agent_run import (
     UNNAMED,
     AgentRun,
     async_task,
+    count_failed_request,
     has_task,
     mark_as_providers,
     provider_of,
@@ -205,14 +208,28 @@ def _metered(
     async def metered(params: object) -> Any:
         try:
             result = await request(params)
-        except Exception as error:
-            mark_as_providers(error)
+        except BaseException as error:
+            if isinstance(error, Exception):
+                mark_as_providers(error)
+            # A fallback may have rejected replies by then, and a stream may have begun.
+            await count_failed_request(paid_before(error), provider)
             raise
         # A stream's result may enclose its response.
-        await async_task().spend(getattr(result, "response", result), provider=provider)
+        response = getattr(result, "response", result)
+        await async_task().spend(_with_advisor(response, params), provider=provider)
         return result
 
     return metered
+
+
+def _with_advisor(response: Any, params: object) -> Any:
+    """Return *response* with the name of its advisor's model, which only the request has."""
+    parameters = getattr(params, "model_request_parameters", None)
+    for tool in getattr(parameters, "native_tools", ()):
+        if isinstance(tool, AdvisorTool):
+            details = {**(response.provider_details or {}), ADVISOR_MODEL: tool.model}
+            return replace(response, provider_details=details)
+    return response
 
 
 def _calls(context: RunContext[Any]) -> list[ToolCallPart]:

@@ -15,6 +15,8 @@ from contextlib import suppress
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
+from mesh.api.sdk.unread_usage import LANGCHAINS_NAMES, PROVIDERS_NAMES, has_count, unread_counts
+
 #: The usage formats of genai-prices, as (key, provider, API flavor). They are tried in order, and a
 #: format applies if the usage has its key. Other providers use one of these formats too.
 _FORMATS: Final = (
@@ -26,6 +28,8 @@ _FORMATS: Final = (
     ("input_tokens", "anthropic", "default"),
 )
 _USAGE_NAMES: Final = ("usage", "usage_metadata", "usageMetadata")
+#: LangChain and PydanticAI keep what the provider has said beside their own fields.
+_DETAILS_NAMES: Final = ("response_metadata", "provider_details")
 _MODEL_NAMES: Final = ("model", "model_name", "model_version", "modelVersion")
 #: What a response without any count is taken to have used. A guess at a long call of an agent.
 UNKNOWN_TOKENS: Final = {"input_tokens": 20_000, "output_tokens": 2_000}
@@ -34,10 +38,32 @@ _NESTING_MAX: Final = 4
 _UNPAID_MESSAGES: Final = frozenset({"human", "system", "tool"})
 #: The requests that Anthropic lists in `usage.iterations`, and leaves out of its totals.
 _FURTHER_REQUESTS: Final = frozenset({"compaction", "advisor_message"})
+#: The other types in that list. The totals cover those of the model that has answered.
+_TURNS: Final = frozenset({"message", "fallback_message"})
 #: The calls of OpenAI's own tools in a response's output, and their units in genai-prices.
 _TOOL_UNITS: Final = {"web_search_call": "web_searches", "file_search_call": "storage_searches"}
 _UNPRICED_TOOLS: Final = frozenset({"image_generation_call", "code_interpreter_call"})
-_USUAL_TIERS: Final = frozenset({"", "auto", "default", "standard"})
+#: The actions of OpenAI's web search that cost only their tokens.
+_FREE_ACTIONS: Final = frozenset({"open_page", "find_in_page"})
+#: The values of a tier, a speed or a region that mean the usual price.
+_USUAL_CONTEXTS: Final = frozenset(
+    {
+        *("", "auto", "default", "standard", "on_demand"),
+        *("unspecified", "traffic_type_unspecified", "global", "not_available"),
+    }
+)
+#: The members of a response whose usage is read, or repeats what is read.
+_READ_MEMBERS: Final = frozenset(
+    {
+        *_USAGE_NAMES,
+        *_DETAILS_NAMES,
+        *("failed_attempts", "raw_usage", "token_usage", "tool_usage", "x_groq"),
+    }
+)
+#: The members that hold a model's or a program's own data, in which any name may occur.
+_DATA_MEMBERS: Final = frozenset({"metadata", "parsed", "additional_kwargs"})
+#: Where the integration of PydanticAI names an advisor's model, in `provider_details`.
+ADVISOR_MODEL: Final = "advisor_model"
 
 
 class Call(NamedTuple):
@@ -50,6 +76,8 @@ class Call(NamedTuple):
         units: All that the call has used, under the names of genai-prices.
         context: What else decides its price, such as a service tier.
         omissions: What the provider charges for, but `amounts` and `units` leave out.
+        unread: The response's fields with a count that nothing here reads.
+        is_other_model: The response lists this call beside its own, and another model has made it.
     """
 
     model: str
@@ -59,6 +87,8 @@ class Call(NamedTuple):
     units: Mapping[str, float] = {}
     context: Mapping[str, str] = {}
     omissions: tuple[str, ...] = ()
+    unread: tuple[str, ...] = ()
+    is_other_model: bool = False
 
 
 def has_usage(value: object) -> bool:
@@ -68,10 +98,30 @@ def has_usage(value: object) -> bool:
     return False
 
 
+def reports_tokens(response: object) -> bool:
+    """Whether *response* has a usage that is not empty."""
+    with suppress(Exception):
+        usage = _plain(_member(response, *_USAGE_NAMES))
+        return any(has_count(count) for name, count in usage.items() if "token" in name.lower())
+    return False
+
+
+def paid_before(error: BaseException) -> list[object]:
+    """
+    Return the responses that a request was paid for, although it has ended with *error*.
+
+    Clients keep them in attributes of the error, some of them private, so all are searched.
+    """
+    paid: list[object] = []
+    for value in vars(error).values():
+        paid += filter(reports_tokens, value if isinstance(value, list | tuple) else [value])
+    return paid
+
+
 def calls_of(response: object) -> list[Call]:
-    """Return the calls in a response, in a list of messages, or in the result of an agent's run."""
+    """Return the calls in a response, a list of messages, an error, or the result of a run."""
     try:
-        return [call for it in _responses(response) for call in (_call(it), *_further_calls(it))]
+        return [call for it in _responses(response) for call in _calls(it)]
     except Exception as error:  # noqa: BLE001 - any object may be given
         return [Call("", "", dict(UNKNOWN_TOKENS), f"reading it has raised {error!r:.80}")]
 
@@ -82,15 +132,34 @@ def _responses(given: Any) -> list[Any]:
 
     The totals of an agent's run would not do, since the length of each prompt decides its price.
     """
+    if isinstance(given, BaseException) and (paid := paid_before(given)):
+        return paid
     if callable(messages := getattr(given, "new_messages", None)):
         given = messages()
     given = getattr(given, "raw_responses", given)
     if isinstance(given, list | tuple):
-        return list(filter(_is_paid, given))
+        return _last_of_each_stream(list(filter(_is_paid, given)))
     # The last event of a stream contains its response.
     if _member(given, *_USAGE_NAMES) is None and (inner := _member(given, "response")) is not None:
         return [inner]
     return [] if _is_from_cache(given) else [given]
+
+
+def _last_of_each_stream(responses: list[Any]) -> list[Any]:
+    """Keep one of each stream's chunks, since a chunk's usage includes that of the earlier ones."""
+    kept: dict[object, Any] = {}
+    for position, response in enumerate(responses):
+        key = _stream_id(response) or position
+        if key not in kept or has_usage(response):
+            kept[key] = response
+    return list(kept.values())
+
+
+def _stream_id(chunk: Any) -> str:
+    if _text(chunk, "object") == "chat.completion.chunk":
+        return _text(chunk, "id")
+    is_geminis = _text(chunk, "model_version", "modelVersion")
+    return _text(chunk, "response_id", "responseId") if is_geminis else ""
 
 
 def _is_from_cache(message: Any) -> bool:
@@ -115,9 +184,28 @@ def _text(value: Any, *names: str) -> str:
     return found if isinstance(found := _member(value, *names), str) else ""
 
 
+def _details(response: Any) -> Any:
+    return _member(response, *_DETAILS_NAMES)
+
+
+def _calls(response: Any) -> Iterator[Call]:
+    """Yield the call of *response* itself, and those that its totals leave out."""
+    own = _call(response)
+    # PydanticAI polls for a job in the background or in a batch, whose usage comes at its end.
+    is_pending = _text(response, "state") == "suspended" and own.doubt is not None
+    if not is_pending:
+        yield own
+    for call in (*_iterations(response, own), *_advisors_calls(response, own)):
+        yield call._replace(is_other_model=call.model != own.model)
+    # PydanticAI lists the replies that a fallback has rejected.
+    for attempt in _member(response, "failed_attempts") or ():
+        if _text(attempt, "outcome") == "rejected" or reports_tokens(attempt):
+            for call in _calls(attempt):
+                yield call._replace(is_other_model=call.model != own.model)
+
+
 def _call(response: Any) -> Call:
-    # LangChain and PydanticAI keep what the provider has said beside their own fields.
-    details = _member(response, "response_metadata", "provider_details")
+    details = _details(response)
     model = _text(response, *_MODEL_NAMES) or _text(details, *_MODEL_NAMES)
     provider = _text(response, "provider_name") or _langchains_provider(details)
     usage = _member(response, *_USAGE_NAMES)
@@ -125,7 +213,10 @@ def _call(response: Any) -> Call:
     if isinstance(plain, dict) and (counts := _counts(plain, response)) is not None:
         units = _with_reasoning(counts, plain) | _tool_calls(response, details)
         context = _price_context(response, details, plain)
-        return Call(model, provider, _amounts(units), None, units, context, _omissions(response))
+        call = Call(model, provider, _amounts(units), None, units, context, _omissions(response))
+        if usage is None:
+            return call._replace(unread=tuple(_unread_in_usage(plain, response)))
+        return call._replace(unread=tuple(_unread(response, plain)))
     kind = type(response).__name__
     if highest := max(_token_counts(plain), default=0):
         doubt = f"the usage of a {kind} has an unknown format"
@@ -139,12 +230,46 @@ def _langchains_provider(details: Any) -> str:
     return "" if provider in {"openai", "anthropic"} else provider
 
 
-def _further_calls(response: Any) -> Iterator[Call]:
-    iterations = _member(_member(response, "usage"), "iterations")
-    for usage in iterations if isinstance(iterations, list) else ():
-        if _text(usage, "type") in _FURTHER_REQUESTS:
-            model = _text(usage, "model") or _text(response, "model")
-            yield _call({"model": model, "usage": usage})
+def _iteration_list(response: Any) -> list[Any]:
+    usage = _member(response, "usage") or _member(_details(response), "usage")
+    iterations = _member(usage, "iterations")
+    return iterations if isinstance(iterations, list) else []
+
+
+def _iterations(response: Any, own: Call) -> Iterator[Call]:
+    """Yield Anthropic's compactions, advisors, and attempts declined before a fallback."""
+    iterations = _iteration_list(response)
+    fallbacks = {_text(it, "model") for it in iterations if _text(it, "type") == "fallback_message"}
+    for usage in iterations:
+        kind = _text(usage, "type")
+        model = _text(usage, "model")
+        is_declined = kind == "message" and fallbacks and model and model not in fallbacks
+        # An attempt that is declined before any output is free.
+        if kind in _FURTHER_REQUESTS or (is_declined and _member(usage, "output_tokens")):
+            yield _part_of(own, model or own.model, usage)
+
+
+def _advisors_calls(response: Any, own: Call) -> Iterator[Call]:
+    """Yield an advisor's requests as one call, since PydanticAI keeps only their sums."""
+    details = _member(_member(response, "usage"), "details")
+    if not isinstance(details, Mapping) or not details.get("advisor_input_tokens"):
+        return
+    prefix = "advisor_"
+    usage = {it.removeprefix(prefix): details[it] for it in details if it.startswith(prefix)}
+    model = _text(_details(response), ADVISOR_MODEL)
+    call = _part_of(own, model, {"output_tokens": 0, **usage})
+    if not model:
+        call = call._replace(omissions=("what an advisor costs beyond an unknown model's price",))
+    yield call
+
+
+def _part_of(own: Call, model: str, usage: Any) -> Call:
+    """Return a further call within the request *own*. Only the request's model has its speed."""
+    context = {
+        name: it for name, it in own.context.items() if name != "speed" or model == own.model
+    }
+    call = _call({"model": model, "usage": usage})
+    return call._replace(provider=own.provider, context=context, unread=())
 
 
 def _plain(value: Any, depth: int = 0) -> Any:
@@ -152,7 +277,8 @@ def _plain(value: Any, depth: int = 0) -> Any:
     if isinstance(value, Enum):
         return value.value
     if hasattr(value, "model_dump"):
-        value = value.model_dump(by_alias=True)
+        # Pydantic would warn of values that are newer than the client.
+        value = value.model_dump(by_alias=True, warnings=False)
     elif dataclasses.is_dataclass(value):
         fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value)}
         # PydanticAI's usage has fields only for the usual units.
@@ -171,7 +297,7 @@ def _counts(usage: dict[str, Any], response: Any) -> Mapping[str, Any] | None:
     if "cache_read_tokens" in usage:
         # PydanticAI has these names already. It gives zeros if its provider has reported nothing.
         return usage if usage.get("input_tokens") or usage.get("output_tokens") else None
-    if _member(response, "response_metadata") is not None or "input_token_details" in usage:
+    if _is_langchains(usage, response):
         return _langchains_counts(usage)
     if "prompt_token_count" in usage:
         usage = {re.sub(r"_(.)", lambda it: it[1].upper(), key): usage[key] for key in usage}
@@ -186,18 +312,26 @@ def _counts(usage: dict[str, Any], response: Any) -> Mapping[str, Any] | None:
     return None
 
 
+def _is_langchains(usage: dict[str, Any], response: Any) -> bool:
+    return _member(response, "response_metadata") is not None or "input_token_details" in usage
+
+
 def _langchains_counts(usage: dict[str, Any]) -> Mapping[str, Any] | None:
     if "input_tokens" not in usage:
         return None
     inputs = usage.get("input_token_details", {})
     for_an_hour = inputs.get("ephemeral_1h_input_tokens", 0)
     by_duration = inputs.get("ephemeral_5m_input_tokens", 0) + for_an_hour
+
+    def count(kind: str) -> Any:
+        # The key may have a service tier as its prefix, as in `priority_cache_read`.
+        return sum(tokens for name, tokens in inputs.items() if name.endswith(kind))
+
     return {
         "input_tokens": usage["input_tokens"],
         "output_tokens": usage.get("output_tokens", 0),
-        # The key may have a service tier as its prefix, as in `priority_cache_read`.
-        "cache_read_tokens": sum(n for name, n in inputs.items() if name.endswith("cache_read")),
-        "cache_write_tokens": max(inputs.get("cache_creation", 0), by_duration),
+        "cache_read_tokens": count("cache_read"),
+        "cache_write_tokens": max(count("cache_creation"), by_duration),
         "cache_write_1h_tokens": for_an_hour,
         "input_audio_tokens": inputs.get("audio", 0),
         "output_audio_tokens": usage.get("output_token_details", {}).get("audio", 0),
@@ -220,30 +354,48 @@ def _with_reasoning(counts: Mapping[str, Any], usage: dict[str, Any]) -> dict[st
 
 def _tool_calls(response: Any, details: Any) -> dict[str, float]:
     """Return the searches of the provider's own tools that are not in the usage."""
-    units = Counter(_TOOL_UNITS[it] for it in _output_types(response) if it in _TOOL_UNITS)
-    searches = _member(_member(_member(details, "usage"), "server_tool_use"), "web_search_requests")
-    if type(searches) is int and searches > 0:
-        units["web_searches"] = searches
-    return dict(units)
+    units: Counter[str] = Counter()
+    for item in _output(response):
+        unit = _TOOL_UNITS.get(_text(item, "type"))
+        if unit and _text(_member(item, "action"), "type") not in _FREE_ACTIONS:
+            units[unit] += 1
+    anthropics = _member(_member(details, "usage"), "server_tool_use")
+    openais = _member(_member(response, "tool_usage"), "web_search")
+    for billed in (_member(anthropics, "web_search_requests"), _member(openais, "num_requests")):
+        if type(billed) is int:
+            units["web_searches"] = billed
+    return {unit: count for unit, count in units.items() if count > 0}
 
 
-def _output_types(response: Any) -> list[str]:
-    output = _member(response, "output")
-    return [_text(item, "type") for item in output] if isinstance(output, list) else []
+def _output(response: Any) -> list[Any]:
+    """Return the items of OpenAI's output, which LangChain has as a message's content."""
+    output = _member(response, "output", "content")
+    return output if isinstance(output, list) else []
+
+
+def _output_types(response: Any) -> set[str]:
+    return {_text(item, "type") for item in _output(response)}
 
 
 def _price_context(response: Any, details: Any, usage: dict[str, Any]) -> dict[str, str]:
-    context = {}
-    for name in ("service_tier", "speed"):
-        places = (response, usage, details, _member(details, "usage"))
-        value = next(filter(None, (_text(place, name) for place in places)), "")
-        if value not in _USUAL_TIERS:
-            context[name] = value
-    return context
+    """Return what decides the price apart from the counts, under the names of genai-prices."""
+    places = (response, usage, details, _member(details, "usage"))
+
+    def unusual(*names: str) -> str:
+        found = (_member(place, name) for place in places for name in names)
+        # Bedrock's tier is an object with a `type`.
+        texts = (it if isinstance(it, str) else _text(it, "type") for it in found)
+        return next((it.lower() for it in texts if it.lower() not in _USUAL_CONTEXTS), "")
+
+    context = {name: unusual(name) for name in ("speed", "processing", "inference_geo")}
+    # Vertex AI has values such as `ON_DEMAND_FLEX`.
+    tier = unusual("service_tier", "serviceTier", "traffic_type", "trafficType")
+    context["processing" if tier == "batch" else "service_tier"] = tier.removeprefix("on_demand_")
+    return {name: value for name, value in context.items() if value}
 
 
 def _omissions(response: Any) -> tuple[str, ...]:
-    found = [f"OpenAI's {it}" for it in sorted(_UNPRICED_TOOLS & set(_output_types(response)))]
+    found = [f"OpenAI's {it}" for it in sorted(_UNPRICED_TOOLS & _output_types(response))]
     history = _member(response, "automatic_function_calling_history")
     if isinstance(history, list) and any(_text(it, "role") == "model" for it in history):
         found.append("the earlier requests of Gemini's automatic function calling")
@@ -253,6 +405,44 @@ def _omissions(response: Any) -> tuple[str, ...]:
         if _member(grounding, "web_search_queries", "webSearchQueries"):
             found.append("Gemini's grounding with Google Search")
     return tuple(found)
+
+
+def _unread(response: Any, usage: dict[str, Any]) -> Iterator[str]:
+    """Yield the fields of *response* that report a usage which nothing here reads."""
+    details = _details(response)
+    yield from (f"usage.{path}" for path in _unread_in_usage(usage, response))
+    if _member(response, "response_metadata") is not None:
+        providers_usage = _plain(_member(details, "usage", "token_usage"))
+        yield from (f"usage.{path}" for path in unread_counts(providers_usage, PROVIDERS_NAMES))
+    for iteration in _iteration_list(response):
+        if (kind := _text(iteration, "type")) not in _FURTHER_REQUESTS | _TURNS:
+            yield f"usage.iterations of the type {kind!r:.40}"
+    tools = _plain(_member(response, "tool_usage"))
+    known_tools = PROVIDERS_NAMES | {"web_search", "num_requests"}
+    yield from (f"tool_usage.{path}" for path in unread_counts(tools, known_tools))
+    yield from _other_usages(response)
+    yield from _other_usages(details)
+
+
+def _unread_in_usage(usage: dict[str, Any], response: Any) -> Iterator[str]:
+    if "cache_read_tokens" in usage:
+        # PydanticAI's other fields are units, which are either priced or named as omissions.
+        return (f"details.{it}" for it in unread_counts(usage.get("details"), PROVIDERS_NAMES))
+    known = LANGCHAINS_NAMES if _is_langchains(usage, response) else PROVIDERS_NAMES
+    return unread_counts(usage, known)
+
+
+def _other_usages(holder: Any) -> Iterator[str]:
+    """Yield the members of *holder* that are or contain a usage, apart from the known ones."""
+    members = holder
+    if not isinstance(holder, Mapping):
+        members = getattr(holder, "__dict__", {}) | (getattr(holder, "model_extra", None) or {})
+    for name, value in members.items():
+        if name in _READ_MEMBERS or name in _DATA_MEMBERS:
+            continue
+        is_usage = "usage" in str(name).lower() and has_count(_plain(value))
+        if is_usage or any(map(reports_tokens, value if isinstance(value, list) else [value])):
+            yield str(name)
 
 
 def _amounts(counts: Mapping[str, Any]) -> dict[str, int]:

@@ -100,10 +100,17 @@ class Spending:
                     "final one, with its usage), or `cost`",
                 )
             amounts = {name: min(count, COUNT_MAX) for name, count in call.amounts.items()}
-            named = call._replace(model=model or call.model, provider=provider or call.provider)
+            named = call._replace(provider=provider or call.provider)
+            if model and not call.is_other_model:
+                named = named._replace(model=model)
             self.add(named.model, amounts | _surcharge(named), named.provider)
             for omission in call.omissions:
                 _warn_of_omission(omission)
+            for name in call.unread:
+                _warn_once(
+                    f"task.spend does not read the response's {name}",
+                    "; if the provider charges extra for that, add it with task.spend(cost=…)",
+                )
 
     def add(self, model: str, amounts: Mapping[str, Any], provider: str = "") -> None:
         """Add one call. Raises UsageError."""
@@ -156,13 +163,20 @@ def _surcharge(call: Call) -> dict[str, float]:
     from mesh.features.agents.prices import surcharge_usd  # noqa: PLC0415 - slow to import
 
     usual = {name: count for name, count in call.units.items() if name in _USUAL_UNITS}
-    usd = surcharge_usd(_full_name(call.model, call.provider), call.units, usual, call.context)
+    model = _full_name(call.model, call.provider)
+    usd = surcharge_usd(model, call.units, usual, call.context)
+    # The table answers with the usual price for a tier that it lacks.
+    unpriced = [
+        f"{name} {value}"
+        for name, value in call.context.items()
+        if not surcharge_usd(model, usual, usual, {name: value})
+    ]
     # A surcharge of 0 is plausible for audio or image tokens, which may cost the same as text. A
     # search is never free, so there 0 means that the price is unknown.
-    is_unpriced = not usd and not all(name.endswith("_tokens") for name in unusual)
-    if usd is None or is_unpriced:
-        what = [*unusual, *(f"{name} {value}" for name, value in call.context.items())]
-        _warn_of_omission(f"the price of {', '.join(what)} of {call.model or 'a model'}")
+    if usd is None or (not usd and not all(name.endswith("_tokens") for name in unusual)):
+        unpriced = [*unusual, *unpriced]
+    if unpriced:
+        _warn_of_omission(f"the price of {', '.join(unpriced)} of {call.model or 'a model'}")
     return {"surcharge": max(-USD_MAX, min(usd, USD_MAX))} if usd else {}
 
 

@@ -28,7 +28,7 @@ from openai.types.responses import (
     ResponseTextDeltaEvent,
 )
 
-from mesh.integrations.agent_run import async_task, mark_as_providers, setting
+from mesh.integrations.agent_run import async_task, count_failed_request, mark_as_providers, setting
 from mesh.integrations.openai_agents.tools import wrap_tools
 from mesh.integrations.openai_agents.turns import ACTIVE, Turns
 
@@ -72,8 +72,16 @@ class _Requests:
         wrap_tools(tools)
 
         async def request() -> dict[str, Any]:
-            response = await self._get_response(*args, **kwargs)
-            reply = _reply_of(response, str(getattr(self._model, "model", "")))
+            model = str(getattr(self._model, "model", ""))
+            try:
+                response = await self._get_response(*args, **kwargs)
+            except ModelBehaviorError as error:
+                # A reply that is cut off has been paid for, and the error has only its usage.
+                usages = [it for it in vars(error).values() if isinstance(it, Usage)]
+                paid = [{"model": model, "usage": usage} for usage in usages]
+                await count_failed_request(paid, turns.provider)
+                raise
+            reply = _reply_of(response, model)
             await async_task().spend(reply, provider=turns.provider)
             return reply
 
@@ -188,11 +196,12 @@ async def _read_stream(
             if event.type not in _LAST_EVENTS:
                 pass_on(event)
                 continue
-            reply = {key: value for key, value in _json(event.response).items() if key in _KEPT}
+            whole = _json(event.response)
             # Some providers do not repeat the items in the last event.
-            reply["output"] = reply.get("output") or items
+            whole["output"] = whole.get("output") or items
+            reply = {key: value for key, value in whole.items() if key in _KEPT}
             if event.type == "response.completed" or reply.get("usage"):
-                await async_task().spend(reply, provider=provider)
+                await async_task().spend(whole, provider=provider)
     if ending != "response.completed":
         raise ModelBehaviorError(f"the model's stream has ended with {ending}")
     return reply
