@@ -16,5 +16,6 @@ gets the stored replies, and takes the same way.
 | `kept_state` | The attributes of `deps` or a context that are stored with the tools' steps |
 | `rejected_calls` | The refusal of a request after a stored tool call that the run has rejected |
 | `objects` | The stored form of the objects that tools and structured outputs return |
+| `attributes` | Which attributes of dataclasses are left out, so that a step keeps its limits |
 | `versions` | The refusal of a framework that is too old |
 """

@@ -30,6 +30,7 @@ from mesh.api.sdk.replay.digests import digests_of
 from mesh.api.sdk.values import fields_of
 from mesh.core.errors import UsageError
 from mesh.integrations.agent_run import AgentRun, current_steps, setting, warn_once
+from mesh.integrations.attributes import fitted_to_step
 from mesh.integrations.objects import NotStorable, restored, stored
 
 _KEPT: Final = "$kept"
@@ -125,8 +126,8 @@ class KeptState:
                 result = await work()
             record = self._record(reply, baseline)
         if record["values"] or _has_record(result):
-            return {_KEPT: record, "result": result}
-        return result
+            result = {_KEPT: record, "result": result}
+        return fitted_to_step(result)
 
     @contextmanager
     def _watching(self) -> Iterator[dict[str, str]]:

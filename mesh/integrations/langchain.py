@@ -43,6 +43,7 @@ from mesh.integrations.agent_run import (
     tool_name,
     warn_once,
 )
+from mesh.integrations.attributes import fitted_to_step
 from mesh.integrations.langchain_callbacks import Account, Meter
 from mesh.integrations.objects import restored, stored
 from mesh.integrations.rejected_calls import OrderedCalls, check_rejection_in_step
@@ -316,7 +317,7 @@ def _stored_outcome(outcome: object, events: _Events) -> Any:
             f"{subject} updates the state of an agent with a checkpointer, so a resumed run may "
             f"apply that update twice; {_USE_DURABLE}"
         )
-    return stored(outcome)
+    return fitted_to_step(stored(outcome))
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import base64
 import dataclasses
 import math
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextvars import ContextVar
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -26,8 +26,13 @@ from pydantic import AnyUrl, BaseModel, TypeAdapter
 
 from mesh.api.sdk.classes import loaded_class, name_of_class
 from mesh.api.sdk.errors import Fail
+from mesh.integrations.agent_run import warn_once
 
-_CLASS: Final = "$class"
+CLASS: Final = "$class"
+#: The keys of a dataclass's stored form that list its attributes which are no fields: those that
+#: `value` has, and those without a stored form.
+ATTRIBUTES: Final = "attributes"
+LOST: Final = "lost"
 _COLLECTIONS: Final = (tuple, set, frozenset)
 #: The classes that can be made from their own `str()`.
 _TEXTUAL: Final = (float, Decimal, UUID, PurePath, AnyUrl)
@@ -64,13 +69,13 @@ def stored(value: Any) -> Any:
         return _stored_dataclass(value)
     if not isinstance(value, dict):
         return _with_class(type(value), _content(value))
-    if all(type(key) is str and key != _CLASS for key in value):
+    if all(type(key) is str and key != CLASS for key in value):
         return {key: stored(member) for key, member in value.items()}
     return _with_class(dict, [[stored(key), stored(member)] for key, member in value.items()])
 
 
 def _with_class(kind: type, content: object) -> dict[str, object]:
-    return {_CLASS: name_of_class(kind), "value": content}
+    return {CLASS: name_of_class(kind), "value": content}
 
 
 def _stored_model(model: BaseModel) -> dict[str, object]:
@@ -83,11 +88,12 @@ def _stored_model(model: BaseModel) -> dict[str, object]:
 
 
 def _stored_dataclass(value: Any) -> dict[str, object]:
-    """Store the fields, and the other attributes that have a stored form. `lost` names the rest."""
+    """Store the fields, and the other attributes that have a stored form."""
     kind = type(value)
     if id(value) in _AROUND.get():
         raise NotStorable(f"a {kind.__name__} that contains itself cannot be stored")
     token = _AROUND.set(_AROUND.get() | {id(value)})
+    attributes = []
     lost = []
     try:
         content = {it.name: stored(getattr(value, it.name)) for it in dataclasses.fields(kind)}
@@ -97,20 +103,20 @@ def _stored_dataclass(value: Any) -> dict[str, object]:
                 continue
             try:
                 content[name] = stored(member)
-            except (NotStorable, RecursionError):
+                attributes.append(name)
+            except Exception:  # noqa: BLE001 - an attribute may hold anything
                 lost.append(f"{kind.__name__}.{name}")
     finally:
         _AROUND.reset(token)
-    return _with_class(kind, content) | ({"lost": lost} if lost else {})
+    lists = {ATTRIBUTES: attributes, LOST: lost}
+    return _with_class(kind, content) | {key: names for key, names in lists.items() if names}
 
 
-def lost_attributes(data: Any) -> Iterator[str]:
-    """Name the attributes of dataclasses that the stored form *data* lacks."""
-    if isinstance(data, dict):
-        yield from data.get("lost", ()) if _CLASS in data else ()
-        data = list(data.values())
-    for member in data if isinstance(data, list) else ():
-        yield from lost_attributes(member)
+def warn_of_missing(attribute: str, cause: str) -> None:
+    warn_once(
+        f"the attribute {attribute} is left out, since {cause}, so code that reads it from the "
+        "stored object fails; make the attribute a property or a cached_property"
+    )
 
 
 def _is_named_tuple(kind: type) -> bool:
@@ -141,14 +147,29 @@ def restored(data: Any) -> Any:
         return [restored(member) for member in data]
     if not isinstance(data, dict):
         return data
-    if _CLASS not in data:
+    if CLASS not in data:
         return {key: restored(member) for key, member in data.items()}
-    if (kind := loaded_class(data[_CLASS])) is None:
-        raise _missing(data[_CLASS])
+    if (kind := loaded_class(data[CLASS])) is None:
+        raise _missing(data[CLASS])
+    if ATTRIBUTES in data:
+        return _dataclass(kind, _restored_content(kind, data["value"], data[ATTRIBUTES]))
     instance = _instance(kind, restored(data["value"]))
     if isinstance(instance, BaseModel):
         instance.model_fields_set.difference_update(data.get("unset", ()))
     return instance
+
+
+def _restored_content(kind: type, content: dict[str, Any], attributes: list[str]) -> dict[str, Any]:
+    """Return a dataclass's fields, and those of its other *attributes* whose classes are loaded."""
+    members = {}
+    for name, member in content.items():
+        try:
+            members[name] = restored(member)
+        except Fail as error:
+            if name not in attributes:
+                raise
+            warn_of_missing(f"{kind.__name__}.{name}", str(error).partition(";")[0])
+    return members
 
 
 def _instance(kind: Any, content: Any) -> Any:

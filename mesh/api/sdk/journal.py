@@ -71,6 +71,9 @@ class Journal:
     def is_caller_in_part(self) -> bool:
         return any(it.is_part for it in self.scope.innermost().lineage())
 
+    def can_store(self, value: object) -> bool:
+        return self._steps.can_store(value)
+
     def perform(self, call: Callable[[], Awaitable[_T]]) -> _T:
         """Make *call*. A stop becomes `Halted`, which a framework's retries do not catch."""
         return blocking(self._task)._perform(call, at_once=True)  # noqa: SLF001

@@ -12,6 +12,8 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import chain
 from typing import Any, Final, TypeAlias
 
@@ -49,6 +51,19 @@ class Cells:
         if digest not in self._packed:
             self._packed[digest] = self._link(*self._members(value, new), new)
         return self._packed[digest]
+
+    @contextmanager
+    def on_trial(self) -> Iterator[None]:
+        """Forget the cells that are created in this block."""
+        cells_before = len(self._cells)
+        packed_before = len(self._packed)
+        try:
+            yield
+        finally:
+            while len(self._cells) > cells_before:
+                self._cells.popitem()
+            while len(self._packed) > packed_before:
+                self._packed.popitem()
 
     def _members(self, value: Any, new: list[Chain]) -> tuple[str, list[Packed]]:
         if isinstance(value, str):

@@ -117,6 +117,11 @@ class Checkpoints:
         values = [self._cells.pack(it, cells) for it in change.values]
         return {**change.head, "values": values, "cells": cells}
 
+    def draft_of(self, change: Change) -> dict[str, Any]:
+        """Return what `record_of` would, without any effect."""
+        with self._cells.on_trial():
+            return self.record_of(change)
+
     def add(self, record: dict[str, Any]) -> None:
         with reading():
             self._cells.add(record["cells"])

@@ -32,11 +32,11 @@ from mesh.api.sdk.replay.digests import Uncompared
 from mesh.api.sdk.replay.line import Record
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.work import ClaimedTask
+from mesh.integrations.attributes import fitted
 from mesh.integrations.langchain_callbacks import Account
 from mesh.integrations.langgraph.checkpoints import ROOT, Change, Checkpoints, Saver, reading
 from mesh.integrations.langgraph.interrupts import Interview
 from mesh.integrations.langgraph.nodes import GRAPH_KEY, Graph, Nodes
-from mesh.integrations.objects import lost_attributes
 
 NO_BREAKPOINTS: Final = (
     "a resumed graph would pass interrupt_before and interrupt_after without a person, so call "
@@ -142,8 +142,6 @@ class GraphRun:
         self._is_stored = False
         self._records = 0
         self._refusal: Exception | None = None
-        #: An attribute in the graph's state that a later run would lack.
-        self._lost_attribute: str | None = None
         self._interviews: dict[str, Interview] = {}
 
     @cached_property
@@ -264,11 +262,6 @@ class GraphRun:
         return True
 
     async def _answer(self, interrupts: Sequence[Interrupt]) -> None:
-        if self._lost_attribute is not None:
-            raise Fail(
-                f"the graph would lack {self._lost_attribute} after its question, since that value "
-                "cannot be stored; make the attribute a property or a cached_property"
-            )
         if answers := {it.id: await self._interview(it.id).answer(it) for it in interrupts}:
             self.input = Command(resume=answers)
 
@@ -310,10 +303,12 @@ class GraphRun:
     def _next_record(self, change: Change, part: Scope | None) -> Record:
         if self._refusal is not None:
             raise self._refusal
-        self._lost_attribute = self._lost_attribute or next(lost_attributes(change.values), None)
-        value = self.checkpoints.record_of(change)
-        if self._records == 0:
-            value["format"] = _FORMAT
+        head = change.head | ({"format": _FORMAT} if self._records == 0 else {})
+
+        def fits(values: list[Any]) -> bool:
+            return self.journal.can_store(self.checkpoints.draft_of(Change(head, values)))
+
+        value = self.checkpoints.record_of(Change(head, fitted(change.values, fits)))
         kind = "writes" if change.task_id else "checkpoint"
         name = part.name if part else self.scope.inner_name(kind)
         key = _record_key(self.scope.key, self._records)
