@@ -43,6 +43,8 @@ _TURNS: Final = frozenset({"message", "fallback_message"})
 #: The calls of OpenAI's own tools in a response's output, and their units in genai-prices.
 _TOOL_UNITS: Final = {"web_search_call": "web_searches", "file_search_call": "storage_searches"}
 _UNPRICED_TOOLS: Final = frozenset({"image_generation_call", "code_interpreter_call"})
+#: The blocks of Anthropic's content that show a cost beside the totals.
+_BILLED_BLOCKS: Final = frozenset({"advisor_tool_result", "compaction", "web_search_tool_result"})
 #: The actions of OpenAI's web search that cost only their tokens.
 _FREE_ACTIONS: Final = frozenset({"open_page", "find_in_page"})
 #: The values of a tier, a speed or a region that mean the usual price.
@@ -396,6 +398,11 @@ def _price_context(response: Any, details: Any, usage: dict[str, Any]) -> dict[s
 
 def _omissions(response: Any) -> tuple[str, ...]:
     found = [f"OpenAI's {it}" for it in sorted(_UNPRICED_TOOLS & _output_types(response))]
+    details = _member(response, "response_metadata")
+    if details is not None and _member(details, "usage") is None:
+        # Of a stream, LangChain keeps only the totals of Anthropic's usage.
+        blocks = sorted(_BILLED_BLOCKS & _output_types(response))
+        found += [f"the cost of Anthropic's {it} in a stream of LangChain" for it in blocks]
     history = _member(response, "automatic_function_calling_history")
     if isinstance(history, list) and any(_text(it, "role") == "model" for it in history):
         found.append("the earlier requests of Gemini's automatic function calling")

@@ -195,6 +195,23 @@ def test_langchain_counts_anthropics_further_requests(desk, kind, then):
     assert desk.finish(twice(lambda: agent.run(NO_TOOLS))) == "answered"
 
 
+def test_a_stream_of_langchain_warns_of_the_usage_that_it_has_dropped(desk):
+    pytest.importorskip("langchain")
+
+    def search(events, _whole):
+        block = {"type": "web_search_tool_result", "tool_use_id": "srvtoolu_1", "content": []}
+        events[-2:-2] = [
+            {"type": "content_block_start", "index": 1, "content_block": block},
+            {"type": "content_block_stop", "index": 1},
+        ]
+
+    change_replies(desk.model, search)
+    agent = LangChain(*desk.async_tools(), api="anthropic")
+    assert desk.run(twice(lambda: agent.stream(NO_TOOLS))).stage == "done"
+    [warning] = desk.warnings()
+    assert "leaves out the cost of Anthropic's web_search" in warning
+
+
 def search_once_and_open_pages(events, whole):
     actions = [{"type": "search", "query": "a"}, *[{"type": "open_page", "url": "u"}] * 9]
     head = {"type": "web_search_call", "status": "completed"}
