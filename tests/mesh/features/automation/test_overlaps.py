@@ -7,8 +7,12 @@ import re
 import pytest
 
 import mesh as sdk
+from capability.ops import NS_PLAIN
+from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
 from mesh.testing import Cluster
+from mesh.worknode.overlaps import CREATED_BY
+from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.features.automation.running import DAY_S, HOUR_S, run_until_idle
 from tests.mesh.features.automation.scheduled import clock, digest, state
 from tests.mesh.features.members import mesh_of
@@ -113,7 +117,9 @@ async def test_a_task_that_will_go_on_holds_the_schedule_which_says_so(tmp_path,
 async def test_a_task_elsewhere_cannot_hold_a_schedule_by_naming_it(tmp_path, clock):
     async with mesh_of(tmp_path) as mesh:
         nights = await Nights.begin(mesh.anna, clock)
-        stranger = await mesh.anna.new("Stranger", set={"trigger": nights.trigger})
+        stranger = await mesh.anna.new("Stranger")
+        named = node_value(id_bytes(nights.trigger))
+        await mesh.anna.node.submit([SetRegister(id_bytes(stranger), NS_PLAIN, CREATED_BY, named)])
         nights.tasks.append(stranger)
         first = await nights.next()
         assert set(await nights.ready()) == {stranger, first}
