@@ -7,7 +7,13 @@ import pytest
 from mesh.api.sdk import spending
 from tests.mesh.api.sdk.provider import CLAUDE, GPT
 from tests.mesh.integrations.desk import Desk, cost_of
-from tests.mesh.integrations.frameworks import LangChain, OpenAiAgents, PydanticAi, Summary
+from tests.mesh.integrations.frameworks import (
+    LangChain,
+    OpenAiAgents,
+    PydanticAi,
+    Summary,
+    own_event_loop,
+)
 from tests.mesh.integrations.model import call, plan
 
 pytestmark = [
@@ -99,6 +105,18 @@ def test_a_rejected_reply_counts_if_the_next_model_raises(desk):
     agent = with_fallback("model", rejecting(1), MeshDurability())
     desk.finish(twice(lambda: agent.run(NO_TOOLS)))
     assert (desk.model.received, desk.model.paid) == (2, 1)
+
+
+def test_rejected_replies_count_in_a_synchronous_handler_that_fails(desk):
+    from mesh.integrations.pydantic_ai import MeshDurability
+
+    def handler(_task):
+        with own_event_loop():
+            agent.run_sync(NO_TOOLS)
+
+    agent = with_fallback("model", rejecting(2), MeshDurability())
+    assert "ResponseRejected" in desk.failure(handler)
+    assert cost_of(desk.m, desk.swarm) == pytest.approx(desk.model.bill.usd, rel=0.001)
 
 
 def test_a_hard_budget_holds_with_a_fallback(m, model):
