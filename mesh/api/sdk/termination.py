@@ -24,6 +24,7 @@ import threading
 import time
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from types import FrameType
@@ -41,6 +42,7 @@ from mesh.core.limits import SIGNAL_ECHO_S
 EXIT_S_MAX: Final = 30.0
 _EXIT_CODE: Final = 128 + signal.SIGTERM
 _POLL_S: Final = 0.05
+_TURN_POLL_S: Final = 0.001
 _T = TypeVar("_T")
 
 
@@ -132,6 +134,9 @@ class _Termination:
         self._sessions: set[object] = set()
         #: The grace of each `serve` that may hold tasks, on any thread.
         self._graces_s: dict[object, float] = {}
+        #: Wakes the main thread while it waits for a synchronous `serve`, and how often it has.
+        self._main_waker: threading.Event | None = None
+        self._main_turns = 0
         #: What is called at the signal. Each must be safe in a signal handler.
         self._wakers: dict[object, Callable[[], object]] = {}
         #: Guards the loan, and lets only one `serve` find itself to be the last. It is reentrant,
@@ -305,6 +310,19 @@ class _Termination:
         if self.is_requested and not self._main_serves:
             self.exit()
 
+    def wait_on_main_thread(self, serve: Future[None]) -> None:
+        """Wait for a synchronous `serve`, and meanwhile answer `let_signal_arrive`."""
+        self._main_waker = waker = threading.Event()
+        try:
+            serve.add_done_callback(lambda _: waker.set())
+            while not serve.done():
+                waker.wait()
+                waker.clear()
+                self._main_turns += 1
+        finally:
+            self._main_waker = None
+        serve.result()
+
     async def wait_for_graces(self) -> None:
         """After SIGTERM, wait until every `serve` of the process has ended."""
         while self.is_requested and self.is_serving:  # noqa: ASYNC110 - they are on other threads
@@ -320,6 +338,18 @@ class _Termination:
             yield
         finally:
             self._wakers.pop(key, None)
+
+    async def let_signal_arrive(self) -> None:
+        """
+        Wait until the main thread, if it waits in a `serve`, has handled any pending signal.
+
+        On a busy machine, another thread may see the death of a child process first.
+        """
+        turns = self._main_turns
+        if (waker := self._main_waker) is not None:
+            waker.set()
+            while self._main_waker is waker and self._main_turns == turns:  # noqa: ASYNC110 - as above
+                await anyio.sleep(_TURN_POLL_S)
 
     async def until_requested(self, call: Callable[[], Awaitable[_T]]) -> _T | None:
         """Return the result of *call*. At SIGTERM, cancel it and return None."""

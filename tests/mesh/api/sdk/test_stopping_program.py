@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import BrokenExecutor
 from contextlib import contextmanager, suppress
 
 import pytest
@@ -63,11 +64,14 @@ def test_the_same_holds_for_a_task_file(tmp_path, request_stop, caplog):
     assert "ValueError: the client is closed" in caplog.text
 
 
-def test_the_error_of_a_terminated_program_waits_for_the_signal(m, jobs, request_stop, monkeypatch):
+@pytest.mark.parametrize("error", [TERMINATED, BrokenExecutor()])
+def test_the_error_of_a_terminated_program_waits_for_the_signal(
+    m, jobs, request_stop, monkeypatch, error
+):
     monkeypatch.setattr(runs, "SIGNAL_ECHO_S", WAIT_S_MAX)
     [created] = fill(m, jobs, 1)
     signal_comes = threading.Timer(0.2, request_stop)
-    raise_in_block(m.claim(created), TERMINATED, signal_comes.start)
+    raise_in_block(m.claim(created), error, signal_comes.start)
     signal_comes.join()
     assert stages(m, [created]) == ["ready"]
 
@@ -189,6 +193,25 @@ def test_other_threads_do_not_keep_the_process_after_a_threads_grace(node_home, 
         assert "has not exited" in worker.communicate(timeout=WAIT_S_MAX)[1]
         assert worker.returncode == -signal.SIGTERM
     assert stages(m, tasks) == ["done"]
+
+
+LATE_MAIN_THREAD = """
+import signal, sys, threading, mesh
+def handler(task):
+    print("ready", flush=True)
+    # Python notes this signal, but the sleeping main thread does not wake to handle it.
+    signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+    raise RuntimeError("the converter has died")
+with mesh.connect(home=sys.argv[1]) as m:
+    m.serve(handler, under=sys.argv[2], grace=600)
+"""
+
+
+def test_an_error_does_not_overtake_the_signal(node_home, m, jobs):
+    tasks = fill(m, jobs, 1)
+    with started(LATE_MAIN_THREAD, node_home, jobs) as worker:
+        assert worker.wait(WAIT_S_MAX) == 128 + signal.SIGTERM
+    assert stages(m, tasks) == ["ready"]
 
 
 HANDLER_IN_C = """
