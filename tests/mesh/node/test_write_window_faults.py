@@ -124,7 +124,7 @@ class World:
     def commit(self, records):
         self.fail("commit_lost", DISK_FULL)
         for record in records:
-            if isinstance(record, PutMeta):
+            if isinstance(record, PutMeta) and record.key == "names":
                 names = record.value.decode().split()
                 self.commits.append(names[len(self.disk) :])
                 self.disk = names
