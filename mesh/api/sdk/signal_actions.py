@@ -7,8 +7,10 @@ the main thread. An `Action` has neither limit, and restoring one leaves Python'
 
 from __future__ import annotations
 
+import os
 import signal
-from functools import cache
+from collections.abc import Callable
+from functools import cache, partial
 from typing import Any, Final
 
 from crdt.classes import frozen
@@ -56,6 +58,20 @@ class Action:
         """Make this the action, and send the signal to the calling thread."""
         if self.restore():
             signal.raise_signal(signal.SIGTERM)
+
+
+def own_interrupter() -> Callable[[], None]:
+    """
+    Return a function that sends SIGTERM to the calling thread.
+
+    Any thread may take a signal that is sent to the process, which then wakes no other thread.
+    """
+    if (calls := _calls_of_c()) is None:
+        return partial(os.kill, os.getpid(), signal.SIGTERM)
+    ctypes, _, _ = calls
+    # Under gevent, `threading.get_ident` names a greenlet.
+    get_thread = ctypes.PYFUNCTYPE(ctypes.c_ulong)(("PyThread_get_thread_ident", ctypes.pythonapi))
+    return partial(signal.pthread_kill, get_thread(), signal.SIGTERM)
 
 
 @cache

@@ -34,7 +34,7 @@ import anyio
 
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import asyncio_task
-from mesh.api.sdk.signal_actions import Action
+from mesh.api.sdk.signal_actions import Action, own_interrupter
 from mesh.core.limits import SIGNAL_ECHO_S
 
 #: How long a program may take to end if SIGTERM has come while its main thread was in no `serve`.
@@ -129,6 +129,7 @@ class _Termination:
         self._echo_until_s = -math.inf
         #: Whether the last `serve` to end must interrupt the main thread, which is in none.
         self._is_exit_owed = False
+        self._interrupt_main_thread: Callable[[], None] = lambda: None
         #: The main thread's calls of `serve`, and its sessions.
         self._main_serves: set[object] = set()
         self._sessions: set[object] = set()
@@ -270,6 +271,7 @@ class _Termination:
         try:
             with self._changing:
                 among.add(key)
+                self._interrupt_main_thread = own_interrupter()
                 self._loan.enter()
                 self._update_loan()
             yield
@@ -382,7 +384,7 @@ class _Termination:
                 # After SystemExit, Python would wait without limit for the other threads.
                 _call_later(EXIT_S_MAX, self._end_overdue_process)
                 # Only a signal interrupts whatever the main thread is waiting for.
-                os.kill(os.getpid(), signal.SIGTERM)
+                self._interrupt_main_thread()
 
 
 class _ActionAtExit:
