@@ -34,6 +34,7 @@ import anyio
 
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import asyncio_task
+from mesh.api.sdk.portals import has_green_threads
 from mesh.api.sdk.signal_actions import Action, own_interrupter
 from mesh.core.limits import SIGNAL_ECHO_S
 
@@ -384,7 +385,11 @@ class _Termination:
                 # After SystemExit, Python would wait without limit for the other threads.
                 _call_later(EXIT_S_MAX, self._end_overdue_process)
                 # Only a signal interrupts whatever the main thread is waiting for.
-                self._interrupt_main_thread()
+                if has_green_threads():
+                    # SystemExit is raised in the greenlet that sends it. A new one passes that on.
+                    _call_later(0, self._interrupt_main_thread)
+                else:
+                    self._interrupt_main_thread()
 
 
 class _ActionAtExit:

@@ -195,6 +195,32 @@ def test_other_threads_do_not_keep_the_process_after_a_threads_grace(node_home, 
     assert stages(m, tasks) == ["done"]
 
 
+GREENLETS = """
+from gevent import monkey
+monkey.patch_all()
+import signal, sys, threading, time, mesh
+def handler(task):
+    print("ready", flush=True)
+    signal.raise_signal(signal.SIGTERM)
+with mesh.connect(home=sys.argv[1]) as m:
+    threading.Thread(target=lambda: m.serve(handler, under=sys.argv[2], grace=600)).start()
+    try:
+        time.sleep(600)
+    except SystemExit:
+        print("exit")
+        raise
+"""
+
+
+@pytest.mark.new_interpreter
+def test_under_gevent_a_threads_grace_ends_in_the_main_greenlet(node_home, m, jobs):
+    tasks = fill(m, jobs, 1)
+    with started(GREENLETS, node_home, jobs) as worker:
+        assert worker.wait(WAIT_S_MAX) == 128 + signal.SIGTERM
+        assert worker.stdout.read() == "exit\n"
+    assert stages(m, tasks) == ["done"]
+
+
 LATE_MAIN_THREAD = """
 import signal, sys, threading, mesh
 def handler(task):
