@@ -12,6 +12,8 @@ from typing import Final
 RECOVERING: Final = "this home is being repaired"
 DIVERGED: Final = "this home and its peers hold different entries"
 LOG_ENDED: Final = "this node's own log has ended"
+#: The prefix of a refusal of a file, if the disk has no room for any file.
+NO_ROOM_FOR_FILES: Final = "the disk has no room for files"
 #: The prefix of a `last_error` whose reason the peer has sent.
 CLOSED_BY_PEER: Final = "closed by the peer: "
 #: The `code` among a status's `goodbyes` by which a peer says that this node is not a member.

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from mesh.core.errors import MeshError, Precondition, StorageError
-from mesh.core.status_texts import RECOVERING
+from mesh.core.status_texts import NO_ROOM_FOR_FILES, RECOVERING
 
 
 def is_recovering(error: MeshError) -> bool:
     """Whether a restored node waits for its peers. That refusal has no code of its own."""
     return error.code == Precondition.code and error.message.startswith(RECOVERING)
+
+
+def lacks_room_for_files(error: MeshError) -> bool:
+    """Whether a node's disk is too full for any file. That refusal has no code of its own."""
+    return error.code == Precondition.code and error.message.startswith(NO_ROOM_FOR_FILES)
 
 
 def is_transient(error: MeshError) -> bool:

@@ -21,6 +21,7 @@ from unittest.mock import patch
 from cli.main import main
 from mesh import MeshError
 from mesh.core.errors import StorageError
+from mesh.storage.blobs import BlobStore
 from mesh.storage.sqlite import SqliteStore
 from mesh.testing import Cluster
 from mesh.testing.virtual.turns import patiently
@@ -250,9 +251,16 @@ class VirtualLab(Lab):
 @contextmanager
 def virtual_lab(out: Path, seed: int, shape: Shape) -> Iterator[VirtualLab]:
     commit = SqliteStore.commit
+    free_bytes = BlobStore.free_bytes
+
+    def is_full(path: Path) -> bool:
+        return any(host.is_disk_full and host.home in path.parents for host in hosts)
+
+    def free_bytes_unless_full(blobs: BlobStore) -> int:
+        return 0 if is_full(blobs.folder) else free_bytes(blobs)
 
     def commit_unless_full(store: SqliteStore, records: Any) -> None:
-        if any(host.is_disk_full and host.home in store.path.parents for host in hosts):
+        if is_full(store.path):
             raise StorageError("cannot commit: database or disk is full", hint="free space")
         commit(store, records)
 
@@ -261,6 +269,7 @@ def virtual_lab(out: Path, seed: int, shape: Shape) -> Iterator[VirtualLab]:
     regions = {name: REGIONS[name] for name in CORE}
     with (
         patch.object(SqliteStore, "commit", commit_unless_full),
+        patch.object(BlobStore, "free_bytes", free_bytes_unless_full),
         Cluster(regions, virtual=True, seed=seed) as cluster,
         # On a busy machine, reading the ledger or repairing a home would let the clock run.
         patiently(),

@@ -12,7 +12,7 @@ from crdt.classes import define
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import RETRY_S
 from mesh.core.errors import MeshError, Unavailable
-from mesh.core.transient import is_transient
+from mesh.core.transient import is_transient, lacks_room_for_files
 
 #: How long a loop with `until_empty` waits. Its user expects such a program to end.
 UNTIL_EMPTY_WAIT_S: Final = 60.0
@@ -22,7 +22,8 @@ _T = TypeVar("_T")
 
 def is_passing(error: MeshError) -> bool:
     """Whether a loop waits *error* out. Unlike `mesh work`, a loop ends with its node."""
-    return is_transient(error) and not (isinstance(error, Unavailable) and error.has_node_stopped)
+    has_stopped = isinstance(error, Unavailable) and error.has_node_stopped
+    return (is_transient(error) or lacks_room_for_files(error)) and not has_stopped
 
 
 @define(eq=False)

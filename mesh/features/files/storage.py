@@ -10,6 +10,7 @@ import trio
 
 from crdt.classes import define, field
 from mesh.core.errors import Precondition
+from mesh.core.status_texts import NO_ROOM_FOR_FILES
 from mesh.features.files.retention import is_kept_elsewhere, is_live, may_discard
 from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
@@ -171,9 +172,11 @@ class FileStorage:
 
 def _no_room(size: int, used: int, quota: int | None, free: int) -> Precondition:
     if quota is None:
+        # A worker waits for a disk that is full, but not for room for one large file.
+        what = NO_ROOM_FOR_FILES if free <= DISK_RESERVE_BYTES else "the file is too large"
         return Precondition(
-            f"cannot store {format_size(size)}: the disk has {format_size(free)} free, and "
-            f"{format_size(DISK_RESERVE_BYTES)} are reserved for the node's database",
+            f"{what}: cannot store {format_size(size)}, since the disk has {format_size(free)} "
+            f"free, and {format_size(DISK_RESERVE_BYTES)} are reserved for the node's database",
             hint="free some disk space, or delete files with `mesh file delete`",
         )
     return Precondition(
