@@ -61,6 +61,10 @@ class Allowance(Enum):
         "reference/python/failures.md",
         "It ends with `Precondition` if its node has stopped writing until a person repairs",
     )
+    FORGOTTEN_ALERT = (
+        "reference/operations/monitoring.md",
+        "A restored node never ends an alert that it raised after its backup",
+    )
     RELEASED_WAITS = (
         "reference/operations/backup-and-upgrade.md",
         "an `m.result` for a task that has not arrived also fails the session's other waits",

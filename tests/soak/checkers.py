@@ -23,6 +23,7 @@ from tests.soak.service import (
     RATE_PERIOD_S,
     RATE_STARTS,
     REGIONS,
+    SAMPLE_S,
 )
 
 #: These faults keep no node from the others, so they excuse no repeat. A clock that is very far
@@ -465,7 +466,20 @@ def peer_alerts(history: History) -> Findings:
         # The cause may be worded otherwise by then. A guest's home is gone with its alerts.
         ends = (it for it in later if it["state"] == "over")
         if host in CORE and not any(it["found"].split()[:4] == found.split()[:4] for it in ends):
-            yield Finding(f"{host} has never ended its alert of {history.at(now)}: {found}")
+            yield Finding(
+                f"{host} has never ended its alert of {history.at(now)}: {found}",
+                Allowance.FORGOTTEN_ALERT if _is_undone_by_a_restore(history, line) else None,
+            )
+
+
+def _is_undone_by_a_restore(history: History, alert: Line) -> bool:
+    """Whether the node has raised *alert* between a copy of its home and the restore of that."""
+    host = alert["host"]
+    copies = (line["t"] for line in history["copied"] if line["host"] == host)
+    restores = (it.start for it in history.faults if it.kind == "restore" and host in it.hosts)
+    # The ledger gets an alert only at the observer's next look.
+    periods = zip(copies, restores, strict=False)
+    return any(copied <= alert["t"] <= restored + SAMPLE_S for copied, restored in periods)
 
 
 @checker

@@ -207,6 +207,7 @@ class Nemesis:
             self._spare_voters -= 1
         copy = self.lab.scratch / f"copy{next(self._numbers)}"
         async with self._victim(dice, [name]) as host:
+            host.note("copied")
             if is_backup:
                 await host.mesh("backup", copy)
             else:

@@ -14,7 +14,7 @@ from tests.soak.history import History
 from tests.soak.lab import Lab
 from tests.soak.ledger import read_ledger
 from tests.soak.operator import Operator
-from tests.soak.service import CARD_FILE_BYTES, CARDS, CORE, WORK, CallFailed
+from tests.soak.service import CARD_FILE_BYTES, CARDS, CORE, SAMPLE_S, WORK, CallFailed
 from tests.soak.workload import BOARD, Users
 
 ITEMS_MAX = 20_000
@@ -33,7 +33,7 @@ async def sample(lab: Lab) -> None:
             for line in lines[alerts_seen[path] :]:
                 lab.note("alert", host=path.stem.removeprefix("alerts-"), alert=json.loads(line))
             alerts_seen[path] = len(lines)
-        await asyncio.sleep(5)
+        await asyncio.sleep(SAMPLE_S)
 
 
 async def settle(lab: Lab, users: Users, operator: Operator, within_s: float) -> None:

@@ -33,6 +33,8 @@ CALL_USD = 0.01
 MESSAGES = ("m0", "m1", "m2")
 CARDS = ("card0", "card1", "card2")
 CARD_FILE_BYTES = 200_000
+#: How often the observer reads the resources and the alerts.
+SAMPLE_S = 5
 #: The nodes' default.
 HEARTBEAT_S = 15
 

@@ -78,6 +78,10 @@ def alert(t, state, peer="h3"):
     return [line(t, "alert", host="h1", alert=said)]
 
 
+def restore_of_h1(copied):
+    return [line(copied, "copied", host="h1"), *fault("restore", 220, 240, ["h1"])]
+
+
 def health(t, *problems, event="health"):
     return [line(t, event, host="h1", life="h1.1", problems=problems)]
 
@@ -129,6 +133,7 @@ OVERLAP = run("x", "h1", 100, 110) + run("x", "h2", 105, 115)
 STEP_TWICE = step("x", "h1", 100, "pay") + step("x", "h2", 130, "pay")
 EARLY_WAKING = [line(100, "sleeps", key="x", seconds=30), *step("x", "h1", 110, "after")]
 SPLIT = fault("split", 95, 135, pairs=[("h1", "h2")])
+NEVER_OVER = fault("kill", 150, 210, ["h4"]) + alert(200, "raised", "h4")
 
 #: For each checker, the additions to the sound ledger that it must call violations.
 VIOLATIONS = {
@@ -211,7 +216,8 @@ VIOLATIONS = {
     "peer_alerts": {
         "false": alert(200, "raised") + alert(210, "over"),
         "frozen": fault("freeze", 150, 199, ["h1"]) + alert(200, "raised") + alert(210, "over"),
-        "never over": fault("kill", 150, 210, ["h4"]) + alert(200, "raised", "h4"),
+        "never over": NEVER_OVER,
+        "never over, although the backup has it": NEVER_OVER + restore_of_h1(copied=201),
     },
     "peer_health": {"false": health(200, ("peers", "h3 is away")), "silent": health(710)},
 }
@@ -219,6 +225,7 @@ VIOLATIONS = {
 #: For each sentence of the manual, an addition that only this sentence allows.
 ALLOWED = {
     Allowance.APART: REPEAT + SPLIT,
+    Allowance.FORGOTTEN_ALERT: NEVER_OVER + restore_of_h1(copied=199),
     Allowance.LATE_CLAIM: [*OVERLAP, line(104, "stall", host="h1", seconds=3)],
     Allowance.HOLDER_GONE: REPEAT + fault("kill", 110, 135, ["h1"]),
     Allowance.FAR_CLOCK: REPEAT + fault("clock", 95, 135, ["h2"], offset_s=-3600),
