@@ -136,8 +136,13 @@ def _why_lost(history: History, ack: Line) -> Allowance | None:
 
 @checker
 def liveness(history: History) -> Findings:
+    # A task waits in vain for a message that a restore has lost.
+    starved = {}
     for task in history["stuck"]:
-        yield Finding(f"{task['key']} is still {task['stage']}: {task['why']}")
+        key = task["key"]
+        if task["why"] == "waits for a message":
+            starved[key] = _why_a_message_is_lost(history, key)
+        yield Finding(f"{key} is still {task['stage']}: {task['why']}", starved.get(key))
     for task in history["failed"]:
         yield Finding(f"{task['key']} is sound, but has failed: {task['failure']}")
     gone = {final["key"] for final in history["final"] if final["stage"] == "NotFound"}
@@ -145,10 +150,21 @@ def liveness(history: History) -> Findings:
     for settled in history["settled"]:
         for key in settled["awaited"]:
             # The workload asks again after each `NotFound`, since the task may be on its way.
-            allowance = _why_lost(history, lost[key]) if key in lost else None
+            allowance = _why_lost(history, lost[key]) if key in lost else starved.get(key)
             yield Finding(f"the wait for the result of {key} has not ended", allowance)
     for process in history["hung"]:
         yield Finding(f"{process['life']} has not ended after SIGTERM")
+
+
+def _why_a_message_is_lost(history: History, key: str) -> Allowance | None:
+    """Excuse a task only if no run has used one of its messages, and each copy may be lost."""
+    used = {effect["step"] for effect in history["effect"] if effect["key"] == key}
+    sent = [ack for ack in history.acks("message") if ack["key"] == key]
+    for message in MESSAGES:
+        copies = [ack for ack in sent if ack["value"] == message]
+        if f"use {message}" not in used and copies and all(_why_lost(history, it) for it in copies):
+            return Allowance.ONE_DISK
+    return None
 
 
 @frozen

@@ -12,6 +12,7 @@ from tests.soak.checkers import CHECKERS
 from tests.soak.history import History
 from tests.soak.ledger import FILE_NAME, Ledger, read_ledger
 from tests.soak.report import print_report
+from tests.soak.service import MESSAGES
 
 
 def line(t, event, **facts):
@@ -133,6 +134,10 @@ OVERLAP = run("x", "h1", 100, 110) + run("x", "h2", 105, 115)
 STEP_TWICE = step("x", "h1", 100, "pay") + step("x", "h2", 130, "pay")
 EARLY_WAKING = [line(100, "sleeps", key="x", seconds=30), *step("x", "h1", 110, "after")]
 SPLIT = fault("split", 95, 135, pairs=[("h1", "h2")])
+STARVED = [
+    line(100, "ack", what="message", host="h2", key="y", value=MESSAGES[0]),
+    line(891, "stuck", key="y", stage="waiting", why="waits for a message"),
+]
 NEVER_OVER = fault("kill", 150, 210, ["h4"]) + alert(200, "raised", "h4")
 
 #: For each checker, the additions to the sound ledger that it must call violations.
@@ -157,6 +162,8 @@ VIOLATIONS = {
         "failed": [line(891, "failed", key="x", failure="lost")],
         "awaited": [line(891, "settled", hashes=["a"], awaited=["x"])],
         "hung": [line(100, "hung", life="h1.1")],
+        "unread message": STARVED,
+        "unread message of another host": STARVED + fault("restore", 101, 120, ["h3"]),
     },
     "second_starts": {
         "repeat": REPEAT,
@@ -233,8 +240,9 @@ ALLOWED = {
     Allowance.OTHER_STEPS: STEP_TWICE + step("x", "h2", 400, "pay") + SPLIT,
     Allowance.ONE_DISK: [
         *created("x", "NotFound"),
+        *STARVED,
         *fault("restore", 101, 120, ["h2"]),
-        line(891, "settled", hashes=["a"], awaited=["x"]),
+        line(891, "settled", hashes=["a"], awaited=["x", "y"]),
     ],
     Allowance.ABANDONED_THREAD: [
         *run("x", "h1", 100, 110, kind="threaded"),
