@@ -27,13 +27,13 @@ help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
 	@echo "make quick   lint, and the tests of make test without the journeys"
 	@echo "make test    format, lint, types, the quick tests of each package and the main journeys"
-	@echo "make test-full  the other journeys, the properties and the expensive cases; CI runs both"
+	@echo "make test-full  the other journeys, the properties and the expensive cases (TURN=n: a fifth of the costly ones)"
 	@echo "make test-released  the last release's tests against this program (TESTS=paths, CHANGED=1)"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
 	@echo "make sandbox-tools  install sandbox-runtime for make test-full and test-agents"
 	@echo "make newest-python  install the newest Python for make slow"
-	@echo "make slow    the long tests, with fixed seeds; resumes (RESUME=always: after a change too)"
+	@echo "make slow    the long tests, with fixed seeds; resumes (SLICE=1..9: one part; RESUME=always)"
 	@echo "make newest-packages  make test with the newest packages; make pins: renew the pinned ones"
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
 	@echo "make coverage  measure coverage; make mutants: run mutation testing"
@@ -119,12 +119,15 @@ $(FRAMEWORKS): $(READY)
 	@$(call install,$(FRAMEWORK_EXTRAS))
 	@touch $@
 
+# With TURN=n, only the costly cases of that turn run (tests/turns.py).
+IN_TURN = $(if $(TURN),--turn=$(TURN))
+
 test-full: $(FRAMEWORKS)
-	$(PYTEST) --dist worksteal --longest-first -m 'full and not (slow or bench)'
+	$(PYTEST) $(IN_TURN) --dist worksteal --longest-first -m 'full and not (slow or bench)'
 
 # TESTS has paths and options for pytest. CHANGED=1 leaves out what the two tiers above run anyway.
 test-released: $(READY)
-	$(BIN)/python -m tests.released.suite $(if $(CHANGED),--changed) $(OPTIONS) $(TESTS)
+	$(BIN)/python -m tests.released.suite $(if $(CHANGED),--changed) $(IN_TURN) $(OPTIONS) $(TESTS)
 	$(if $(CHANGED)$(TESTS),,$(PYTEST) -m full tests/released/test_scripts.py)
 	$(if $(CHANGED)$(TESTS),,$(PYTEST) -m '' tests/released/test_ledgers.py)
 
@@ -195,11 +198,11 @@ LONG = --dist load --maxschedchunk=1 --timeout=3600 --ignore=tests/mutants \
   -o cache_dir=.pytest_cache/$@ --junit-xml=reports/$@.xml
 
 # Leaves out what has passed in an interrupted or failed run of the same source. The newest packages
-# come first, so a run that resumes has tried them.
+# come first, so a run that resumes has tried them. SLICE=n runs one part, and keeps the record.
 slow: $(FRAMEWORKS) $(VENV)/.fuzz forge-tools sandbox-tools newest-python
 	@test -e .slow/passed || $(MAKE) --no-print-directory newest-packages
 	MESH_SIM_SEED=1 $(PYTEST) $(LONG) -m 'slow and not search' --resume=.slow/passed \
-	  $(if $(RESUME),--resume-after-changes)
+	  $(if $(RESUME),--resume-after-changes) $(if $(SLICE),--slice=$(SLICE))
 
 # Users get the newest versions of our dependencies, so this tries them in a new environment.
 newest-packages: $(RUNS)

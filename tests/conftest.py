@@ -19,7 +19,7 @@ pytest.register_assert_rewrite("tests.agents", "tests.cli", "tests.mesh", "tests
 
 pytest_plugins = ["tests.tiers"]
 pytest_plugins += ["tests.quick_tier", "tests.garbage_collection"]
-pytest_plugins += ["tests.collecting", "tests.cost", "tests.resuming"]
+pytest_plugins += ["tests.collecting", "tests.cost", "tests.turns", "tests.resuming"]
 
 # A shell starts background jobs with SIGINT ignored, which their children would inherit.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

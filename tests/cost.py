@@ -1,13 +1,16 @@
 """
 Each test's CPU time, with that of all processes that it has started.
 
-`--cost FILE` appends a line for each test. `python -m tests.cost FILE` lists the costliest ones.
+`--cost FILE` appends a line for each test. `python -m tests.cost FILE` lists the costliest ones,
+and with `--costly` it prints `costly.txt`, the cases that CI runs in turns.
+
 `os.times` would miss the nodes, for which no test waits, so this reads a counter of Linux that
 every descendant inherits.
 """
 
 from __future__ import annotations
 
+import argparse
 import ctypes
 import os
 import platform
@@ -25,6 +28,8 @@ _PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
 _TASK_CLOCK = struct.pack("IIQQQQQ", 1, 128, 1, 0, 0, 0, 2).ljust(128, b"\0")
 _CLOSE_ON_EXEC = 8
 _LISTED = 30
+#: A case that takes more CPU time is costly. In `make test-full`, about one case in five does.
+CHEAP_CPU_S_MAX = 1.0
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -63,8 +68,11 @@ class Recorder:
         return result
 
 
-def main(path: Path) -> None:
-    rows = [line.split("\t", 2) for line in path.read_text().splitlines()]
+def costly_cases(rows: list[list[str]]) -> list[str]:
+    return sorted({name for total_s, _, name in rows if float(total_s) > CHEAP_CPU_S_MAX})
+
+
+def print_costliest(rows: list[list[str]]) -> None:
     for title, separator in (("file", "::"), ("test", "[")):
         totals, own = Counter(), Counter()
         for total_s, own_s, name in rows:
@@ -76,5 +84,17 @@ def main(path: Path) -> None:
             print(f"{total_s:7.1f} {own[name]:10.1f}  {name}")
 
 
+def main() -> None:
+    parser = argparse.ArgumentParser(description="List the tests that cost most CPU time.")
+    parser.add_argument("file", type=Path, help="What --cost has recorded.")
+    parser.add_argument("--costly", action="store_true", help="Print the ids of all costly cases.")
+    arguments = parser.parse_args()
+    rows = [line.split("\t", 2) for line in arguments.file.read_text().splitlines()]
+    if arguments.costly:
+        print(*costly_cases(rows), sep="\n")
+    else:
+        print_costliest(rows)
+
+
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main()

@@ -2,6 +2,7 @@
 `--resume FILE`: a long run records what has passed, and its next start leaves those tests out.
 
 The record holds for one state of the source, and a run that passes as a whole removes it.
+`--slice N` runs only a part of the tests, and adds to the same record.
 """
 
 from __future__ import annotations
@@ -12,11 +13,19 @@ from pathlib import Path
 
 import pytest
 
+from tests.turns import group_of
+
+#: `make slow` takes about three hours on two cores, so a slice takes about twenty minutes.
+SLICES = 9
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--resume", type=Path, help="Record passed tests here, and leave them out.")
     parser.addoption(
         "--resume-after-changes", action="store_true", help="Even if the source has changed."
+    )
+    parser.addoption(
+        "--slice", type=int, choices=range(1, SLICES + 1), help="With --resume: run only this part."
     )
 
 
@@ -41,6 +50,7 @@ class Record:
     def __init__(self, config: pytest.Config, path: Path) -> None:
         self._path = path
         self._is_writer = not hasattr(config, "workerinput")
+        self._slice: int | None = config.getoption("slice")
         self._unfinished: set[str] = set()
         if self._is_writer:
             self._begin(source_state(config.rootpath), config.getoption("resume_after_changes"))
@@ -59,8 +69,11 @@ class Record:
     def pytest_collection_modifyitems(
         self, config: pytest.Config, items: list[pytest.Item]
     ) -> None:
-        config.hook.pytest_deselected(items=[it for it in items if it.nodeid in self._passed])
-        items[:] = [item for item in items if item.nodeid not in self._passed]
+        config.hook.pytest_deselected(items=[it for it in items if not self._is_due(it.nodeid)])
+        items[:] = [item for item in items if self._is_due(item.nodeid)]
+
+    def _is_due(self, case: str) -> bool:
+        return case not in self._passed and self._slice in {None, group_of(case, SLICES) + 1}
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if not report.passed:
@@ -75,5 +88,5 @@ class Record:
         # The earlier run may have been interrupted after its last test.
         if self._passed and session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
             session.exitstatus = pytest.ExitCode.OK
-        if self._is_writer and session.exitstatus == pytest.ExitCode.OK:
+        if self._is_writer and self._slice is None and session.exitstatus == pytest.ExitCode.OK:
             self._path.unlink()

@@ -7,6 +7,8 @@ import sys
 import pytest
 
 from tests.cli.forked import ROOT
+from tests.resuming import SLICES
+from tests.turns import group_of
 
 pytestmark = pytest.mark.integration
 
@@ -53,3 +55,13 @@ def test_a_changed_source_starts_over_unless_that_is_declined(run, tmp_path):
     assert run("--resume-after-changes", FAILS="b") == (1, "b")
     (tmp_path / "changed").unlink()
     assert run() == (0, "abcd")
+
+
+def test_slices_share_one_record_and_together_run_each_test_once(run):
+    slices = {name: group_of(f"test_cases.py::test_case[{name}]", SLICES) + 1 for name in "abcd"}
+    assert slices["c"] == slices["d"]
+    assert run(f"--slice={slices['a']}") == (0, "a")
+    assert run(f"--slice={slices['b']}", FAILS="b") == (1, "b")
+    assert run(f"--slice={slices['a']}") == (0, "")
+    assert run(f"--slice={slices['c']}") == (0, "cd")
+    assert run() == (0, "b")

@@ -11,10 +11,13 @@ INTERFACES = ("tests/cli", "tests/mesh/api")
 HARNESS = (
     "tests/cli/fork_server.py",
     "tests/cli/forked.py",
+    "tests/cost.py",
     "tests/quick_tier.py",
     "tests/released/release.py",
+    "tests/resuming.py",
     "tests/slow_tier.py",
     "tests/tiers.py",
+    "tests/turns.py",
     "tests/waiting.py",
 )
 #: The same for these helpers, which find the processes that a test has to end.
@@ -31,16 +34,19 @@ MAIN_CONFTEST = Path("tests/conftest.py")
 
 def pytest_addoption(parser):
     parser.addoption("--changed-in", type=Path, help="Leave out the tests that this tree has too.")
+    parser.addoption("--leave-out", type=Path, help="Leave out the cases that this file lists.")
 
 
 def pytest_collection_modifyitems(config, items):
     old, new = config.rootpath, config.getoption("changed_in")
+    listing = config.getoption("leave_out")
+    left_out = set(listing.read_text().splitlines()) if listing else set()
     chosen, others = [], []
     for item in items:
         is_public = item.nodeid.startswith(INTERFACES) or "machine" in item.fixturenames
         path, name = item.path.relative_to(old), item.originalname
         is_due = is_public and (new is None or has_changed(old, new, path, name))
-        (chosen if is_due else others).append(item)
+        (chosen if is_due and item.nodeid not in left_out else others).append(item)
     config.hook.pytest_deselected(items=others)
     items[:] = chosen
 

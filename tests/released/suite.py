@@ -1,7 +1,7 @@
 """
 Run the last release's tests of commands, HTTP and the SDK against the working tree.
 
-    python -m tests.released.suite [--changed] [PATHS AND OPTIONS OF PYTEST]
+    python -m tests.released.suite [--changed] [--turn=N] [PATHS AND OPTIONS OF PYTEST]
 
 They run in a copy of the tree whose `tests` and `docs` are the release's, with the edits of
 `accepted.toml`. There, `selection.py` chooses among them.
@@ -23,6 +23,7 @@ import pytest
 from tests.cli.machine import ROOT
 from tests.released.release import COMMITS, LATEST
 from tests.released.selection import INTERFACES, has_changed_file
+from tests.turns import left_out_today
 
 HERE = Path(__file__).parent
 KINDS = ("wording", "added_key", "correction", "internal")
@@ -102,6 +103,17 @@ def _changed_paths(folder):
     return [str(name) for name in names if has_changed_file(folder, ROOT, name)]
 
 
+def _for_pytest(word, folder):
+    """Translate one of this program's options into that of `selection.py`."""
+    if word == "--changed":
+        return f"--changed-in={ROOT}"
+    if word.startswith("--turn="):
+        listing = folder / "left-out.txt"
+        listing.write_text("\n".join(left_out_today(int(word.removeprefix("--turn=")))))
+        return f"--leave-out={listing}"
+    return word
+
+
 def main(arguments):
     with tempfile.TemporaryDirectory(prefix="mesh-suite-") as name:
         folder = Path(name)
@@ -118,7 +130,7 @@ def main(arguments):
         command = [sys.executable, "-m", "pytest", "-p", "tests.released.selection"]
         command += ["--dist=worksteal", "-o", f"testpaths={' '.join(paths)}"]
         command += ["--continue-on-collection-errors"]
-        command += [f"--changed-in={ROOT}" if word == "--changed" else word for word in arguments]
+        command += [_for_pytest(word, folder) for word in arguments]
         code = subprocess.call(command, cwd=folder)
     return 0 if "--changed" in arguments and code == pytest.ExitCode.NO_TESTS_COLLECTED else code
 
