@@ -39,6 +39,7 @@ from mesh.core.addresses import text_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, FILES_QUOTA_MB
 from mesh.core.relays import read_relays
+from mesh.storage import options_file
 from mesh.storage.home import OPTIONS_FILE
 from mesh.storage.replacing import replace_file
 
@@ -50,7 +51,6 @@ _CHARACTERS_MAX: Final = 262_144
 _TOKEN: Final = re.compile(r"[!-~]{16,1024}")
 _EMPTY_LIST: Final = "none"
 _HEADER: Final = "This node's settings. `mesh config get` lists them all."
-_OPTIONS_HEADER: Final = "Options that override the linked config.toml, until `mesh up --reset`."
 
 
 class Setting(NamedTuple):
@@ -285,7 +285,11 @@ def load(home: Path) -> dict[str, Any]:
     Raises:
         UsageError: A name or value is invalid; the message names it.
     """
-    return _load(_main_file(home)) | _load(home / OPTIONS_FILE)
+    return _load(_main_file(home)) | _saved_options(home)
+
+
+def _saved_options(home: Path) -> dict[str, Any]:
+    return {} if options_file.is_ignored(home) else _load(home / OPTIONS_FILE)
 
 
 def _load(path: Path) -> dict[str, Any]:
@@ -393,7 +397,8 @@ def check(home: Path) -> list[UsageError]:
     """Return all errors in the node's settings, from its files and the environment."""
     found: list[UsageError] = []
     values: dict[str, Any] = {}
-    for path in (_main_file(home), home / OPTIONS_FILE):
+    options = [] if options_file.is_ignored(home) else [home / OPTIONS_FILE]
+    for path in (_main_file(home), *options):
         try:
             contents = _read(path)
         except UsageError as error:
@@ -538,7 +543,7 @@ def change(home: Path, name: str, value: Any) -> None:
         OSError: A write failed.
     """
     values = _load(_main_file(home))
-    options = _load(home / OPTIONS_FILE)
+    options = _saved_options(home)
     if value is None:
         values.pop(name, None)
     else:
@@ -560,9 +565,15 @@ def write(home: Path, values: Mapping[str, Any]) -> None:
 
 
 def _write_options(home: Path, values: Mapping[str, Any]) -> None:
+    if options_file.is_ignored(home):
+        return
+    with suppress(UsageError):
+        if options_file.is_foreign(home) and _load(home / OPTIONS_FILE) == values:
+            return
+    options_file.set_aside(home)
     if values:
         # A relay's address may contain its token.
-        _write_file(home / OPTIONS_FILE, values, _OPTIONS_HEADER, mode=0o600)
+        _write_file(home / OPTIONS_FILE, values, options_file.HEADER, mode=0o600)
     else:
         (home / OPTIONS_FILE).unlink(missing_ok=True)
 

@@ -36,6 +36,7 @@ from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
+from mesh.storage import options_file
 from mesh.storage.home import OPTIONS_FILE
 from mesh.storage.mounts import shared_mount_warning
 from mesh.transport.routes import TCP_ONLY, Routes
@@ -309,7 +310,10 @@ class SavedSettings:
         self._last_problems: dict[Path, str] = {}
 
     def __call__(self) -> dict[str, Any]:
-        return self._valid(self._home / "config.toml") | self._valid(self._home / OPTIONS_FILE)
+        settings = self._valid(self._home / "config.toml")
+        if options_file.is_ignored(self._home):
+            return settings
+        return settings | self._valid(self._home / OPTIONS_FILE)
 
     def _valid(self, path: Path) -> dict[str, Any]:
         try:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from mesh.core.errors import Denied
 from mesh.core.status_texts import COPY_RUNS_THERE
-from mesh.storage import fscrypt
+from mesh.storage import fscrypt, options_file
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import OPTIONS_FILE, Home
 
@@ -81,6 +81,8 @@ def existing_files(path: Path) -> frozenset[str]:
 def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> None:
     """Delete the files that a node created in its home, except those in *existing*."""
     path = home.path
+    if options_file.is_foreign(path):
+        existing |= {OPTIONS_FILE}
     if created := [name for name in _NODE_FILES if name in existing_files(path) - existing]:
         try:
             lock = home.lock()

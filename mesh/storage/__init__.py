@@ -10,6 +10,7 @@ The home:
 
 - `home`: the layout, the permissions and the lock. `errors` says why a home cannot be opened.
 - `mounts`: a home on a shared file system, and temporary files beside a read-only root.
+- `options_file`: tells the saved options from a file of that name that a user has written.
 - `keyfile`: the node's key. `fsync` makes a file survive a power failure.
 - `replacing`: the one way to replace a file, in the home or elsewhere.
 - `encryption`: encryption at rest, through the system calls in `fscrypt`.
