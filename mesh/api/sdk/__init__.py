@@ -46,6 +46,7 @@ One run:
 - `interruption` decides how async code is cancelled, under trio and under asyncio.
 - `failures` decides what an exception means for the task and for the loop.
 - `responses` reads the usage in a provider's response, and `spending` adds it up.
+  `unread_usage` finds the counts that nothing reads.
 - `trace` writes and reads the run's log.
 - `spans` gives OpenTelemetry the creations, runs and steps, and `log_fields` names the run in a
   log record.

@@ -18,7 +18,7 @@ from contextvars import ContextVar
 from datetime import datetime
 from functools import lru_cache
 from importlib import import_module
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from mesh.api.sdk.errors import Snooze, Stopped
 from mesh.api.sdk.failures import members
@@ -115,20 +115,30 @@ class _UntilEnd(_Current):
 # -- creations ------------------------------------------------------------------------------------
 
 
-class _Sending(_UntilEnd):
-    """Names the *destination* once the node has found it. A text that names nothing may be data."""
+class SendSpan:
+    """The span of a request that creates tasks below *destination*."""
 
     def __init__(self, span: Any, destination: str) -> None:
-        super().__init__(span)
+        self._span = span
         self._destination = destination
+        self._block = _UntilEnd(span)
+
+    def __enter__(self) -> Self:
+        self._block.__enter__()
+        return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if error is None and self._destination:
+        self._block.__exit__(kind, error, trace)
+
+    def note_result(self, result: Mapping[str, Any]) -> None:
+        # The destination is named only now, since a text that names no item may be data.
+        if self._destination:
             self._span.set_attribute("messaging.destination.name", self._destination)
-        super().__exit__(kind, error, trace)
+        if "id" in result:
+            self._span.set_attribute("messaging.message.id", result["id"])
 
 
-def sending(operation: str, args: dict[str, Any]) -> AbstractContextManager[None]:
+def sending(operation: str, args: dict[str, Any]) -> AbstractContextManager[SendSpan | None]:
     """Return the span of a request that creates tasks, and add the span's context to *args*."""
     if operation not in {"create", "values_create"} or (tracer := _tracer()) is None:
         return NO_SPAN
@@ -146,7 +156,7 @@ def sending(operation: str, args: dict[str, Any]) -> AbstractContextManager[None
         for creation in creations:
             creation["set"] = _with_traceparent(creation.get("set") or [], traceparent)
     parents = {str(creation.get("under") or "") for creation in creations}
-    return _Sending(span, parents.pop() if len(parents) == 1 else "")
+    return SendSpan(span, parents.pop() if len(parents) == 1 else "")
 
 
 def _creations(operation: str, args: dict[str, Any]) -> list[dict[str, Any]]:

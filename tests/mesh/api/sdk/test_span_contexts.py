@@ -30,12 +30,13 @@ def test_a_warning_is_shown_once_for_all_tasks(spans, m, jobs):
 
 def test_a_send_keeps_its_name_and_has_its_destination(spans, m):
     m.create("Orders", kind="swarm")
-    m.create("Task", under="/Orders")
+    task = m.create("Task", under="/Orders")
     m.create("Task")
     destinations = [
         (it.name, it.attributes.get("messaging.destination.name")) for it in spans.all()
     ]
     assert destinations == [("send", "/Orders"), ("send", None)]
+    assert spans.all()[0].attributes["messaging.message.id"] == task.id
 
 
 def test_the_next_task_lacks_the_baggage_that_a_block_has_left(spans, m, jobs):
