@@ -3,7 +3,7 @@ The refusal of an empty value for an argument that limits a right or a worker.
 
 Such a value usually comes from a variable that is not set. If it counted as omitted, a ticket would
 grant the whole mesh, and a worker would take the tasks of every swarm. The node checks each call,
-and so does the command line, whose node may be older.
+and so do the command line and the SDK, whose node may be older.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ class _Loan:
         self._own = Action()
         self.found = Action()
         self._is_borrowed = False
-        #: Whether C code has set a handler during a loan. That handler may call `_own` for good.
+        #: Whether C code has set a handler during a loan. That handler may always call `_own`.
         self._is_called_from_c = False
 
     @property

@@ -21,7 +21,6 @@ from mesh.api.sdk.sqlite.views import Transaction, session_label
 from mesh.api.sdk.state import SessionState
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.operations.arguments import check
-from mesh.operations.empty_limits import require_limits
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.tree import FILTERS
 from mesh.worknode.text import iso
@@ -102,7 +101,6 @@ class FileSession(ConnectedSession):
                 f"a SQLite task file does not support {operation!r}",
                 hint=f"move the tasks into a mesh first: mesh migrate {self._path}",
             )
-        require_limits(OPERATIONS[operation], arguments)
         args = check(OPERATIONS[operation].arguments, arguments)
         for name in _UNSUPPORTED.get(operation, ()):
             if args[name]:
