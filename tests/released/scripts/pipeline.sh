@@ -1,4 +1,4 @@
-# Commands hand data to the next task in fields and labels. One task fails for good.
+# Commands hand data to the next task in fields and labels. One task fails permanently.
 mesh create Exports --kind project --under /
 mesh create export --under /Exports
 mesh create broken --under /Exports --set max_retries=1

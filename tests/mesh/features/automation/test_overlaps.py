@@ -56,7 +56,7 @@ class Nights:
         return new[0] if new else None
 
     async def failed(self):
-        """Let a night pass whose task fails for good."""
+        """Let a night pass whose task fails permanently."""
         task = await self.next()
         await self.member.do("update", node=task, set={"max_retries": 0})
         await self.member.do("claim", node=task)
