@@ -14,6 +14,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sized
+from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Self
 
 import anyio
@@ -25,6 +26,7 @@ from mesh.api.sdk.helpers import RETRY_S, masked
 from mesh.api.sdk.link import Link
 from mesh.api.sdk.reruns import InputKeys, Rerun
 from mesh.api.sdk.results import WAIT_S, Awaited, ResultWaits, value_of
+from mesh.api.sdk.run import CURRENT
 from mesh.api.sdk.values import json_text, task_fields
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
 from mesh.operations.specs.tree import BATCH_SIZE_MAX
@@ -274,7 +276,8 @@ class Batch:
         is_recorded = self._rerun is not None and await self._link.node_is_at_least(0, 7)
         batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
         tasks = [self._creation(it, batch) for it in self._unsent]
-        response = await self._link.repeated("values_create", tasks=tasks, answer="short")
+        create = partial(self._link.repeated, "values_create", tasks=tasks, answer="short")
+        response = await (create() if (run := CURRENT.get()) is None else run.patiently(create))
         created = response["created"]
         if any(task["kind"] == "pruned_task" for task in created):
             raise Pruned(

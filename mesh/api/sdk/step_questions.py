@@ -83,7 +83,8 @@ class Questions:
         return scope.key if anchor is None else step_keys.question_key(scope.key, anchor)
 
     async def _request(self, scope: Scope, terms: Terms, **arguments: Any) -> Any:
-        return await self._run.link.repeated(
+        request = partial(
+            self._run.link.repeated,
             "steps_question",
             node=self._run.id,
             era=self._steps.line.era,
@@ -94,6 +95,7 @@ class Questions:
             approver=terms.approver or None,
             **arguments,
         )
+        return await self._run.patiently(request)
 
     async def _look_up(self, scope: Scope, terms: Terms) -> Any:
         """Return the state of this call's question, without asking it."""
@@ -184,7 +186,7 @@ class Questions:
                 scope, wait_s_max(scope) if scope.has_context else 0
             ):
                 run.raise_if_stopped()
-                await run.link.repeated("ask", node=run.id, text=text)
+                await run.patiently(partial(run.link.repeated, "ask", node=run.id, text=text))
                 self._note_asked()
             raise await self._stop()
         finally:

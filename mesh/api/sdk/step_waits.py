@@ -320,7 +320,8 @@ class Waits:
         line = self._steps.line
         last_run, last_steps = line.end
         deadlines = [it.until_ms for it in self._open if it.until_ms is not None]
-        response = await self._run.link.repeated(
+        suspend = partial(
+            self._run.link.repeated,
             "steps_suspend",
             node=self._run.id,
             attempt=self._run.number,
@@ -331,7 +332,7 @@ class Waits:
             renew_retries=self._steps.checks.policy.renew_retries or None,
             **self._mailbox_arguments(any(it.is_receiving for it in self._open)),
         )
-        is_suspended: bool = response["is_suspended"]
+        is_suspended: bool = (await self._run.patiently(suspend))["is_suspended"]
         if is_suspended and not self._steps.traffic.has_asked:
             self._run.conclude(ClaimState.RELEASED)
             self._steps.traffic.has_asked = True

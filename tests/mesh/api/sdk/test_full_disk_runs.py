@@ -1,4 +1,4 @@
-"""A handler's file waits for a full disk, so that the run loses no paid work and no attempt."""
+"""A handler's calls wait for a full disk, so that the run loses no paid work and no attempt."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -7,13 +7,26 @@ import pytest
 
 import mesh
 from mesh.api.sdk import node_waits
+from mesh.core.errors import StorageError
 from mesh.features.files.storage import DISK_RESERVE_BYTES
+from mesh.node import driver
 from mesh.storage.blobs import BlobStore
+from mesh.storage.sqlite import SqliteStore
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
 PICTURE = b"picture" * 1_000
+#: Each call that writes, and the stage in which it leaves its task once nothing is left to run.
+CALLS = {
+    "attach": (lambda task: task.mesh.attach(task, data=PICTURE, name="cat.png"), "done"),
+    "map": (lambda task: task.map("parts", [1], under="/Parts"), "done"),
+    "sleep": (lambda task: task.sleep(2), "done"),
+    "receive": (lambda task: task.receive(), "waiting"),
+    "confirm": (lambda task: task.confirm("Go on?"), "needs_answer"),
+    "ask": (lambda task: task.ask("Which one?"), "needs_answer"),
+    "restart": (lambda task: task.restart("again"), "done"),
+}
 
 
 @pytest.fixture
@@ -67,3 +80,42 @@ def test_no_run_waits_for_room_for_one_large_file(m, monkeypatch):
     m.serve(lambda it: it.mesh.attach(it, data=PICTURE, name="cat.png"), until_empty=True)
     with pytest.raises(mesh.TaskFailed, match="the file is too large"):
         m.result(task)
+
+
+@pytest.mark.parametrize("name", CALLS)
+def test_a_call_whose_commit_fails_uses_no_attempt(m, monkeypatch, caplog, name):
+    call, stage = CALLS[name]
+    is_full, commit, errors = threading.Event(), SqliteStore.commit, []
+    m.create("Parts", kind="swarm")
+    task = m.create("Work", retries=0)
+
+    def commit_unless_full(store, records):
+        # A wait first stores a step, which has always waited. So only the next commit fails.
+        is_step = any(
+            b"_step" in getattr(getattr(it, "entry", None), "body", b"") for it in records
+        )
+        if is_full.is_set() and not is_step:
+            raise StorageError("the disk is full")
+        commit(store, records)
+
+    def handler(claimed):
+        if claimed.input is not None:
+            return
+        if claimed.attempt == 1:
+            is_full.set()
+        try:
+            call(claimed)
+        except StorageError as error:
+            errors.append(error)
+            raise
+
+    monkeypatch.setattr(SqliteStore, "commit", commit_unless_full)
+    monkeypatch.setattr(driver, "RECOVER_S_MAX", 0.1)
+    with ThreadPoolExecutor() as pool:
+        serving = pool.submit(m.serve, handler, until_empty=True, replay=True, jobs=2)
+        try:
+            wait_until(lambda: "waits for its node: the disk is full" in caplog.text)
+        finally:
+            is_full.clear()
+        serving.result()
+    assert (errors, m.show(task).stage) == ([], stage)
