@@ -78,6 +78,8 @@ class Admitted:
     new_positions: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: A peer has entries of this node's own log that this node did not write.
     own_branch: bool = False
+    #: One of those entries contradicts an entry of that log that this node has.
+    own_conflict: bool = False
 
     @property
     def divergences(self) -> list[tuple[tuple[int, NodeKey], int]]:
@@ -220,6 +222,7 @@ class Admission:
             # Only this node's key can sign it, so the home has been copied.
             outcome.own_branch = True
         if header.author == self.own and placement in (Placement.BRANCH, Placement.MISMATCH):
+            outcome.own_conflict = True
             self.refuse(entry, "conflicts with this node's own log", outcome)
             return False
         match placement:

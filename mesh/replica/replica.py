@@ -314,6 +314,9 @@ class Replica:
         if outcome.own_branch and not self.writer.blocked:
             self._stop_writing(RESTORED)
             effects.append(Log("error", "home.restored", ()))
+        if outcome.own_conflict and self.recovery.is_active:
+            # A head shows no conflict while it is beyond this log's end, which it would stay.
+            self._stop_writing(DIVERGED_STORED)
         outcome.records += self._proofs(outcome)
         if outcome.stored and self.entry_store.ledger.is_keeper(self.author):
             outcome.records += self.arrivals.note(outcome.stored, now.wall_ms)

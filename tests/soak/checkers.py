@@ -40,6 +40,7 @@ LAST_WORDS = {
     "revoked read and write access": Allowance.REVOKED_LOOP,
     "older than what its peers hold": Allowance.HOME_RESTORED,
     "has forked": Allowance.HOME_RESTORED,
+    "hold different entries": Allowance.HOME_RESTORED,
 }
 ENDED_STAGES = {"done", "cancelled", "Pruned", "pruned_task"}
 GROWTH_MAX = {"mib": 100, "threads": 30, "files": 60}

@@ -7,6 +7,7 @@ import signal
 from contextlib import suppress
 from typing import Any
 
+from mesh.core.status_texts import DIVERGED
 from tests.soak.history import History
 from tests.soak.lab import Host, Lab
 from tests.soak.ledger import read_ledger
@@ -75,7 +76,7 @@ class Operator:
 
     async def mend(self, host: Host) -> None:
         """Follow "Restored or copied homes" in the page on troubleshooting."""
-        if await self._is_forked(host):
+        if await self._is_forked(host) or await self._has_diverged(host):
             await self._replace_keys([host])
         elif await self._needs_repair(host):
             await self._repair(host)
@@ -104,6 +105,9 @@ class Operator:
         statuses = await asyncio.gather(*map(self.status, [host, *self.lab.running_hosts()]))
         forks = [fork for status in statuses for fork in status.get("forks", [])]
         return any(fork["node_id"] == host.node_id for fork in forks)
+
+    async def _has_diverged(self, host: Host) -> bool:
+        return DIVERGED in ((await self.status(host)).get("blocked") or "")
 
     async def _repair(self, host: Host, *options: str) -> None:
         await host.stop(signal.SIGTERM)

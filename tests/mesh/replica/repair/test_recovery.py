@@ -21,6 +21,7 @@ from crdt.errors import CodecError
 from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutMeta, PutPeer
 from mesh.replica.repair.recovery import (
+    DIVERGED_STORED,
     FORMER_KEYS_MAX,
     META_BLOCKED,
     META_FORMER_KEYS,
@@ -383,3 +384,20 @@ def test_the_last_former_keys_are_known() -> None:
         data = add_former_key(data, key)
     assert data is not None and len(data) == FORMER_KEYS_MAX * 32
     assert former_keys(data) == set(keys[1:])
+
+
+def test_a_longer_copy_that_contradicts_the_own_log_ends_the_wait() -> None:
+    home = RecoveringHome()
+    node = home.harness.node
+    original = home.own_writer.twin()
+    # This home has sent its entry to one peer, which could not store it.
+    node.receive([home.own_writer.data(put(home.harness.task, "f", "of the copy"))])
+    node.replica.recovery = home.recovery
+    node.replica.writer.blocked = home.recovery.explain(())
+    longer = [original.data(put(home.harness.task, "f", number)) for number in range(2)]
+    assert (
+        node.replica.check_heads([None, longer[-1].signed_header], home.harness.root.author) == ""
+    )
+    node.receive(longer)
+    assert node.replica.writer.blocked == DIVERGED_STORED
+    assert node.store.meta(META_BLOCKED) == DIVERGED_STORED.encode()
