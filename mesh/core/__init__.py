@@ -16,6 +16,7 @@ Names:
 - `workers`: the names of a worker's jobs, and the states of their claims.
 - `branches`: the names of a task's git branches.
 - `step_keys`: the keys of the records in a line that are not steps, such as errors and questions.
+- `agent_steps`: the names of an agent's steps without what differs between two runs.
 - `addresses` and `relays`: how the addresses of peers, SSH hosts and relays are written.
 - `regions` and `file_names`: the normal form of a region, and a safe local name for an attachment.
 - `version`: the program's name and version.

@@ -33,10 +33,10 @@ from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.replay.digests import Uncompared
 from mesh.api.sdk.steps import SIBLINGS_S_MAX, Steps
 from mesh.api.sdk.work import Task
+from mesh.core.agent_steps import BEGIN_FUNCTION, CALL_FUNCTION, TAG_BYTES
 from mesh.core.errors import UsageError
 
 UNNAMED: Final = "unnamed"
-_TAG_BYTES: Final = 4
 _SIBLINGS_POLL_S: Final = 0.05
 _PROVIDERS_ERROR: Final = "An agent's model request has raised this error."
 #: What the step that is being called has to do. If a framework retries a request, it passes new
@@ -102,15 +102,15 @@ def tool_name(request: int, position: int, tool: str) -> str:
 
 
 def _new_tag(_prompt: object, _given: Uncompared) -> str:
-    return os.urandom(_TAG_BYTES).hex()
+    return os.urandom(TAG_BYTES).hex()
 
 
 def _do_work() -> Any:
     return _WORK.get()()
 
 
-vars(_new_tag)["public_name"] = "agent.begin"
-vars(_do_work)["public_name"] = "agent.call"
+vars(_new_tag)["public_name"] = BEGIN_FUNCTION
+vars(_do_work)["public_name"] = CALL_FUNCTION
 
 
 @contextmanager

@@ -19,10 +19,12 @@ from mesh.api.embedded import Node
 from mesh.core.errors import MeshError
 from mesh.features.reporting.ready_times import ready_since_ms
 from mesh.features.reporting.waits import Waits
+from mesh.features.tasks.outcomes.results import BODY
 from mesh.operations.context import Context
 from mesh.testing.ledger import Ledger
 from mesh.testing.records import Cause, Wait
 from mesh.testing.verdict import FINALLY, Verdict
+from mesh.worknode.inputs import joined_text
 from mesh.worknode.mailbox import messages_of
 from mesh.worknode.names import ancestors_of, path_of, short_id
 from mesh.worknode.stage import Stage
@@ -179,7 +181,7 @@ class Inspector:
             if shown["stage"] in _ENDS:
                 with self._lock:
                     known = self._tasks.setdefault(task, _Task(shown["path"], shown["short"]))
-                    known.ends.setdefault(name, _end_text(shown))
+                    known.ends.setdefault(name, _end_text(node, shown))
 
     async def final_states(self, node: Node) -> dict[str, FinalState]:
         """Return the state of every task on *node*, by id."""
@@ -195,7 +197,7 @@ class Inspector:
                 known.path = it["path"]
                 stage = str(it["stage"])
                 needs_detail = known.ends or stage == Stage.FAILED
-                end = _end_text(await node.show(it["id"])) if needs_detail else stage
+                end = _end_text(node, await node.show(it["id"])) if needs_detail else stage
                 states[it["id"]] = FinalState(stage, end, flags.get(it["id"], []))
                 known.apart = _partition_cause(node, id_bytes(it["id"])) or known.apart
         return states
@@ -261,11 +263,15 @@ def _partition_cause(node: Node, task: WorknodeId | None) -> Cause | None:
     return Cause.PARTITION_WITH_SHARE
 
 
-def _end_text(shown: Mapping[str, Any]) -> str:
+def _end_text(node: Node, shown: Mapping[str, Any]) -> str:
     stage = str(shown["stage"])
     detail = ""
     if stage == Stage.DONE:
-        detail = (shown["result"] or {}).get("text") or ""
+        result = shown["result"] or {}
+        detail = result.get("text") or ""
+        # A long result, or one of several lines, is stored as a document.
+        if document := id_bytes(result.get("document") or ""):
+            detail = joined_text(node.replica, document, BODY)
     elif stage == Stage.FAILED:
         # After a partition, the last attempt may be one that has lost its claim.
         reasons = (it["reason"] for it in reversed(shown.get("attempts") or ()))

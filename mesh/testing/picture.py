@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from textwrap import shorten
 from typing import Any, Final
 
 from crdt.classes import frozen
@@ -23,6 +24,9 @@ _WIDTH_MIN: Final = 0.003
 _ROW_HEIGHT: Final = 0.8
 #: With more cuts and changes, their labels would cover each other.
 _LABELS_MAX: Final = 8
+#: How many tasks with repeats are numbered and named, and the height of a line of their list.
+_NAMED_MAX: Final = 12
+_LINE_INCHES: Final = 0.16
 
 
 @frozen
@@ -49,8 +53,17 @@ def draw(picture: Picture, folder: Path) -> Path:
         ) from None
     total_s = max(picture.elapsed_s, 1.0)
     unit, unit_s = next((it for it in _UNITS if total_s >= 3 * it[1]), _UNITS[-1])
-    figure = Figure(figsize=(10, 1.9 + 0.6 * len(picture.nodes)), layout="constrained")
+    repeats = _repeated_steps(picture.calls)
+    numbers = {task: number for number, task in enumerate(list(repeats)[:_NAMED_MAX], start=1)}
+    lines = _list_of(repeats, numbers)
+    height = 1.9 + 0.6 * len(picture.nodes) + _LINE_INCHES * len(lines)
+    figure = Figure(figsize=(10, height), layout="constrained")
     axes = figure.subplots()
+    if lines:
+        axes.annotate(
+            "\n".join(lines), (0, 0), (0, -36), xycoords="axes fraction",
+            textcoords="offset points", va="top", fontsize=8, linespacing=1.4, parse_math=False,
+        )  # fmt: skip
     labelled = [it for it in picture.faults if it.kind != "down"]
     for fault in picture.faults:
         _draw_fault(axes, fault, picture.nodes, unit_s)
@@ -58,7 +71,7 @@ def draw(picture: Picture, folder: Path) -> Path:
         place = (fault.began_s / unit_s, -0.58 - 0.24 * (number % 2))
         axes.text(*place, f" {fault.text:.70}", fontsize=8, parse_math=False, clip_on=True)
     for row, node in enumerate(picture.nodes):
-        _draw_runs(axes, picture, node, row, unit_s)
+        _draw_runs(axes, picture, node, row, unit_s, numbers=numbers)
     axes.set(xlim=(0, total_s / unit_s), ylim=(len(picture.nodes) - 0.5, -1.05), xlabel=unit)
     axes.set_yticks(range(len(picture.nodes)), picture.nodes, parse_math=False)
     axes.spines[["top", "right"]].set_visible(False)
@@ -73,6 +86,25 @@ def draw(picture: Picture, folder: Path) -> Path:
     return folder / "verdict.svg"
 
 
+def _repeated_steps(calls: list[Call]) -> dict[str, list[str]]:
+    """Return the repeated steps of each task, in the order of the first repeats."""
+    steps: dict[str, list[str]] = {}
+    for call in calls:
+        if call.cause and call.step not in steps.setdefault(call.task, []):
+            steps[call.task].append(call.step)
+    return steps
+
+
+def _list_of(repeats: dict[str, list[str]], numbers: dict[str, int]) -> list[str]:
+    lines = [
+        shorten(f"{number}: {task} repeats {', '.join(repeats[task])}", 150, placeholder=" …")
+        for task, number in numbers.items()
+    ]
+    if len(repeats) > len(numbers):
+        lines.append(f"… and {len(repeats) - len(numbers)} more")
+    return lines
+
+
 def _draw_fault(axes: Any, fault: Fault, nodes: list[str], unit_s: int) -> None:
     began = fault.began_s / unit_s
     ended = fault.ended_s / unit_s
@@ -85,7 +117,9 @@ def _draw_fault(axes: Any, fault: Fault, nodes: list[str], unit_s: int) -> None:
         axes.broken_barh([(began, ended - began)], rows, color=_DOWN, zorder=1, label="node down")
 
 
-def _draw_runs(axes: Any, picture: Picture, node: str, row: int, unit_s: int) -> None:
+def _draw_runs(
+    axes: Any, picture: Picture, node: str, row: int, unit_s: int, *, numbers: dict[str, int]
+) -> None:
     width_min_s = _WIDTH_MIN * picture.elapsed_s
     repeats = [it for it in picture.calls if it.cause and it.node == node]
     lanes = _lanes([it for it in picture.runs if it.node == node])
@@ -96,14 +130,23 @@ def _draw_runs(axes: Any, picture: Picture, node: str, row: int, unit_s: int) ->
         for run in lane:
             times_s = (it.at_s for it in repeats if it.task == run.task)
             label = "run that raised an error" if run.ending == "raised" else "run"
+            width_s = max(run.ended_s - run.began_s, width_min_s)
             if any(run.began_s <= it <= run.ended_s for it in times_s):
                 label = "run that repeats a step"
-            width_s = max(run.ended_s - run.began_s, width_min_s)
+                if run.task in numbers:
+                    middle = ((run.began_s + width_s / 2) / unit_s, top + height / 2)
+                    _draw_number(axes, numbers[run.task], middle)
             bars[label].append((run.began_s / unit_s, width_s / unit_s))
         for label, spans in bars.items():
             if spans:
                 style = {"facecolor": _COLOURS[label], "edgecolor": "white", "linewidth": 0.4}
                 axes.broken_barh(spans, (top, height), zorder=2, label=label, **style)
+
+
+def _draw_number(axes: Any, number: int, middle: tuple[float, float]) -> None:
+    # The box keeps the number readable on a bar that is narrower than it.
+    box = {"facecolor": _COLOURS["run that repeats a step"], "linewidth": 0, "pad": 0.8}
+    axes.text(*middle, str(number), color="white", fontsize=7, ha="center", va="center", bbox=box)
 
 
 def _lanes(runs: list[HandlerRun]) -> list[list[HandlerRun]]:

@@ -18,6 +18,7 @@ class Cause(StrEnum):
     PARTITION_WITH_SHARE = "partition_with_share"
     PARTITION_WITH_SHARE_BY_REGION = "partition_with_share_by_region"
     KILL = "kill"
+    INTERRUPTION = "interruption"
     OTHER = "other"
 
 

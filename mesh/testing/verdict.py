@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from os.path import commonprefix
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,7 @@ from mesh.testing.virtual.turns import patiently
 FINALLY: Final = "finally"
 #: How many cases of each kind the text shows.
 SHOWN_MAX: Final = 3
+_EXCERPT_CHARACTERS: Final = 80
 
 
 _ADVICE: Final = {
@@ -33,6 +35,9 @@ _ADVICE: Final = {
     Cause.PARTITION_WITH_SHARE: DESPITE_SHARE,
     Cause.PARTITION_WITH_SHARE_BY_REGION: DESPITE_SHARE_BY_REGION,
     Cause.KILL: f"after a kill: {GIVE_KEY}; or, so that a person decides, {MAKE_EXCLUSIVE}",
+    Cause.INTERRUPTION: (
+        f"after a budget, the brake or the end of a grace had cut the step off: {GIVE_KEY}"
+    ),
     Cause.OTHER: f"after a run had lost its claim, or its task was reopened: {GIVE_KEY}",
 }
 
@@ -81,7 +86,7 @@ class Verdict:
             for task, it in self.waited.items()
         )
         lines += _section("task", "waited long", waits)
-        stages = (f"{task}: {stage:.120}" for task, stage in self.unfinished.items())
+        stages = (f"{task}: {_one_line(stage):.120}" for task, stage in self.unfinished.items())
         lines += _section("task", "did not get done", stages)
         if self.real_causes:
             cause = max(self.real_causes, key=self.real_causes.__getitem__)
@@ -139,8 +144,21 @@ def _ends_text(ends: dict[str, str]) -> str:
     for node, end in ends.items():
         if node != FINALLY:
             nodes_by_end.setdefault(end, []).append(node)
-    parts = [f"{end!s:.80} on {', '.join(nodes)}" for end, nodes in nodes_by_end.items()]
-    return "; ".join([*parts, f"finally {ends[FINALLY]!s:.80}"])
+    shared = len(commonprefix(list(ends.values())))  # noqa: RUF071 - these are no paths
+    parts = [f"{_excerpt(end, shared)} on {', '.join(it)}" for end, it in nodes_by_end.items()]
+    return "; ".join([*parts, f"finally {_excerpt(ends[FINALLY], shared)}"])
+
+
+def _excerpt(end: str, shared: int) -> str:
+    """Return a line that shows how *end* goes on after the characters that all ends share."""
+    start = shared - _EXCERPT_CHARACTERS // 4
+    if shared > _EXCERPT_CHARACTERS * 3 // 4:
+        end = f"{end.partition(':')[0]}: …{end[start:]}"
+    return _one_line(end[:_EXCERPT_CHARACTERS])
+
+
+def _one_line(text: str) -> str:
+    return " ".join(text.splitlines())
 
 
 def _counted(count: int, noun: str) -> str:

@@ -124,6 +124,10 @@ class Nodes:
         graph.parts[node.task_id] = scope
         return Work(self.journal, partial(self._begin, chain, node))
 
+    def note_tool(self, name: str) -> None:
+        if (node := self.around_caller()) is not None and node.scope.is_part:
+            node.scope.tools.append(name)
+
     async def _begin(self, chain: UUID, node: Node) -> None:
         try:
             await self.journal.begin_part(node.scope)
@@ -157,6 +161,7 @@ class Nodes:
 
     async def _fail(self, node: Node, error: BaseException) -> None:
         node.graph.parts.pop(node.task_id, None)
+        node.scope.has_raised = True
         self.journal.end_part(node.scope)
         await self.journal.report_spending()
         if not isinstance(error, GraphBubbleUp | asyncio.CancelledError | GeneratorExit):
@@ -213,6 +218,11 @@ class _NodeListener(Listener):
             return None
         return nodes.begin(run_id, details.get("name"), details.get("metadata") or {})
 
+    def _start_tool(self, tool: Mapping[str, Any] | None, *_: Any, **details: Any) -> Work | None:
+        if (nodes := _callers_nodes()) is not None:
+            nodes.note_tool(str((tool or {}).get("name") or details.get("name")))
+        return self._start(**details)
+
     def _end(self, output: object, *, run_id: UUID, **_: Any) -> Work | None:
         nodes = _callers_nodes()
         return None if nodes is None else nodes.end(run_id, output)
@@ -224,7 +234,7 @@ class _NodeListener(Listener):
     on_chain_start: Any = callback(_start)
     on_chain_end: Any = callback(_end)
     on_chain_error: Any = callback(_error)
-    on_tool_start: Any = callback(_start)
+    on_tool_start: Any = callback(_start_tool)
     on_tool_end: Any = callback(_end)
     on_tool_error: Any = callback(_error)
 

@@ -320,6 +320,8 @@ class GraphRun:
             raise
         self.checkpoints.add(value)
         self._records += 1
+        if part is not None:
+            part.record_key = key
         return record
 
     @property

@@ -51,6 +51,8 @@ class Scope:
             can finish. Its next `spend` raises `Stopped`.
         is_spoilt: `Stopped` was raised inside it, so its return value must not be stored.
         is_part: It is work that a framework resumes by its own records; see `journal`.
+        record_key: Of a part: the key of the record that holds its outcome, once there is one.
+        tools: Of a part: the name of each tool that it has called.
         find_part: Of a whole run: returns the part that the calling code is in, if any.
     """
 
@@ -77,6 +79,8 @@ class Scope:
     is_spoilt: bool = False
     has_ended: bool = False
     is_part: bool = False
+    record_key: str = ""
+    tools: list[str] = field(factory=list)
     find_part: Callable[[], Scope | None] | None = None
     _calls: Counter[tuple[str, str]] = field(factory=Counter)
     _latest: dict[tuple[str, str], Scope] = field(factory=dict)

@@ -1,0 +1,24 @@
+"""What the steps of an agent's run have in common with those of another run of that agent."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+#: The names under which the functions of an agent's steps are stored and traced.
+BEGIN_FUNCTION: Final = "agent.begin"
+CALL_FUNCTION: Final = "agent.call"
+#: The size of the random tag in the names of a run's steps, as in `support 3fa2c1d0: request 2`.
+TAG_BYTES: Final = 4
+_TAG: Final = re.compile(rf" [0-9a-f]{{{2 * TAG_BYTES}}}(?=: )")
+_PLACE: Final = re.compile(r"(: request|: tool) [\d.]+")
+
+
+def without_tag(step: str) -> str:
+    """Return a step's name without the random tag of its run."""
+    return _TAG.sub("", step, count=1)
+
+
+def without_place(step: str) -> str:
+    """Return a step's name without the number of its request, or its place in a reply."""
+    return _PLACE.sub(r"\1", step, count=1)
