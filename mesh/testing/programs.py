@@ -46,7 +46,7 @@ class Process:
     ) -> None:
         self.group = Group()
         self._program = program
-        self._node = node
+        self.node = node
         self._connection = connection
         self._fail = fail
         self._portal: BlockingPortal | None = None
@@ -73,9 +73,9 @@ class Process:
         except BaseException as error:  # noqa: BLE001 - the test's thread raises it
             has_ended_well = isinstance(error, SystemExit) and not error.code
             if not (has_ended_well or self.group.is_killed or self.group.is_unwinding):
-                error.add_note(f"In the program that was started on {self._node}.")
+                error.add_note(f"In the program that was started on {self.node}.")
                 # The test may be waiting for this program's work, and never get to raise the error.
-                _log.error("the program on %s has failed: %r", self._node, error)
+                _log.error("the program on %s has failed: %r", self.node, error)
                 self._fail(error)
 
     def _run_synchronously(self) -> None:

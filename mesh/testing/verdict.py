@@ -53,6 +53,7 @@ class Verdict:
         flagged: The flags that `mesh report` gives each of the latest 1,000 done tasks, in words.
         waited: The longest wait of each task that has waited for two heartbeats, longest first.
         unfinished: The stage of each task that is not done, and the error of a failed one.
+        left_held: What a killed program may still hold, if a handler has met a lock or a port.
         real_s: For how long the clock ran at real speed. Unless that is 0, a run may not repeat.
         real_causes: The same by what the clock has waited for; empty in real time.
         calls: All calls, in the order of time.
@@ -63,6 +64,7 @@ class Verdict:
     flagged: dict[str, list[str]] = field(factory=dict)
     waited: dict[str, Wait]
     unfinished: dict[str, str]
+    left_held: list[str] = field(factory=list)
     real_s: float
     real_causes: dict[str, float] = field(factory=dict)
     calls: list[Call]
@@ -88,6 +90,7 @@ class Verdict:
         lines += _section("task", "waited long", waits)
         stages = (f"{task}: {_one_line(stage):.120}" for task, stage in self.unfinished.items())
         lines += _section("task", "did not get done", stages)
+        lines += self.left_held
         if self.real_causes:
             cause = max(self.real_causes, key=self.real_causes.__getitem__)
             lines.append(

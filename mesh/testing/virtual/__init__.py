@@ -10,6 +10,7 @@ sleep or a descriptor.
 | `turns` | The clock, and the choice of the thread that runs |
 | `watchdog` | Falls back to real speed while a thread computes for long, or blocks in C |
 | `outside` | Knows when another process owes an answer, for which the clock must wait |
+| `holdings` | Frees the sockets and SQLite locks of a killed program |
 | `patches` | Connects the process's clocks, waits and chance to `turns`, during a block |
 | `leaps` | Finds the time to which the wall clocks of an idle mesh may leap |
 """

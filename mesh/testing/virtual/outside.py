@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import selectors
 import socket
 import subprocess
@@ -13,7 +14,9 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
 from crdt.classes import define
-from mesh.testing.virtual.turns import REAL
+from mesh.observe.process_tree import ProcessTree
+from mesh.observe.processes import identity
+from mesh.testing.virtual.turns import REAL, Group
 
 #: An event loop also listens on idle connections. So it counts as awaiting an answer only for this
 #: long after a request, and for this long after a part of the answer. Real seconds, and guesses.
@@ -58,10 +61,11 @@ class Outside:
 
     def __init__(self) -> None:
         self.peers: WeakKeyDictionary[socket.socket, Peer] = WeakKeyDictionary()
-        self.children: WeakSet[subprocess.Popen[Any]] = WeakSet()
-        self.processes: WeakSet[BaseProcess] = WeakSet()
+        #: The processes that members have started, each with its member's program.
+        self.children: WeakKeyDictionary[subprocess.Popen[Any], Group | None] = WeakKeyDictionary()
+        self.processes: WeakKeyDictionary[BaseProcess, Group | None] = WeakKeyDictionary()
         #: The calls that a `ProcessPoolExecutor` has yet to finish.
-        self.futures: set[Future[Any]] = set()
+        self.futures: dict[Future[Any], Group | None] = {}
         self.selectors: WeakSet[selectors.BaseSelector] = WeakSet()
         #: The ports and paths at which members listen.
         self._own: set[object] = set()
@@ -74,11 +78,33 @@ class Outside:
             text = f"{address[0]}:{address[1]}" if isinstance(address, tuple) else str(address)
             self.peers[connection] = Peer(text, REAL.monotonic() + ANSWER_S_MAX)
 
+    def note_child(self, child: subprocess.Popen[Any], group: Group | None) -> None:
+        self.children[child] = group
+        # On a busy machine, a thread may lose its turn while its child starts.
+        if group is not None and group.is_killed:
+            self.end(group)
+
+    def end(self, group: Group) -> None:
+        """End the processes that a killed program has started, and await none of its answers."""
+        for child, owner in list(self.children.items()):
+            if owner is group:
+                del self.children[child]
+                if child.returncode is None:
+                    _kill_tree(child.pid)
+        for process, owner in list(self.processes.items()):
+            if owner is group:
+                del self.processes[process]
+                if _is_running(process) and process.pid is not None:
+                    _kill_tree(process.pid)
+        for future, owner in self.futures.copy().items():
+            if owner is group:
+                self.futures.pop(future, None)
+
     def awaited(self) -> str:
         """Say what the members are waiting for; an empty text if for nothing outside."""
         if self.children:
             for child in list(self.children):
-                if child.returncode is None:
+                if child.returncode is None and not _has_ended_unnoticed(child):
                     return f"the subprocess {child.args!r:.80}"
         if self.futures or (self.processes and any(map(_is_running, list(self.processes)))):
             return "a process of multiprocessing"
@@ -98,6 +124,23 @@ class Outside:
             return False
         watched = (selector.get_map() or () for selector in list(self.selectors))
         return peer.is_read_by_trio or any(descriptor in it for it in watched)
+
+
+def _has_ended_unnoticed(child: subprocess.Popen[Any]) -> bool:
+    """Whether a child has ended, and its own children can owe no output through its pipes."""
+    has_pipes = any(it is not None and not it.closed for it in (child.stdout, child.stderr))
+    if has_pipes or not hasattr(os, "waitid"):  # macOS has it from Python 3.13.
+        return False
+    try:
+        return os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+    except ChildProcessError:  # A thread has just collected it, and is about to say so.
+        return False
+
+
+def _kill_tree(pid: int) -> None:
+    """Kill a child and its descendants. The child's exit code is left for its parent to collect."""
+    tree = ProcessTree("", known=frozenset({identity(pid)})).remembering()
+    tree.terminate(0, wait=REAL.sleep)
 
 
 def _is_running(process: BaseProcess) -> bool:

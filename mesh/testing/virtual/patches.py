@@ -18,6 +18,7 @@ import random
 import select
 import selectors
 import socket
+import sqlite3
 import subprocess
 import sys
 import threading
@@ -40,6 +41,7 @@ import trio
 from mesh.api.sdk import helpers
 from mesh.api.socket import server
 from mesh.core.errors import Precondition
+from mesh.testing.virtual import holdings
 from mesh.testing.virtual.outside import Outside
 from mesh.testing.virtual.turns import GROUP, MEMBERS, REAL, Group, Member, ProgramEnded, Turns
 from mesh.testing.virtual.watchdog import watch
@@ -182,6 +184,7 @@ _FUNCTIONS: Final = tuple(
         (time.sleep, _sleep),
         (os.urandom, _urandom),
         (select.select, _select),
+        (sqlite3.connect, holdings.connect),
         (helpers.process_wide, _process_wide),
     )
 )
@@ -415,6 +418,7 @@ class _Sockets:
 
     def patches(self) -> list[_Patch]:
         bodies: dict[str, Callable[..., Any]] = {
+            "__init__": self._create,
             "listen": self._listen,
             "accept": self._accept,
             "connect": self._connect,
@@ -437,6 +441,10 @@ class _Sockets:
             return body(me, partial(real, end, **more), end, *arguments)
 
         return method
+
+    def _create(self, me: Member, real: Any, end: socket.socket, *arguments: Any) -> None:
+        real(*arguments)
+        holdings.note_socket(me, end)
 
     def _listen(self, _: Member, real: Any, end: socket.socket, *arguments: Any) -> None:
         real(*arguments)
@@ -466,6 +474,7 @@ class _Sockets:
         return result
 
     def _write(self, me: Member, real: Any, end: socket.socket, *arguments: Any) -> Any:
+        holdings.note_write(me, end)
         peers = self._outside.peers
         if peers and (peer := peers.get(end)) is not None:
             peer.note_request()
@@ -514,19 +523,19 @@ def _subprocesses(outside: Outside) -> list[_Patch]:
 
     def spawn(child: Any, *arguments: Any, **more: Any) -> None:
         real(child, *arguments, **more)
-        if get_ident() in MEMBERS:
-            outside.children.add(child)
+        if (me := MEMBERS.get(get_ident())) is not None:
+            outside.note_child(child, me.group)
 
     def start(process: BaseProcess) -> None:
         real_start(process)
-        if get_ident() in MEMBERS:
-            outside.processes.add(process)
+        if (me := MEMBERS.get(get_ident())) is not None:
+            outside.processes[process] = me.group
 
     def submit(pool: ProcessPoolExecutor, /, *arguments: Any, **more: Any) -> Any:
         future = real_submit(pool, *arguments, **more)
-        if get_ident() in MEMBERS:
-            outside.futures.add(future)
-            future.add_done_callback(outside.futures.discard)
+        if (me := MEMBERS.get(get_ident())) is not None:
+            outside.futures[future] = me.group
+            future.add_done_callback(lambda done: outside.futures.pop(done, None))
         return future
 
     return [
@@ -577,7 +586,9 @@ def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
             stack.enter_context(patch.object(owner, name, value))
         stack.callback(random.setstate, random.getstate())
         random.seed(seed)
-        turns = Turns(seed, outside.awaited, is_from_now=is_from_now)
+        stack.callback(holdings.forget)
+        free = partial(holdings.free, outside)
+        turns = Turns(seed, outside.awaited, free, is_from_now=is_from_now)
         stack.callback(turns.close)
         # This changes the functions in C, so it also reaches `datetime.now` and imported names.
         traveller = stack.enter_context(_wall_clock).enter_context(

@@ -67,6 +67,7 @@ class Member:
             killed program fires while it is unwound.
         descriptor: While it waits in an event loop: what is readable if the attempt would succeed.
         is_event_loop: It has waited in `select` or the like.
+        errand: What it is to call while it is frozen, once its gate is released.
     """
 
     def __init__(self, turns: Turns, group: Group | None, patience_s: float = PATIENCE_S) -> None:
@@ -86,6 +87,7 @@ class Member:
         self.lag_us = 0
         self.is_event_loop = False
         self.has_left = False
+        self.errand: Callable[[], object] | None = None
 
     def try_again(self) -> bool:
         """Make the attempt, on any thread, and return whether the wait is over."""
@@ -107,6 +109,7 @@ class Turns:
 
     Attributes:
         now_us: The monotonic clock.
+        free: Frees what a killed program holds outside of Python, as the system would.
         entropy: What `os.urandom` returns.
         shared: What each program has in place of a process-wide object. `closing` closes those.
         real_s: For how long the clock has run at real speed, by cause.
@@ -114,8 +117,16 @@ class Turns:
         has_bytes_in_flight: A member has sent something over loopback TCP since the last jump.
     """
 
-    def __init__(self, seed: int, awaited: Callable[[], str], *, is_from_now: bool) -> None:
+    def __init__(
+        self,
+        seed: int,
+        awaited: Callable[[], str],
+        free: Callable[[Group], None],
+        *,
+        is_from_now: bool,
+    ) -> None:
         """*awaited* says what the outside owes; an empty text if nothing."""
+        self.free = free
         self.now_us = math.ceil(REAL.monotonic() * 1e6) if is_from_now else _START_US
         self.real_s: dict[str, float] = defaultdict(float)
         self.waits = 0
@@ -189,6 +200,10 @@ class Turns:
     def _await_turn(self, me: Member) -> None:
         try:
             me.gate.acquire()
+            while (errand := me.errand) is not None:
+                me.errand = None
+                errand()
+                me.gate.acquire()
         except BaseException:  # Ctrl-C, or a test's time limit.
             with self._mutex:
                 if me in self._waiting:
@@ -243,6 +258,24 @@ class Turns:
         member.frozen_us = self.now_us
         self._frozen.append(member)
 
+    def call_in_frozen(self, member: Member, function: Callable[[], object]) -> None:
+        """Call *function* on the thread of *member* if that is frozen, and else on this one."""
+        if member not in self._frozen:
+            function()
+            return
+        done = REAL.lock()
+        done.acquire()
+
+        def errand() -> None:
+            try:
+                function()
+            finally:
+                done.release()
+
+        member.errand = errand
+        member.gate.release()
+        done.acquire()
+
     def thaw(self) -> list[Member]:
         """Raise ProgramEnded in the wait of each killed thread, and return those threads."""
         with self._mutex:
@@ -294,7 +327,7 @@ class Turns:
             return
         # Decide this before the attempts. Otherwise an answer from outside could arrive just after
         # them, and the clock would jump although that answer is unread.
-        may_jump = not (self._away or self._awaited())
+        may_jump = not (self._why_away() or self._awaited())
         chosen = self._first_ready()
         if chosen is None and self.has_bytes_in_flight:
             self.has_bytes_in_flight = False
@@ -328,7 +361,14 @@ class Turns:
 
     @property
     def is_at_real_speed(self) -> bool:
-        return self.holder is None or bool(self._away)
+        return self.holder is None or bool(self._why_away())
+
+    def _why_away(self) -> str:
+        """Say which thread runs without a turn. The clock does not wait for a killed one."""
+        for member, why in self._away.copy().items():
+            if member.group is None or not member.group.is_killed:
+                return why
+        return ""
 
     def take_turn(self, waits: int, why: str) -> None:
         """Let the others run beside the turn's holder, unless it has waited since *waits*."""
@@ -342,7 +382,7 @@ class Turns:
         with self._mutex:
             if self.is_over or not self.is_at_real_speed:
                 return
-            cause = next(iter(self._away.values()), "") or self._awaited()
+            cause = self._why_away() or self._awaited()
             self.now_us += round(seconds * 1e6)
             self.real_s[cause or "something outside the block"] += seconds
             if self.holder is None:

@@ -32,15 +32,8 @@ import trio
 from mesh.core.errors import Precondition
 from mesh.testing.virtual import patches
 from mesh.testing.virtual.patches import virtual_time
-from mesh.testing.virtual.turns import GROUP, Group
-
-
-def started(function, *arguments, group=None):
-    thread = threading.Thread(target=function, args=arguments)
-    token = GROUP.set(group)
-    thread.start()
-    GROUP.reset(token)
-    return thread
+from mesh.testing.virtual.turns import Group
+from tests.mesh.testing.starting import started
 
 
 @contextmanager
