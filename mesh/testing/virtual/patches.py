@@ -23,6 +23,7 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from _thread import get_ident
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
@@ -39,8 +40,10 @@ from weakref import WeakKeyDictionary
 import trio
 
 from mesh.api.sdk import helpers
+from mesh.api.sdk.spending import free_models
 from mesh.api.socket import server
 from mesh.core.errors import Precondition
+from mesh.features.agents import prices
 from mesh.testing.virtual import holdings
 from mesh.testing.virtual.outside import Outside
 from mesh.testing.virtual.turns import GROUP, MEMBERS, REAL, Group, Member, ProgramEnded, Turns
@@ -51,6 +54,7 @@ _UNWINDINGS_MAX: Final = 10
 _UNWINDING_S: Final = 10.0
 #: These modules keep the originals: those that define them, and pytest's stopwatch.
 _UNTOUCHED: Final = frozenset({"_thread", "_queue", "posix", "_pytest.timing", __name__})
+_OWN_PACKAGES: Final = frozenset({"mesh", "capability", "crdt"})
 #: The attributes of a pool that belong to its threads.
 _POOL_STATE: Final = ("_work_queue", "_idle_semaphore", "_threads", "_shutdown_lock")
 #: The names that the patches rely on, although no manual promises them, by module.
@@ -111,7 +115,21 @@ def _sleep(real: Callable[[float], None], seconds: Any) -> None:
 
 def _urandom(real: Callable[[int], bytes], size: int) -> bytes:
     me = MEMBERS.get(get_ident())
-    return real(size) if me is None else me.turns.entropy.randbytes(size)
+    return real(size) if me is None else me.turns.entropy(_consumer()).randbytes(size)
+
+
+def _consumer() -> str:
+    """
+    Name the package that is asking for random bytes, directly or through the standard library.
+
+    A library may draw more or fewer in a process's first block, as for its ids or at its import.
+    From a shared source, all later ids and keys would then differ.
+    """
+    for frame, _ in traceback.walk_stack(sys._getframe(2)):  # noqa: SLF001 - it is documented
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
+        if package not in sys.stdlib_module_names:
+            return "" if package in _OWN_PACKAGES else f" {package}"
+    return ""
 
 
 def _select(real: Any, read: Any, write: Any, other: Any, timeout: float | None = None) -> Any:
@@ -212,7 +230,15 @@ def _rebind(pairs: list[tuple[Any, Any]]) -> None:
 
 def _chance(seed: int) -> list[_Patch]:
     run = sys.modules["trio._core._run"]
+    real_seed = random.Random.seed
+
+    def reseed(generator: random.Random, a: Any = None, version: int = 2) -> None:
+        """Without a value, the original asks the system in C."""
+        is_open = a is None and get_ident() in MEMBERS
+        real_seed(generator, os.urandom(32) if is_open else a, version)
+
     return [
+        _Patch(random.Random, "seed", reseed),
         _Patch(run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
         _Patch(run, "_r", random.Random(f"trio {seed}")),  # noqa: S311 - for the order of tasks
     ]
@@ -560,6 +586,8 @@ def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
     """
     time_machine = _time_machine()
     _require_private_names()
+    # This runs git, once in a process. Inside the block, only the first run would wait for that.
+    free_models()
     if not _one_at_a_time.acquire(False):
         raise Precondition(
             "this process already runs in virtual time",
@@ -580,6 +608,8 @@ def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
         # After a minute, a node would import all its code, in case an upgrade removes the files.
         # Skip that, since it takes seconds.
         patches.append(_Patch(server, "LOAD_S", math.inf))
+        # A node starts a thread only for prices that are new to the process.
+        patches.append(_Patch(prices, "_looked_up", set()))
         stack.callback(_rebind, [(new, old) for old, new in _replacements()])
         _rebind(_replacements())
         for owner, name, value in patches:

@@ -110,7 +110,6 @@ class Turns:
     Attributes:
         now_us: The monotonic clock.
         free: Frees what a killed program holds outside of Python, as the system would.
-        entropy: What `os.urandom` returns.
         shared: What each program has in place of a process-wide object. `closing` closes those.
         real_s: For how long the clock has run at real speed, by cause.
         waits: How many waits have begun.
@@ -138,7 +137,8 @@ class Turns:
         self._wall_offset_us = (time.time_ns() // 1_000 if is_from_now else EPOCH_US) - self.now_us
         self._awaited = awaited
         self._random = Random(f"turns {seed}")  # noqa: S311 - for the order of threads
-        self.entropy = Random(f"urandom {seed}")  # noqa: S311 - it must repeat
+        self._seed = seed
+        self._entropy: dict[str, Random] = {}
         self._mutex = REAL.lock()
         self._waiting: list[Member] = []
         self._frozen: list[Member] = []
@@ -150,6 +150,12 @@ class Turns:
 
     def wall_ns(self) -> int:
         return (self.now_us + self._wall_offset_us) * 1_000
+
+    def entropy(self, consumer: str) -> Random:
+        """Return the source of `os.urandom` for a package; *consumer* is empty for the mesh."""
+        if consumer not in self._entropy:
+            self._entropy[consumer] = Random(f"urandom {self._seed}{consumer}")  # noqa: S311 - it must repeat
+        return self._entropy[consumer]
 
     def leap(self, seconds: float) -> None:
         """Set the wall clock forward, but not the monotonic clock."""

@@ -24,31 +24,38 @@ def watch(turns: Turns) -> None:
     """Run until the simulation is over, on a thread that takes no turns."""
     waits = -1
     held_s = 0.0
-    cpu_before_s = 0.0
+    #: The CPU time of the present turn, and the part of it that has gone into imports.
+    used_s = 0.0
+    importing_s = 0.0
+    cpu_s = 0.0
     while not turns.is_over:
         was_real = turns.is_at_real_speed
         tick_s = _FINE_TICK_S if was_real else _TICK_S
         before_s = REAL.monotonic()
         REAL.sleep(tick_s)
         turns.follow_real_time(REAL.monotonic() - before_s if was_real else 0)
+        cpu_before_s = cpu_s
         cpu_s = time.process_time() - time.thread_time()
         holder = turns.holder
-        # Ticks are counted instead of seconds, since the whole process may have stood still.
-        held_s += tick_s
         if holder is not None and waits == turns.waits:
+            frame = sys._current_frames().get(holder.ident)  # noqa: SLF001 - it is documented
+            is_importing = frame is not None and _is_importing(frame)
+            # Ticks are counted instead of seconds, since the whole process may have stood still.
+            held_s += tick_s
+            used_s += cpu_s - cpu_before_s
+            importing_s += cpu_s - cpu_before_s if is_importing else 0
             if held_s < holder.patience_s:
                 continue
-            used_s = cpu_s - cpu_before_s
             is_blocked = used_s < _BLOCKED_SHARE * held_s
-            is_overdue = max(used_s, held_s / _PATIENCES_MAX) > holder.patience_s
+            is_overdue = max(used_s - importing_s, held_s / _PATIENCES_MAX) > holder.patience_s
             if not (is_blocked or is_overdue):
                 continue
-            frame = sys._current_frames().get(holder.ident)  # noqa: SLF001 - it is documented
-            if frame is not None and (is_blocked or not _is_importing(frame)):
+            if frame is not None and (is_blocked or not is_importing):
                 turns.take_turn(waits, f"a thread that computed or blocked at {_place_of(frame)}")
         waits = turns.waits
         held_s = 0.0
-        cpu_before_s = cpu_s
+        used_s = 0.0
+        importing_s = 0.0
 
 
 def _place_of(innermost: FrameType) -> str:
