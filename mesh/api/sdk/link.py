@@ -16,7 +16,7 @@ from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.events import Events
 from mesh.api.sdk.helpers import RETRY_S, BackgroundTasks
-from mesh.api.sdk.termination import TERMINATION
+from mesh.api.sdk.termination import TERMINATION, Termination
 from mesh.core import sessions
 from mesh.core.errors import BackPressure, NotFound, Unknown, UsageError
 from mesh.observe.processes import inspect_process
@@ -82,6 +82,7 @@ class Link:
     Attributes:
         home: The node's home; None for a SQLite file.
         root: The link of the session that owns the connection.
+        termination: Says whether the session's program is to end.
     """
 
     def __init__(
@@ -95,6 +96,7 @@ class Link:
         self.background = background
         self.home = home
         self.root: Link = root or self
+        self.termination: Termination = root.termination if root else TERMINATION
         self._has_loops: bool | None = False if home is None else None
         self._is_at_least: dict[tuple[int, int], bool] = {}
 
@@ -105,7 +107,7 @@ class Link:
     @property
     def is_stopping(self) -> bool:
         """Whether the SDK has got SIGTERM, or the connection is closing."""
-        return TERMINATION.is_requested or self.background.is_ending()
+        return self.termination.is_requested or self.background.is_ending()
 
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         return await self.client.ask(operation, **arguments)

@@ -106,18 +106,136 @@ class _Loan:
             self.found = action
 
 
-class _Termination:
+class Termination:
     """
-    The process's one request to end.
+    One program's request to end, and the calls of `serve` that it concerns.
+
+    The process has `TERMINATION`. A test's cluster gives each of its programs another.
 
     Attributes:
         is_requested: Whether SIGTERM has come, and the main thread has yet to raise SystemExit.
     """
 
+    def __init__(self, is_on_main_thread: Callable[[], bool]) -> None:
+        self._is_on_main_thread = is_on_main_thread
+        self._reset()
+
+    def _reset(self) -> None:
+        self.is_requested = False
+        #: The main thread's calls of `serve`.
+        self._main_serves: set[object] = set()
+        #: The grace of each `serve` that may hold tasks, on any thread.
+        self._graces_s: dict[object, float] = {}
+        #: What is called at the signal. Each must be safe in a signal handler.
+        self._wakers: dict[object, Callable[[], object]] = {}
+
+    @property
+    def is_serving(self) -> bool:
+        return bool(self._graces_s)
+
+    @property
+    def _has_grace(self) -> bool:
+        return any([*self._graces_s.values()])
+
+    @property
+    def is_orderly(self) -> bool:
+        """Whether SIGTERM would let a `serve` end first. If not, the program dies at once."""
+        return bool(self._main_serves) or self._has_grace
+
+    def request(self) -> None:
+        self.is_requested = True
+        for wake in [*self._wakers.values()]:
+            with suppress(RuntimeError):  # Its event loop has ended.
+                wake()
+
+    def exit(self) -> NoReturn:
+        """Raise SystemExit on the main thread, so that the program leaves its `with` blocks."""
+        raise_exit(SystemExit(_EXIT_CODE))
+
+    @contextmanager
+    def handled(self) -> Iterator[bool]:
+        """
+        Wrap a call of `serve`. After SIGTERM, the main thread's last one raises SystemExit.
+
+        Yield whether this is the main thread, whose block must end with `wait_for_graces`.
+        """
+        if not self._is_on_main_thread():
+            yield False
+            return
+        try:
+            with self._serve_on_main_thread():
+                yield True
+        except BaseException:
+            # The program gets this error in place of SystemExit.
+            if not self._main_serves:
+                self.is_requested = False
+            raise
+        if self.is_requested and not self._main_serves:
+            self.exit()
+
+    @contextmanager
+    def _serve_on_main_thread(self) -> Iterator[None]:
+        key = object()
+        self._main_serves.add(key)
+        try:
+            yield
+        finally:
+            self._main_serves.discard(key)
+
+    def wait_on_main_thread(self, serve: Future[None]) -> None:
+        """Wait for a synchronous `serve`."""
+        serve.result()
+
+    async def wait_for_graces(self) -> None:
+        """After SIGTERM, wait until every `serve` of the process has ended."""
+        while self.is_requested and self.is_serving:  # noqa: ASYNC110 - they are on other threads
+            await anyio.sleep(_POLL_S)
+
+    @contextmanager
+    def _waking(self, wake: Callable[[], object]) -> Iterator[None]:
+        key = object()
+        self._wakers[key] = partial(_call_soon_from_anywhere(), wake)
+        try:
+            yield
+        finally:
+            self._wakers.pop(key, None)
+
+    async def until_requested(self, call: Callable[[], Awaitable[_T]]) -> _T | None:
+        """Return the result of *call*. At SIGTERM, cancel it and return None."""
+        with anyio.CancelScope() as scope, self._waking(scope.cancel):
+            if not self.is_requested:
+                return await call()
+        return None
+
+    @contextmanager
+    def serving(self, grace_s: float, wake: Callable[[], object]) -> Iterator[None]:
+        """
+        Keep the process from exiting at SIGTERM until the block has ended.
+
+        At the signal, *wake* is called in the calling task's event loop.
+        """
+        key = object()
+        with self._waking(wake):
+            try:
+                self._begin_serve(key, grace_s)
+                yield
+            finally:
+                self._end_serve(key)
+
+    def _begin_serve(self, key: object, grace_s: float) -> None:
+        self._graces_s[key] = grace_s
+
+    def _end_serve(self, key: object) -> None:
+        self._graces_s.pop(key, None)
+
+
+class _Termination(Termination):
+    """The process's own request to end, which the signal makes."""
+
     def __init__(self) -> None:
         self._loan = _Loan(self._handle)
         self._forking = threading.local()
-        self._reset()
+        super().__init__(is_main_thread)
         os.register_at_fork(
             before=self._hold_signal,
             after_in_parent=self._release_signal,
@@ -125,22 +243,17 @@ class _Termination:
         )
 
     def _reset(self) -> None:
-        self.is_requested = False
+        super()._reset()
         #: Until this time, a further signal belongs to the same request.
         self._echo_until_s = -math.inf
         #: Whether the last `serve` to end must interrupt the main thread, which is in none.
         self._is_exit_owed = False
         self._interrupt_main_thread: Callable[[], None] = lambda: None
-        #: The main thread's calls of `serve`, and its sessions.
-        self._main_serves: set[object] = set()
+        #: The main thread's sessions.
         self._sessions: set[object] = set()
-        #: The grace of each `serve` that may hold tasks, on any thread.
-        self._graces_s: dict[object, float] = {}
         #: Wakes the main thread while it waits for a synchronous `serve`, and how often it has.
         self._main_waker: threading.Event | None = None
         self._main_turns = 0
-        #: What is called at the signal. Each must be safe in a signal handler.
-        self._wakers: dict[object, Callable[[], object]] = {}
         #: Guards the loan, and lets only one `serve` find itself to be the last. It is reentrant,
         #: since a signal's handler runs inside whatever the main thread is doing.
         self._changing = threading.RLock()
@@ -153,14 +266,6 @@ class _Termination:
     @property
     def has_other_handler(self) -> bool:
         return not self.is_handled and signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
-
-    @property
-    def is_serving(self) -> bool:
-        return bool(self._graces_s)
-
-    @property
-    def _has_grace(self) -> bool:
-        return any([*self._graces_s.values()])
 
     @property
     def _is_echo(self) -> bool:
@@ -180,7 +285,7 @@ class _Termination:
         elif self._has_grace:
             self._request()
             self._is_exit_owed = True
-            self._end_serve(None)  # The last one may have ended just now.
+            self._exit_if_owed()  # The last one may have ended just now.
         elif not self._loan.is_entered:
             # The program's own handler has called this one. It may rely on this call to end the
             # process, or may be about to end in its own way.
@@ -191,25 +296,21 @@ class _Termination:
 
     def _request(self) -> None:
         self._expect_echo()
-        self.is_requested = True
-        for wake in [*self._wakers.values()]:
-            with suppress(RuntimeError):  # Its event loop has ended.
-                wake()
+        self.request()
 
     def _expect_echo(self) -> None:
         self._echo_until_s = time.monotonic() + SIGNAL_ECHO_S
         _call_later(SIGNAL_ECHO_S + _POLL_S, self._update_loan)
 
     def exit(self) -> NoReturn:
-        """Raise SystemExit on the main thread, so that the program leaves its `with` blocks."""
         if self._is_exit_owed:
-            # The signal of `_end_serve` may still be on its way.
+            # The signal of `_exit_if_owed` may still be on its way.
             self._expect_echo()
         self._is_exit_owed = False
         self.is_requested = False
         if not self._loan.found.is_default:
             atexit.register(bool, _ActionAtExit(self._loan.found))
-        raise_exit(SystemExit(_EXIT_CODE))
+        super().exit()
 
     def _end_process(self) -> NoReturn:
         """End at once, after any handler in C."""
@@ -238,7 +339,7 @@ class _Termination:
     def _needs_signal(self) -> bool:
         if self._is_echo or self._is_exit_owed:
             return True
-        if not self.is_requested and (self._main_serves or self._has_grace):
+        if not self.is_requested and self.is_orderly:
             return True
         if _is_first_process() and (self._main_serves or self._sessions):
             self._loan.read_found()
@@ -292,26 +393,10 @@ class _Termination:
         return nullcontext()
 
     @contextmanager
-    def handled(self) -> Iterator[bool]:
-        """
-        Wrap a call of `serve`. After SIGTERM, the main thread's last one raises SystemExit.
-
-        Yield whether this is the main thread, whose block must end with `wait_for_graces`.
-        """
-        if not is_main_thread():
-            yield False
-            return
-        try:
-            with self._counted(self._main_serves):
-                self._is_exit_owed = False
-                yield True
-        except BaseException:
-            # The program gets this error in place of SystemExit.
-            if not self._main_serves:
-                self.is_requested = False
-            raise
-        if self.is_requested and not self._main_serves:
-            self.exit()
+    def _serve_on_main_thread(self) -> Iterator[None]:
+        with self._counted(self._main_serves):
+            self._is_exit_owed = False
+            yield
 
     def wait_on_main_thread(self, serve: Future[None]) -> None:
         """Wait for a synchronous `serve`, and meanwhile answer `let_signal_arrive`."""
@@ -326,21 +411,7 @@ class _Termination:
             self._main_waker = None
         serve.result()
 
-    async def wait_for_graces(self) -> None:
-        """After SIGTERM, wait until every `serve` of the process has ended."""
-        while self.is_requested and self.is_serving:  # noqa: ASYNC110 - they are on other threads
-            await anyio.sleep(_POLL_S)
-
     # -- any thread -----------------------------------------------------------------------------
-
-    @contextmanager
-    def _waking(self, wake: Callable[[], object]) -> Iterator[None]:
-        key = object()
-        self._wakers[key] = partial(_call_soon_from_anywhere(), wake)
-        try:
-            yield
-        finally:
-            self._wakers.pop(key, None)
 
     async def let_signal_arrive(self) -> None:
         """
@@ -354,33 +425,18 @@ class _Termination:
             while self._main_waker is waker and self._main_turns == turns:  # noqa: ASYNC110 - as above
                 await anyio.sleep(_TURN_POLL_S)
 
-    async def until_requested(self, call: Callable[[], Awaitable[_T]]) -> _T | None:
-        """Return the result of *call*. At SIGTERM, cancel it and return None."""
-        with anyio.CancelScope() as scope, self._waking(scope.cancel):
-            if not self.is_requested:
-                return await call()
-        return None
-
-    @contextmanager
-    def serving(self, grace_s: float, wake: Callable[[], object]) -> Iterator[None]:
-        """
-        Keep the process from exiting at SIGTERM until the block has ended.
-
-        At the signal, *wake* is called in the calling task's event loop.
-        """
-        key = object()
-        with self._waking(wake):
-            self._graces_s[key] = grace_s
-            try:
-                self._update_loan()
-                yield
-            finally:
-                self._end_serve(key)
-                self._update_loan()
+    def _begin_serve(self, key: object, grace_s: float) -> None:
+        super()._begin_serve(key, grace_s)
+        self._update_loan()
 
     def _end_serve(self, key: object) -> None:
         with self._changing:
-            self._graces_s.pop(key, None)
+            super()._end_serve(key)
+            self._exit_if_owed()
+        self._update_loan()
+
+    def _exit_if_owed(self) -> None:
+        with self._changing:
             if self._is_exit_owed and not self.is_serving:
                 # After SystemExit, Python would wait without limit for the other threads.
                 _call_later(EXIT_S_MAX, self._end_overdue_process)
