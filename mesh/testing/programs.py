@@ -6,7 +6,7 @@ import inspect
 import logging
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Final
 
 import anyio
@@ -14,10 +14,14 @@ import trio
 from anyio.from_thread import BlockingPortal
 
 from mesh.api.sdk.connection import Connection
+from mesh.api.sdk.state import SessionState
+from mesh.api.sdk.termination import EXIT_S_MAX, Termination
 from mesh.core.errors import UsageError
 from mesh.testing.virtual.turns import GROUP, Group
 
 _log: Final = logging.getLogger("mesh")
+#: How often a stopped program is asked whether it still serves.
+_SERVING_POLL_S: Final = 1.0
 
 
 class Program:
@@ -35,7 +39,13 @@ class Program:
 
 
 class Process:
-    """One start of a program on a node. *fail* gets the program's error, unless it was killed."""
+    """
+    One start of a program on a node. *fail* gets the program's error, unless it was killed.
+
+    Attributes:
+        termination: Stands for its SIGTERM. The program's own thread counts as its main thread.
+        state: That of its session, once that is open.
+    """
 
     def __init__(
         self,
@@ -45,6 +55,9 @@ class Process:
         fail: Callable[[BaseException], None],
     ) -> None:
         self.group = Group()
+        self.termination = Termination(lambda: threading.current_thread() is self.thread)
+        self.state: SessionState | None = None
+        self._open = ExitStack()
         self._program = program
         self.node = node
         self._connection = connection
@@ -64,6 +77,20 @@ class Process:
             with suppress(RuntimeError):  # It has ended.
                 portal.start_task_soon(portal.stop, True)
 
+    def close_session(self) -> None:
+        """In real time, make the further calls of a synchronous program fail."""
+        self._open.close()
+
+    def await_exit(self) -> None:
+        """After a request to end, wait for the graces, and then for as long as the SDK would."""
+        while self.thread.is_alive() and self.termination.is_serving:
+            self.thread.join(_SERVING_POLL_S)
+        self.thread.join(EXIT_S_MAX)
+
+    def _adopt(self, state: SessionState) -> None:
+        state.link.termination = self.termination
+        self.state = state
+
     def _run(self) -> None:
         try:
             if self._program.is_async:
@@ -71,7 +98,8 @@ class Process:
             else:
                 self._run_synchronously()
         except BaseException as error:  # noqa: BLE001 - the test's thread raises it
-            has_ended_well = isinstance(error, SystemExit) and not error.code
+            is_stopped = self.termination.is_requested
+            has_ended_well = isinstance(error, SystemExit) and (is_stopped or not error.code)
             if not (has_ended_well or self.group.is_killed or self.group.is_unwinding):
                 error.add_note(f"In the program that was started on {self.node}.")
                 # The test may be waiting for this program's work, and never get to raise the error.
@@ -79,8 +107,10 @@ class Process:
                 self._fail(error)
 
     def _run_synchronously(self) -> None:
-        with self._connection as session:
-            result = self._program.function(session)
+        with self._open:
+            session = self._open.enter_context(self._connection)
+            self._adopt(session.session.state)
+            result = None if self.group.is_killed else self._program.function(session)
         if inspect.iscoroutine(result):
             result.close()
             raise UsageError(
@@ -93,6 +123,7 @@ class Process:
         async with BlockingPortal() as self._portal:
             try:
                 async with self._connection as session:
+                    self._adopt(session.state)
                     if not self.group.is_killed:
                         await self._program.function(session)
             except (Exception, SystemExit) as error:  # noqa: BLE001 - raised outside of the group

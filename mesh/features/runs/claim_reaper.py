@@ -10,7 +10,7 @@ tied to a process keeps its claims until `mesh release`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
@@ -188,12 +188,16 @@ async def release_dead_claims(node: Node) -> None:
         await _end_suspects(node)
 
 
-async def release_claims_of(node: Node, pid: int) -> None:
-    """End the claims of the live process *pid* as if it had died, for a test that kills a node."""
+async def release_claims_of(node: Node, pid: int, *, only: Collection[str] | None = None) -> None:
+    """
+    End the claims of the live process *pid* as if it had died, for a test that kills a node.
+
+    *only* limits that to the sessions with those names.
+    """
     await refresh_backlog(node, TimeSlices(node))
     for task, claim in node.tasks.claims_of(node.node_key).items():
-        process = local_agent(node, claim.session).process
-        if process is not None and process.pid == pid:
+        name, process = local_agent(node, claim.session)
+        if process is not None and process.pid == pid and (only is None or name in only):
             with suppress(Conflict, Precondition):  # A restored node may not write yet.
                 await _end_orphaned(node, task, claim)
 

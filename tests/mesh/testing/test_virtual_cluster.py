@@ -19,6 +19,7 @@ import trio
 import mesh
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.testing import Cluster
+from tests.mesh.testing.starting import start
 from tests.tiers import tiered
 from tests.waiting import wait_until
 
@@ -66,16 +67,6 @@ def programs(effects, seconds):
         "asyncio": with_asyncio,
         "trio": with_trio,
     }
-
-
-def start(cluster, name, kind, program):
-    async def from_trio():
-        cluster.start(name, program)
-
-    if kind == "trio":
-        trio.run(from_trio)
-    else:
-        cluster.start(name, program)
 
 
 def leftovers():
