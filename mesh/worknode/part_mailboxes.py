@@ -36,6 +36,7 @@ from mesh.worknode.parts import (
     current_part,
     has_ever_restarted,
     last_part,
+    latest_part,
     part_of,
     start_of,
 )
@@ -197,8 +198,9 @@ class Mailboxes:
     def needed_parts(self) -> set[WorknodeId]:
         """Return the parts that a pruning must keep: the last two, and those with unread mail."""
         last = last_part(self.replica, self.address)
-        part = part_of(self.replica.store, last)
-        needed = set() if part is None else {last, part.shifted(-1).id}
+        # Also after a fresh start, the latest part has the count of what the task has spent.
+        part = latest_part(self.replica.store, self.address)
+        needed = {part.id, part.shifted(-1).id} if part.number else set()
         for position in positions_of(self.replica, last):
             for sender, latest in self._latest_parts().items():
                 needed.update(self._chain_after(sender, latest, position.until.get(sender, 0)))

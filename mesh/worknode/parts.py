@@ -14,6 +14,18 @@ A part's *start* is the record with its input. The start is the first record of 
 if both sides have restarted, the line that wins brings its own input. `part_mailboxes` has the
 rules for messages.
 
+Four functions answer "which part?". Each gives the task itself if there is no such part.
+
+| Function | While the task goes on | Once it is delivered or cancelled | After a fresh start |
+| --- | --- | --- | --- |
+| `Backlog.current` | The part, unless the address is parked | The task | The task |
+| `current_part` | The part, also if the task is done | The task | The task |
+| `last_part` | The part, also if the task is done | The part | The task |
+| `latest_part` | The part, also if the task is done | The part | The part of the last era |
+
+Use the first for offers and stages, the second to act on a run, the third to read what the last run
+has left, and the fourth for what outlasts a fresh start.
+
 Releases up to 0.9.0 would run a part, or the address, as a fresh task. A marker blocks the address
 there, and each part depends on that marker.
 """
@@ -125,13 +137,26 @@ def _last(store: Store, known: Part) -> Part:
 def last_part(replica: Readable, task: WorknodeId) -> WorknodeId:
     """Like `current_part`, but also after a cancellation or a delivery, which begin a new era."""
     store = replica.store
-    cell = store.cell(task, _RESTARTED)
-    if not isinstance(cell, RegisterCell) or restarted_era(store, task) is not None:
+    if not has_ever_restarted(store, task) or restarted_era(store, task) is not None:
         return current_part(store, task)
     is_over = store.task_state(task).is_ended or history_of(store, task).current is not None
-    era = _hexadecimal(cell.value)
-    has_run_afresh = _hexadecimal(final_line(replica, task, ()).era) > era
-    return _last(store, Part(task, era, 0)).id if is_over and not has_run_afresh else task
+    latest = latest_part(store, task)
+    has_run_afresh = _hexadecimal(final_line(replica, task, ()).era) > latest.era
+    return latest.id if is_over and not has_run_afresh else task
+
+
+def latest_part(store: Store, task: WorknodeId) -> Part:
+    """Return the last part of the latest era in which *task* has restarted, or else number 0."""
+    cell = store.cell(task, _RESTARTED)
+    if not isinstance(cell, RegisterCell):
+        return Part(task, 0, 0)
+    return _last(store, Part(task, _hexadecimal(cell.value), 0))
+
+
+def restarted_hlc(store: Store, task: WorknodeId) -> int:
+    """Return when an address last handed its work to a first part; 0 if it never has."""
+    cell = store.cell(task, _RESTARTED)
+    return cell.hlc if isinstance(cell, RegisterCell) else 0
 
 
 def _hexadecimal(text: object) -> int:
@@ -146,6 +171,12 @@ def is_given_up(store: Store, part: Part) -> bool:
         return era > part.era
     is_over = store.task_state(part.address).status == COMPLETED or is_stub(store, part.address)
     return is_over or was_created(store, part.shifted(1).id)
+
+
+def has_successor(store: Store, task: WorknodeId) -> bool:
+    """Whether *task* is a part that has ended in a restart."""
+    part = part_of(store, task)
+    return part is not None and was_created(store, part.shifted(1).id)
 
 
 def place_of(store: Store, task: WorknodeId) -> Part:

@@ -24,7 +24,7 @@ from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.gates import check_id, checked_task
 from mesh.worknode.names import reference
 from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.parts import current_part, part_of
+from mesh.worknode.parts import current_part, latest_part, part_of, restarted_hlc
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import from_json, id_bytes, to_json
@@ -59,10 +59,13 @@ def hard_spending(node: Node, task: WorknodeId) -> list[Spending]:
 
 def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
     """Return what a task's own runs have used, in any period, since a person last allowed it."""
-    since = read_fields(node.replica, task).stamp(*ALLOWED)
+    store = node.replica.store
+    allowed_hlc = read_fields(node.replica, task).stamp(*ALLOWED)
+    # The latest part has counted the runs that its address had before the restart.
+    since = max(allowed_hlc, restarted_hlc(store, task))
     runs = [run for run in counted_runs(node.replica, task) if run.claim.hlc > since]
     # A review is not among the counted runs until its usage is first logged.
-    has_run = any(it.hlc > since for it in node.replica.store.task_state(task).claims.values())
+    has_run = any(it.hlc > since for it in store.task_state(task).claims.values())
     more = [it for it in unlogged(node) if it.task == task] if has_run else []
     tokens = sum(run.reported.tokens or 0 for run in runs) + sum(it.tokens for it in more)
     cost = sum(run.reported.charged_micros for run in runs) + sum(it.cost_micros for it in more)
@@ -73,7 +76,11 @@ def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
         run.end is not None and not (run.reported.stopped and run.reported.tokens) for run in runs
     )
     used = dict(zip(UNITS, (ended, tokens, cost), strict=True))
-    before = None if since > 0 else to_json(read_fields(node.replica, task).register(*_USED_BEFORE))
+    before: object = None
+    if since > allowed_hlc and (latest := latest_part(store, task)).number:
+        before = _used_by(node, latest.id)
+    elif not since:
+        before = to_json(read_fields(node.replica, task).register(*_USED_BEFORE))
     for unit, amount in before.items() if isinstance(before, dict) else ():
         if unit in used and type(amount) is int:
             used[unit] += max(0, amount)
