@@ -20,7 +20,7 @@ from crdt.hlc import milliseconds
 from mesh.core.writes import Append
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import checked_task
-from mesh.worknode.parts import is_closing
+from mesh.worknode.parts import is_closing, last_part
 from mesh.worknode.reading import log
 from mesh.worknode.review_claims import USAGE, delivering_claims, review_claims
 from mesh.worknode.task_state import LOST, Step, TaskState, is_ok, sort_key
@@ -327,6 +327,8 @@ def took_s(replica: Replica, task: WorknodeId) -> int | None:
     result = replica.store.task_state(task).result
     if result is None:
         return None
+    if is_closing(replica.store, task, result.attempt):
+        return took_s(replica, part) if (part := last_part(replica, task)) != task else None
     winners = (run for run in runs_of(replica, task) if run.result and run.result.at == result.at)
     return next((round(run.duration_ms / 1_000) for run in winners), None)
 

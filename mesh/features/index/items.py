@@ -31,6 +31,7 @@ from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
 from mesh.worknode.gates import checked_task, gate_cells
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.names import safe_name, title_of
+from mesh.worknode.parts import has_ever_restarted, has_successor, is_closing, part_of
 from mesh.worknode.reading import FieldReader, read_fields
 from mesh.worknode.record import CLAIMABLE, is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
@@ -155,6 +156,10 @@ class Item:
     #: The key of its batch.
     batch: str | None = None
     state: State = State.OTHER
+    #: For a part of a restarted task: the task, to which the part's runs belong.
+    address: WorknodeId | None = None
+    #: Whether the rows of its parts have more of its runs.
+    has_parts: bool = False
     #: It exists to run the gates of its parent.
     is_check: bool = False
     priority: int = 0
@@ -247,7 +252,7 @@ class ItemReader:
 
     def read_runs(self, task: WorknodeId) -> Item | None:
         """Return a row with only what budgets and rates read; None if the item has never run."""
-        if not (runs := runs_of(self._replica, task)):
+        if not (runs := self._handlers_runs(task)):
             return None
         parent = self._replica.store.parent(task)
         item = Item(
@@ -255,8 +260,23 @@ class ItemReader:
             choice=None, has_ended=False, is_internal=False, created_hlc=0, changed_hlc=0, text="",
             title=None,
         )  # fmt: skip
+        self._add_parts(item, task)
         item.runs = [self._run(item, task, run, Fate.PENDING) for run in runs]
         return item
+
+    def _handlers_runs(self, task: WorknodeId) -> list[Run]:
+        """Return a task's runs, except those that have only passed on the result of a part."""
+        store = self._replica.store
+        return [
+            run
+            for run in runs_of(self._replica, task)
+            if run.reported.at_ms or not is_closing(store, task, run.claim.attempt)
+        ]
+
+    def _add_parts(self, item: Item, task: WorknodeId) -> None:
+        part = part_of(self._replica.store, task)
+        item.address = None if part is None else part.address
+        item.has_parts = has_ever_restarted(self._replica.store, task)
 
     def _hide(self, text: str) -> str:
         return replace_secrets(text, self._secrets) if self._secrets else text
@@ -290,9 +310,10 @@ class ItemReader:
         )
         item.batch = batch.key if (batch := batch_of(replica, task)) else None
         item.is_check = checked_task(store, task) is not None
+        self._add_parts(item, task)
         item.runs = [
             self._run(item, task, run, self._fate(item, task, row, run))
-            for run in runs_of(replica, task)
+            for run in self._handlers_runs(task)
         ]
         state = store.task_state(task)
         item.duplication = self._duplication(task, row)
@@ -300,7 +321,9 @@ class ItemReader:
             author = replica.author_of(result.at)
             at_ms = milliseconds(result.hlc)
             claim = state.claims[author, result.attempt]
-            item.result = item.actor(author, claim.session), milliseconds(claim.hlc), at_ms
+            # Of a restarted task's results, only that of its last part ends a run with the work.
+            if not (has_successor(store, task) or is_closing(store, task, result.attempt)):
+                item.result = item.actor(author, claim.session), milliseconds(claim.hlc), at_ms
             claim = claim_for_result(replica, task, result)
             actor = item.actor(replica.author_of(claim.at), claim.session)
             item.completion = Completion(
@@ -338,12 +361,13 @@ class ItemReader:
         last = run.result or run.end
         program = run.reported.agent
         model = run.reported.model
+        has_result = run.result is not None and is_ok(run.result)
         return RunFacts(
             actor=item.actor(self._replica.author_of(run.claim.at), run.claim.session),
             at_ms=run.at_ms,
             last_ms=run.at_ms if last is None else max(run.at_ms, milliseconds(last.hlc)),
             is_counted=is_counted(self._replica, task, run),
-            is_done=run.result is not None and is_ok(run.result),
+            is_done=has_result and not has_successor(self._replica.store, task),
             has_failed=last is not None and last.code == OP_RESULT and not is_ok(last),
             is_agent=is_by_agent(self._replica, task, run.claim),
             fate=int(fate),
@@ -357,6 +381,8 @@ class ItemReader:
         state = self._replica.store.task_state(task)
         if item.is_check or row.is_goal:
             return Fate.OTHER
+        if has_successor(replica.store, task):
+            return Fate.NOT_LANDED
         if run.result is not None and state.result is not None and run.result.at == state.result.at:
             if item.state is not State.DONE:
                 return Fate.PENDING if row.is_open else Fate.NOT_LANDED

@@ -36,7 +36,16 @@ from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotHereYet
 from mesh.core.progress import REPORT_EVERY, is_progress_wanted, report_progress
 from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
-from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
+from mesh.features.index.items import (
+    ANY_NAME,
+    Actor,
+    Item,
+    ItemReader,
+    RunFacts,
+    State,
+    name_hash,
+    tag,
+)
 from mesh.features.index.shelving import CALM_ITEMS, CALM_S, PERIOD_S, Shelving
 from mesh.features.index.tables import RUNS_STORED_BELOW, Facts, Previous, Tables, schema
 from mesh.node.node import Node
@@ -141,6 +150,21 @@ class Index:
             return Facts.decode(data)
         except sqlite3.DatabaseError as error:
             raise self._failed(error) from error
+
+    def runs(self, task: WorknodeId, facts: Facts | None = None) -> list[RunFacts]:
+        """
+        Return all runs of a task, the oldest first. Pass its *facts* if they are at hand.
+
+        `Facts.runs` has only those of one row, which suits a sum over all rows.
+        """
+        if facts is None:
+            found = self.rows("SELECT facts FROM item WHERE id = ?", task)
+            return self.runs(task, self.facts(found[0][0])) if found else []
+        if not facts.has_parts:
+            return facts.runs
+        parts = self.rows("SELECT facts FROM item WHERE address = ?", task)
+        of_parts = (run for (data,) in parts for run in self.facts(data).runs)
+        return sorted(chain(facts.runs, of_parts), key=lambda run: run.last_ms)
 
     def _open_tables(self) -> Tables:
         if self._tables is None:

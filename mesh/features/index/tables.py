@@ -53,6 +53,7 @@ _TABLES: Final = f"""
         gates TEXT,
         tags TEXT NOT NULL,
         batch TEXT,
+        address BLOB,  -- for a part: the task to which its runs belong
         facts BLOB NOT NULL
     );
     CREATE INDEX item_place ON item (parent, place);
@@ -61,6 +62,7 @@ _TABLES: Final = f"""
     CREATE INDEX item_kind ON item (kind, created_hlc) WHERE state = {State.OTHER};
     CREATE INDEX item_unapproved ON item (id) WHERE state = {State.UNAPPROVED};
     CREATE INDEX item_duplicated ON item (id) WHERE is_duplicated;
+    CREATE INDEX item_address ON item (address) WHERE address IS NOT NULL;
     CREATE INDEX item_gates ON item (id) WHERE gates IS NOT NULL;
     CREATE TABLE text (key INTEGER PRIMARY KEY, text TEXT NOT NULL, title TEXT);
     CREATE TABLE deferred (  -- the texts for which `trigrams` is not up to date
@@ -92,7 +94,7 @@ _WORDS: Final = """
 #: SQLite before 3.27 has only the mode that keeps the accents of letters with several.
 _UNACCENTED: Final = "remove_diacritics 2"
 _UNACCENTED_MOSTLY: Final = "remove_diacritics 1"
-_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 24)})"
+_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 25)})"
 
 
 def schema() -> list[str]:
@@ -116,6 +118,7 @@ class Facts(NamedTuple):
     completion: Completion | None
     duplication: tuple[str, int, bool] | None
     is_check: bool
+    has_parts: bool
     amount: float | None
     estimate: int | None
 
@@ -128,7 +131,7 @@ class Facts(NamedTuple):
         """
         try:
             value: Any = decode_trusted(data)
-            status, since_ms, runs, completion, duplication, is_check, sums = value
+            status, since_ms, runs, completion, duplication, is_check, has_parts, sums = value
             return cls(
                 status,
                 since_ms,
@@ -136,6 +139,7 @@ class Facts(NamedTuple):
                 completion and Completion._make(completion),
                 duplication,
                 is_check,
+                has_parts,
                 *(json.loads(sums) if sums else (None, None)),
             )
         except (CodecError, TypeError, ValueError) as error:
@@ -273,6 +277,7 @@ class Tables:
             item.completion and (keys[item.completion.actor], *item.completion[1:]),
             item.duplication and (str(item.duplication[0]), *item.duplication[1:]),
             item.is_check,
+            item.has_parts,
             json.dumps((item.amount, item.estimate)) if has_sums else "",
         )
         return (
@@ -295,6 +300,7 @@ class Tables:
             json.dumps(item.gates) if item.gates else None,
             item.tags,
             item.batch,
+            item.address,
             encode_valid(facts),
         )
 

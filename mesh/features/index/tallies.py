@@ -88,13 +88,16 @@ class Tally:
         self.latest = max(self.latest, (created_hlc, task))
         self.changed_ms = max(self.changed_ms, milliseconds(changed_hlc))
 
-    def add(self, state: int, place: bytes, ended_ms: int, facts: Facts) -> None:
+    def add(
+        self, state: int, place: bytes, ended_ms: int, facts: Facts, runs: list[RunFacts]
+    ) -> None:
+        """Add a task. Its *runs* include those of its parts, whose rows no tally covers."""
         self.statuses[facts.status] += 1
         times_ms = [facts.since_ms, ended_ms]
         for run in facts.runs:
             times_ms += run.at_ms, run.last_ms
             self.runs[run._replace(at_ms=0, last_ms=0, used=_NOTHING_USED)].add(run.used)
-        micros = cost_micros(facts.runs)
+        micros = cost_micros(runs)
         if micros is not None:
             self.micros = (self.micros or 0) + micros
         if state == State.CANCELLED:
@@ -102,9 +105,9 @@ class Tally:
         else:
             self.done += 1
             self.done_micros += micros or 0
-            self.ends_ms.append(max((run.last_ms for run in facts.runs), default=ended_ms))
-            if facts.runs:
-                self.longest_done_ms = max(self.longest_done_ms, facts.runs[-1].used.duration_ms)
+            self.ends_ms.append(max((run.last_ms for run in runs), default=ended_ms))
+            if runs:
+                self.longest_done_ms = max(self.longest_done_ms, runs[-1].used.duration_ms)
             if (completion := facts.completion) is not None:
                 times_ms.append(completion.at_ms)
                 by = completion._replace(at_ms=0, took_s=None)
@@ -131,9 +134,12 @@ class _Tallies:
         self._by_page: dict[int, list[Tally]] = {}
         index.observers.append(self._observe)
 
-    def _observe(self, _node: WorknodeId, _item: Item, previous: Previous | None) -> None:
+    def _observe(self, _node: WorknodeId, item: Item, previous: Previous | None) -> None:
         if previous is not None:
             self._by_page.pop(first_key_of_page(previous.key), None)
+        if item.address is not None and self._by_page:
+            for (key,) in self._index.rows("SELECT key FROM item WHERE id = ?", item.address):
+                self._by_page.pop(first_key_of_page(key), None)
 
     def of_page(self, keys: tuple[int, int]) -> list[Tally]:
         index = self._index
@@ -163,7 +169,7 @@ def _count_page(index: Index, keys: tuple[int, int]) -> Iterator[Tally]:
                 # A tally has no place for these, which `map` does not set.
                 break
             tally.note_stamps(task, created_hlc, changed_hlc)
-            tally.add(state, place, ended_ms, facts)
+            tally.add(state, place, ended_ms, facts, index.runs(task, facts))
         else:
             yield tally
 

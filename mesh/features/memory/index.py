@@ -58,7 +58,9 @@ class MemoryIndex:
     def ended(self, count: int, visible: Visible = lambda _: True) -> list[WorknodeId]:
         """Return the most recently completed tasks."""
         completed = f"state > {State.OTHER} AND +state IN ({State.UNAPPROVED}, {State.DONE})"
-        rows = islice(self._newest("ended_ms", Where(completed)), 2 * ENDED_MAX)
+        rows = islice(
+            self._newest("ended_ms", Where(f"{completed} AND NOT is_internal")), 2 * ENDED_MAX
+        )
         return self._first(rows, count, visible)
 
     def _newest(self, column: str, where: Where) -> Iterator[tuple[int, int, WorknodeId]]:

@@ -27,13 +27,14 @@ from mesh.worknode.names import WorknodeRef, reference
 
 COSTLIEST_MAX: Final = 3
 _RUNS: Final = """
-    SELECT coalesce(scope, parent), id, at_ms, tokens, cost + coalesce(estimated, 0)
+    SELECT coalesce(scope, parent), id, coalesce(address, id), at_ms, tokens,
+        cost + coalesce(estimated, 0)
     FROM spent CROSS JOIN item ON item.key = spent.item
     WHERE at_ms > ? AND at_ms <= ? ORDER BY at_ms
 """
 _PAGE_END: Final = "SELECT at_ms FROM spent WHERE at_ms > ? ORDER BY at_ms LIMIT 1 OFFSET ?"
 _UNREPORTED: Final = """
-    SELECT DISTINCT coalesce(scope, parent), id, facts
+    SELECT DISTINCT coalesce(scope, parent), id, coalesce(address, id), facts
     FROM spent CROSS JOIN item ON item.key = spent.item
     WHERE at_ms > ? AND NOT tokens AND NOT cost AND NOT unpriced ORDER BY at_ms DESC
 """
@@ -54,6 +55,8 @@ class TaskCost(WorknodeRef):
 
 
 class _Charge(NamedTuple):
+    #: The task or part that was claimed, and the task to which the run belongs.
+    item: WorknodeId
     task: WorknodeId
     at_ms: int
     tokens: int
@@ -65,7 +68,7 @@ def _charges(node: Node, root: WorknodeId, after_ms: int, until_ms: int) -> Iter
     is_inside = cache(partial(_is_inside, node, root))
     for scope, *columns in index_of(node).rows(_RUNS, after_ms, until_ms):
         charge = _Charge(*columns)
-        if charge.task == root or is_inside(scope):
+        if charge.item == root or is_inside(scope):
             yield charge
 
 
@@ -84,8 +87,8 @@ async def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) 
     while after_ms < until_ms:
         beyond = index.rows(_PAGE_END, after_ms, PAGE_ROWS)
         page_end_ms = min(until_ms, beyond[0][0]) if beyond else until_ms
-        for scope, task, _, _, cost in index.rows(_RUNS, after_ms, page_end_ms):
-            if cost and (task == root or is_inside(scope)):
+        for scope, item, task, _, _, cost in index.rows(_RUNS, after_ms, page_end_ms):
+            if cost and (item == root or is_inside(scope)):
                 micros[task] = micros.get(task, 0) + cost
                 runs[task] = runs.get(task, 0) + 1
         after_ms = page_end_ms
@@ -109,8 +112,8 @@ def failed_without_usage(node: Node, spending: Spending) -> Unreported | None:
     is_inside = cache(partial(_is_inside, node, root))
     runs = Counter[WorknodeId]()
     with suppress(IndexReset, sqlite3.DatabaseError):
-        for scope, task, facts in index_of(node).rows(_UNREPORTED, since_ms):
-            for run in Facts.decode(facts).runs if task == root or is_inside(scope) else ():
+        for scope, item, task, facts in index_of(node).rows(_UNREPORTED, since_ms):
+            for run in Facts.decode(facts).runs if item == root or is_inside(scope) else ():
                 is_silent = run.used.tokens is None and run.used.cost_micros is None
                 # Those of a coding agent count as runs of unknown cost.
                 if run.has_failed and is_silent and not run.program and run.at_ms > since_ms:
@@ -136,7 +139,7 @@ def room_at_ms(node: Node, spending: Spending) -> int | None:
     indexed = (
         Charge(it.at_ms, Amounts(1, it.tokens, it.cost_micros))
         for it in _charges(node, spending.subtree, now_ms - period_ms, INT_MAX)
-        if it.task not in running
+        if it.item not in running
     )
     pruned = PrunedSpending.of(node).charges(spending.subtree, now_ms - period_ms)
     with suppress(IndexReset):

@@ -18,13 +18,15 @@ from mesh.features.index.tallies import Tally, cost_micros, scan_tallied
 from mesh.features.reporting.failure_groups import FailureGroups, Failures
 from mesh.features.runs.worker_list import running_steps
 from mesh.features.tasks.batches.batches import latest_size
+from mesh.node.node import Node
 from mesh.operations.args import BatchListArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
 from mesh.worknode.batches import cancelled_batches
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import iso
+from mesh.worknode.task_state import Step
+from mesh.worknode.text import id_text, iso
 
 BATCHES_MAX: Final = 10
 OVERDUE_NAMED_MAX: Final = 20
@@ -184,7 +186,7 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
             return
         stage = FINISHED_STAGES.get(state) or node.tasks.stage(task, now_ms)
         batch.stages[stage] += 1
-        runs = index.facts(facts).runs
+        runs = index.runs(task, index.facts(facts))
         micros = cost_micros(runs)
         batch.add_cost(micros)
         if stage in {Stage.DONE, Stage.FAILED}:
@@ -196,8 +198,8 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
             batch.retrying.append(task)
         if stage is Stage.DONE and runs:
             batch.longest_done_ms = max(batch.longest_done_ms, runs[-1].used.duration_ms)
-        elif stage is Stage.RUNNING and (row := node.tasks.row(task)) and row.holder:
-            batch.running.append((milliseconds(row.holder.hlc), task))
+        elif stage is Stage.RUNNING and (claim := _claim_of(node, task)):
+            batch.running.append((milliseconds(claim.hlc), task))
 
     def count_tally(tally: Tally) -> bool:
         if batch := by_name.get((tally.parent, tally.batch)):
@@ -213,6 +215,11 @@ async def _count(index: Index, root: WorknodeId, listed: list[_Batch]) -> None:
     where = Where(f"batch IN ({', '.join('?' * len(keys))})", keys)
     columns = "parent, batch, id, state, ended_ms, facts"
     await scan_tallied(index, root, columns, where, take=count_task, take_tally=count_tally)
+
+
+def _claim_of(node: Node, task: WorknodeId) -> Step | None:
+    row = node.tasks.row(node.tasks.current(task))
+    return None if row is None else row.holder
 
 
 async def _view(context: Context, batch: _Batch) -> BatchView:
@@ -273,7 +280,7 @@ def _overdue(context: Context, batch: _Batch) -> Overdue | None:
         return None
     tasks = [reference(context.node.replica, task) for _, task in claims[:OVERDUE_NAMED_MAX]]
     seconds = (now_ms - claims[0][0]) // 1_000
-    step = running_steps(context).get(tasks[0]["id"])
+    step = running_steps(context).get(id_text(context.node.tasks.current(claims[0][1])))
     return {
         "task": tasks[0],
         "seconds": seconds,

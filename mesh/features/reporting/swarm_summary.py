@@ -108,10 +108,9 @@ def _last_runs(index: Index, tasks: list[WorknodeId]) -> tuple[list[int], list[W
     times_ms = []
     rerun = []
     for task in tasks:
-        for (facts,) in index.rows("SELECT facts FROM item WHERE id = ?", task):
-            runs = index.facts(facts).runs
-            times_ms += [run.used.duration_ms for run in runs[-1:]]
-            rerun += [task] if len(runs) > 1 else []
+        runs = index.runs(task)
+        times_ms += [run.used.duration_ms for run in runs[-1:]]
+        rerun += [task] if len(runs) > 1 else []
     return times_ms, rerun
 
 

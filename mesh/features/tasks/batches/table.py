@@ -114,8 +114,7 @@ def _reason(context: Context, task: WorknodeId, stage: Stage | None) -> str | No
 
 def _cost_usd(index: Index, task: WorknodeId) -> float | None:
     """Return what all runs of the task have cost, as the report counts it."""
-    found = index.rows("SELECT facts FROM item WHERE id = ?", task)
-    micros = cost_micros(index.facts(found[0][0]).runs) if found else None
+    micros = cost_micros(index.runs(task))
     return None if micros is None else micros / MICROS_PER_USD
 
 

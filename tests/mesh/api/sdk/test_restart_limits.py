@@ -3,6 +3,7 @@
 import pytest
 
 import mesh
+from mesh.features.index import subtrees, tallies
 
 pytestmark = pytest.mark.integration
 
@@ -37,3 +38,22 @@ def test_only_a_person_begins_the_count_for_a_task_again(m, jobs, node_home):
     work()
     assert paid == [0, 1, 2, 3, 0, 1, 2, 3]
     assert m.show(task).stage == "review"
+
+
+@pytest.mark.parametrize("is_tallied", [False, True])
+def test_the_cost_of_a_task_is_that_of_all_its_parts(m, jobs, monkeypatch, is_tallied):
+    if is_tallied:
+        monkeypatch.setattr(tallies, "TASKS_MIN", 1)
+        # Only a full page of the index gets a tally.
+        monkeypatch.setattr(subtrees, "PAGE_ROWS", 2)
+    for title in ("a", "b"):
+        m.ask("create", title=title, under=jobs, batch="march", batch_size=2)
+    m.serve(draft_with([]), under=jobs, replay=True, until_empty=True)
+
+    rows = m.ask("batch_page", under=jobs, batch="march")["rows"]
+    report = m.ask("report", node=jobs)
+    assert [row["cost_usd"] for row in rows] == [4, 4]
+    assert report["batches"][0]["cost_usd"] == report["usage"]["cost_usd"] == 8
+    assert {it["id"]: it["estimated_cost_usd"] for it in report["costliest"]} == {
+        row["id"]: 4 for row in rows
+    }
