@@ -8,5 +8,5 @@ drives them with threads and processes, and `mesh.api.sdk` with async tasks. The
 
 `attempt` decides when a run must end and what it amounts to, as one of the `outcomes`. When runs
 keep failing, `breaker` pauses `mesh work`, and `pacer` slows or pauses a Python loop. `backoff`
-gives the pause before another try.
+gives the pause before another try. `ends` says what each end is called in reports and telemetry.
 """

@@ -10,10 +10,11 @@ from capability.ops import NS_WORK, OP_RESULT
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.questions import Question
-from mesh.features.agents.run_ends import EndCause, RunEnd, recorded_ends
+from mesh.features.agents.run_ends import RunEnd, recorded_ends
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.runs.ends import EndCause
 from mesh.worknode import task_state
 from mesh.worknode.duplicates import SPLIT
 from mesh.worknode.lifecycle.history import history_of
@@ -61,7 +62,7 @@ class Attempt(TypedDict):
             `returned` (by a lander, as after a conflict) used none of the task's retries.
         reason: The failure reason, the question, or the first line of the result; also the error of
             a run that was released.
-        cause: Why a `released` run has ended, if that is recorded.
+        cause: Why a `released` run has ended, if that is recorded; also `restarted` in a part.
         explanation: That cause in words, or who or what has ended the run.
         agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
         no_verdict: The agent's answer was taken as done although it had no verdict.
@@ -123,7 +124,7 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
         end = ends.get((author, claim.attempt))
         if outcome == "lost" and end and end.cause == SPLIT:
             outcome = "released"
-        elif outcome != "released":
+        elif outcome != "released" and not (end and end.cause == "restarted"):
             end = None
         attempts.append(
             {

@@ -8,7 +8,7 @@ A release carries no reason, so the reason is appended to a hidden log of the ta
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, Literal, NamedTuple, cast, get_args
+from typing import Final, NamedTuple, cast
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_WORK
@@ -17,24 +17,11 @@ from mesh.core.writes import Append, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.runs.ends import ENDS, EndCause
 from mesh.worknode.duplicates import RUN_ENDS
 from mesh.worknode.reading import log
 
 DETAIL_CHARACTERS_MAX: Final = 300
-
-EndCause = Literal[
-    "error", "waiting", "deferred", "subtasks", "interrupted", "crashed", "restarted", "split"
-]
-_EXPLANATIONS: Final[dict[EndCause, str]] = {
-    "error": "the error used no attempt, since the worker seemed at fault",
-    "waiting": "its handler began to wait for {detail}",
-    "deferred": "deferred for {detail}",
-    "subtasks": "it left subtasks to wait for",
-    "interrupted": "its worker was stopped",
-    "crashed": "its worker died",
-    "restarted": "its handler called task.restart",
-    "split": "it never started, since a split began as the task was claimed",
-}
 
 
 class RunEnd(NamedTuple):
@@ -45,7 +32,7 @@ class RunEnd(NamedTuple):
 
     @property
     def explanation(self) -> str:
-        return _EXPLANATIONS[self.cause].format(detail=self.detail)
+        return ENDS[self.cause].explanation.format(detail=self.detail)
 
 
 def end_writes(
@@ -72,6 +59,6 @@ def _records(replica: Replica, task: WorknodeId) -> Iterator[tuple[tuple[NodeKey
     for _, signer, value in log(replica, task, NS_WORK, RUN_ENDS):
         cause, _, rest = str(value).partition(" ")
         number, _, detail = rest.partition(" ")
-        if cause in get_args(EndCause) and number.isdecimal() and len(number) < 20:
+        if cause in ENDS and number.isdecimal() and len(number) < 20:
             end = RunEnd(cast("EndCause", cause), detail[:DETAIL_CHARACTERS_MAX])
             yield (signer, int(number)), end

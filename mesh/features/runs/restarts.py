@@ -84,9 +84,8 @@ def _restart_writes(
             carrying_write(context.node, task, successor.id),
             *_awaiting_writes(context, place),
         ]
-    if place.number:
-        return [*writes, FinishTask(task, ok=True)]
-    return [*writes, ReleaseTask(task), *end_writes(context, task, "restarted", args["attempt"])]
+    end = FinishTask(task, ok=True) if place.number else ReleaseTask(task)
+    return [*writes, end, *end_writes(context, task, "restarted", args["attempt"])]
 
 
 def _awaiting_writes(context: Context, place: Part) -> Iterator[Write]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from functools import partial
-from typing import Final, Literal, TypeAlias, get_args
+from typing import Final, TypeAlias, get_args
 
 import trio
 
@@ -24,27 +24,20 @@ from mesh.features.runs.swarm_labels import OTHER, SwarmLabels
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.runs.ends import ENDS, RunOutcome
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.task_state import Step
 
-RunOutcome: TypeAlias = Literal["done", "failed", "waiting", "deferred", "stopped", "lost"]
 BUCKETS_S: Final = (0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3_600.0)
 #: The names of functions that get series of their own. A guess.
 STEPS_MAX: Final = 50
-#: Any other outcome of an attempt that was not released is `done`.
+#: For the attempts without a recorded cause. Any other outcome is `done`.
 _BY_OUTCOME: Final[Mapping[str, RunOutcome]] = {
     "failed": "failed",
     "asked": "waiting",
+    "released": "stopped",
     "lost": "lost",
     "cancelled": "lost",
-}
-#: Any other cause of a release is `stopped`.
-_BY_CAUSE: Final[Mapping[str | None, RunOutcome]] = {
-    "error": "failed",
-    "crashed": "failed",
-    "waiting": "waiting",
-    "subtasks": "waiting",
-    "deferred": "deferred",
 }
 
 #: By the label of a swarm, and then an outcome or the name of a step's function.
@@ -109,8 +102,9 @@ def _outcome(context: Context, task: WorknodeId, claim: Step) -> RunOutcome | No
     run = next((it for it in attempts if (it["node_id"], it["attempt"]) == own), None)
     if run is None:
         return None
-    if run["outcome"] == "released":
-        return _BY_CAUSE.get(run["cause"], "stopped")
+    cause = run["cause"]
+    if cause is not None and cause != "stopped":
+        return ENDS[cause].outcome
     return _BY_OUTCOME.get(run["outcome"], "done")
 
 
