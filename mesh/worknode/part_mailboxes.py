@@ -195,13 +195,20 @@ class Mailboxes:
             SetRegister(marker, NS_PLAIN, _SENT_TO + sender, id_text(target)),
         ]
 
-    def needed_parts(self) -> set[WorknodeId]:
-        """Return the parts that a pruning must keep: the last two, and those with unread mail."""
-        last = last_part(self.replica, self.address)
+    def needed_parts(self, apart_hlc: int | None = None) -> set[WorknodeId]:
+        """
+        Return the parts that a pruning must keep: the last two, and those with unread mail.
+
+        If a member has been working apart since *apart_hlc*, the task may go on with that member's
+        parts, and then reads again whatever was unread at that time.
+        """
+        reader = last_part(self.replica, self.address)
+        if apart_hlc is not None:
+            reader = _part_at(self.replica.store, reader, apart_hlc)
         # Also after a fresh start, the latest part has the count of what the task has spent.
         part = latest_part(self.replica.store, self.address)
-        needed = {part.id, part.shifted(-1).id} if part.number else set()
-        for position in positions_of(self.replica, last):
+        needed = {reader, part.id, part.shifted(-1).id} if part.number else set()
+        for position in positions_of(self.replica, reader):
             for sender, latest in self._latest_parts().items():
                 needed.update(self._chain_after(sender, latest, position.until.get(sender, 0)))
         return needed
@@ -288,6 +295,15 @@ class Mailboxes:
         if keys.stamps and known is None:
             self.cache.put(part, sender, keys)
         return keys
+
+
+def _part_at(store: Store, task: WorknodeId, hlc: int) -> WorknodeId:
+    """Go back from the part *task* to the one that was current at *hlc*, or to a pruned one."""
+    part = part_of(store, task)
+    while part and part.number and (creation := store.creation(task)) and creation[1].hlc > hlc:
+        part = part.shifted(-1)
+        task = part.id
+    return task
 
 
 def _keys(sent: _Sent) -> _Keys:

@@ -14,6 +14,7 @@ from crdt.hlc import milliseconds
 from mesh.features.files.retention import KEEP, is_live
 from mesh.features.landing import changed_checks
 from mesh.features.policy.pruned_spending import spending_notes
+from mesh.features.pruning import members
 from mesh.features.pruning.phases import Phases
 from mesh.features.reporting.incidents import INCIDENT_MS, unhandled
 from mesh.node.node import Node
@@ -48,7 +49,8 @@ def plan(node: Node, before_ms: int, subtree: WorknodeId | None) -> Generator[No
     if subtree is None:
         awaiting = {*node.astray.find(), *changed_checks.unanswered(node.replica)}
         objection = partial(_objection, node, awaiting, Phases(node.replica))
-        selection = yield from select(node.replica, before_ms, objection=objection)
+        absent = members.absent(node)
+        selection = yield from select(node.replica, before_ms, objection=objection, absent=absent)
     else:
         selection = yield from select(node.replica, before_ms, subtree=subtree)
     choice = evolve(selection.choice, secrets=tuple(secrets_of(node.replica)))

@@ -7,12 +7,12 @@ An item goes if it has expired (`expiry`), and nothing that stays needs it (`tie
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Generator, Hashable, Iterator
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from attrs import evolve
 
-from capability.ids import CLASS_SHARED, WorknodeId
+from capability.ids import CLASS_SHARED, NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.replica.pruning.choice import Choice, Floors, keep, prunable
 from mesh.replica.pruning.expiry import Expiry, Stays, is_firing, machine_of
@@ -66,6 +66,7 @@ def select(
     *,
     subtree: WorknodeId | None = None,
     objection: Callable[[WorknodeId], Stays | None] = lambda _: None,
+    absent: Iterable[NodeKey] = (),
 ) -> Generator[None, None, Selection]:
     """
     Choose what goes. Cost: reads each item once, and those that stay twice.
@@ -76,6 +77,7 @@ def select(
             horizon.
         subtree: An archived item. Nothing outside it goes, and the horizon stays.
         objection: Says why an expired item stays all the same.
+        absent: The members that may be working without knowing of the latest entries.
     """
     store = replica.store
     choice = empty_choice(replica)
@@ -83,7 +85,8 @@ def select(
         choice = evolve(choice, horizon_ms=before_ms)
     late = yield from replica.arrivals.late_items(replica.entry_store, before_ms)
     expiry = Expiry(replica, choice, before_ms, subtree, late)
-    found = _Candidates(replica, Ties(replica, subtree))
+    apart_hlc = min((_last_entry_hlc(replica, member) for member in absent), default=None)
+    found = _Candidates(replica, Ties(replica, subtree, apart_hlc))
     staying = Counter[Stays]()
     for item in store.in_page_order(store.origins):
         yield
@@ -111,6 +114,12 @@ def select(
     sizes = (size for (_, size), items in found.contents.items() if gone.issuperset(items))
     kinds = Counter(map(found.kinds.__getitem__, gone))
     return Selection(choice, kinds, len(found.unfinished & gone), +staying, sum(sizes), held_back)
+
+
+def _last_entry_hlc(replica: Replica, member: NodeKey) -> int:
+    """Return the timestamp of a member's last entry here; 0 if there is none."""
+    table = replica.table
+    return next((table.hlcs[n] for n in range(table.last, 0, -1) if table.authors[n] == member), 0)
 
 
 def empty_choice(replica: Replica) -> Choice:

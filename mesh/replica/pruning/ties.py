@@ -17,7 +17,7 @@ from mesh.worknode.batches import batch_of
 from mesh.worknode.inputs import INPUT
 from mesh.worknode.node_profile import NO_SESSION, folder_of
 from mesh.worknode.part_mailboxes import Mailboxes
-from mesh.worknode.parts import has_ever_restarted, part_of
+from mesh.worknode.parts import has_ever_restarted, has_successor, part_of
 from mesh.worknode.reading import FieldReader, read_fields
 from mesh.worknode.record import CLAIMABLE, CLOSED, STUB
 from mesh.worknode.store import STATUS
@@ -42,6 +42,8 @@ class Ties:
     replica: Replica
     #: An archived item that a person has named, and that its former parent therefore does not keep.
     subtree: WorknodeId | None = None
+    #: Since when a member may have been working apart; None if all are in touch.
+    apart_hlc: int | None = None
     #: The candidates that stay with an item, or with any task of a batch.
     _tied: defaultdict[Hashable, list[WorknodeId]] = field(factory=lambda: defaultdict(list))
 
@@ -70,7 +72,8 @@ class Ties:
         fields = read_fields(self.replica, item)
         kind = kind_of(store, item)
         yield from self._tied.pop(item, ())
-        yield from _linked(fields, "depends_on", "also_child_of")
+        yield from self._awaited_by(item, fields)
+        yield from _linked(fields, "also_child_of")
         # That includes what its runs have created under a key; see `mesh.worknode.made_tasks`.
         for cell in fields.cells.values():
             if isinstance(cell, RegisterCell) and (named := node_of(cell.value)):
@@ -83,12 +86,18 @@ class Ties:
         if kind in CLAIMABLE:
             yield from self._tied.pop(self.batch(item, fields), ())
             if has_ever_restarted(store, item):
-                yield from Mailboxes.of(self.replica, item).needed_parts()
+                yield from Mailboxes.of(self.replica, item).needed_parts(self.apart_hlc)
             if fields.register(*STATUS) not in CLOSED:
                 yield from _linked(fields, "discovered_from")
             for (author, _), claim in store.task_state(item).claims.items():
                 for session in {claim.session or NO_SESSION, NO_SESSION}:
                     yield worknode_id(folder_of(store.root), CLASS_OWN, own_key(author, session))
+
+    def _awaited_by(self, item: WorknodeId, fields: FieldReader) -> Iterator[WorknodeId]:
+        # A part waits for the subtasks of the part before it, which keep that part. Once it has
+        # restarted, it never runs again, and must not keep the whole chain.
+        if not has_successor(self.replica.store, item):
+            yield from _linked(fields, "depends_on")
 
     def batch(self, task: WorknodeId, fields: FieldReader) -> Hashable:
         """Return what identifies the task's map or ordered list; None if it is in neither."""

@@ -107,7 +107,8 @@ def test_a_late_message_wakes_a_later_part_even_after_a_pruning(cluster, a, b, t
     serve(a)
     send(b, task, "late")
     prune(cluster, a)
-    assert parts(a, task) == 2
+    # The first part stays too, since b does not know that its messages were read.
+    assert parts(a, task) == 3
 
     cluster.heal()
     cluster.converge()
