@@ -66,4 +66,6 @@ def logs(app: App, operation: Operation, args: dict[str, Any]) -> int:
             if not found["text"]:
                 time.sleep(_FOLLOW_S)
             position = {"after": found["place"], "attempt": found.get("attempt")}
+            if "part" in found:
+                position["part"] = found["part"]
             found = app.call(operation.name, {**args, **position})

@@ -881,6 +881,7 @@ class LogsArgs(TypedDict):
     follow: bool
     attempt: int | None
     transcript: bool
+    part: int | None
     after: int | None
 
 
@@ -1393,6 +1394,7 @@ class SyncArgs(TypedDict):
 class TaskLogArgs(TypedDict):
     node: str
     attempt: int | None
+    part: int | None
     after: int | None
     lines: int
     transcript: bool

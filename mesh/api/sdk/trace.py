@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import traceback
 from collections import deque
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import FrameType
@@ -18,7 +19,7 @@ from typing import Any, Final, Self
 import anyio
 
 from mesh.api.sdk.link import Link
-from mesh.core.errors import MeshError, NotFound, Precondition, Unavailable
+from mesh.core.errors import MeshError, NotFound, Precondition, Unavailable, UsageError
 from mesh.observe.masking import Masker
 from mesh.storage.attempt_logs import LogWriter, log_path
 
@@ -91,6 +92,11 @@ async def traceback_of(link: Link, task: str, reason: str) -> str | None:
     return None
 
 
+def _part_in(view: Mapping[str, Any]) -> int:
+    """Return the number of the part in which a task goes on, or that of a part itself."""
+    return int((view.get("part") or view.get("part_of") or {}).get("number", 0))
+
+
 class Logs:
     """The asynchronous iterator that `Session.logs` returns."""
 
@@ -98,6 +104,9 @@ class Logs:
         self._link = link
         self._task = task
         self._follows = follow
+        #: The part whose log is being read; None before the first read, and on an older node.
+        self._part: int | None = None
+        self._knows_parts = True
         self._attempt: int | None = None
         self._place = 0
         self._lines: deque[str] = deque()
@@ -115,12 +124,16 @@ class Logs:
         return self._lines.popleft()
 
     async def _read(self) -> None:
+        if self._follows and self._knows_parts and self._part is None:
+            self._part = _part_in(await self._link.ask("show", node=self._task))
         if await self._read_more():
             return
         # Read the log again after fetching the stage, since the run may have added lines and ended
         # since the last read.
         view = await self._link.ask("show", node=self._task)
         if await self._read_more() or (self._follows and await self._begin_next_attempt()):
+            return
+        if self._begin_next_part(_part_in(view)):
             return
         if self._follows and view.get("stage", "done") not in _END_STAGES:
             await anyio.sleep(_FOLLOW_S)
@@ -132,6 +145,7 @@ class Logs:
         chunk = await self._chunk(attempt=self._attempt, after=self._place)
         if chunk is None or chunk["place"] == self._place:
             return False
+        self._part = chunk.get("part")
         self._attempt, self._place = chunk["attempt"], chunk["place"]
         *lines, self._rest = (self._rest + chunk["text"]).split("\n")
         self._lines.extend(lines)
@@ -146,14 +160,38 @@ class Logs:
         self._place = 0
         return True
 
+    def _begin_next_part(self, last: int) -> bool:
+        if not self._follows or self._part is None or self._part == last:
+            return False
+        self._end_line()
+        if self._part < last:
+            self._part += 1
+            self._attempt = 1
+        else:
+            # The task has begun again from its first input.
+            self._part = 0
+            self._attempt = None
+        self._place = 0
+        return True
+
     def _end_line(self) -> None:
         if self._rest:
             self._lines.append(self._rest)
         self._rest = ""
 
     async def _chunk(self, **arguments: int | None) -> dict[str, Any] | None:
+        part = {} if self._part is None else {"part": self._part}
         try:
-            chunk: dict[str, Any] = await self._link.ask("task_log", node=self._task, **arguments)
+            chunk: dict[str, Any] = await self._link.ask(
+                "task_log", node=self._task, **arguments, **part
+            )
+        except UsageError:
+            if not part:
+                raise
+            # A node of 0.10.0 or earlier always reads the last part.
+            self._part = None
+            self._knows_parts = False
+            return await self._chunk(**arguments)
         except NotFound:
             return None
         except Unavailable:

@@ -37,7 +37,7 @@ from mesh.storage import attempt_logs
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.worknode.files import FileRecord, logs_of
 from mesh.worknode.names import short_id
-from mesh.worknode.parts import last_part
+from mesh.worknode.parts import last_part, place_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.result_logs import log_from_result
 from mesh.worknode.text import id_text
@@ -55,7 +55,8 @@ class LogChunk(TypedDict):
     A piece of the output of a supervised process, or of run number `attempt` of a task.
 
     `place` is the byte offset from which to continue, and `over` is true when no more will follow.
-    Only a transcript has `entries`.
+    Only a transcript has `entries`. A task's output has `part`, the number of restarts before that
+    run, which a reader passes on with `place`.
     """
 
     text: str
@@ -63,6 +64,7 @@ class LogChunk(TypedDict):
     over: bool
     attempt: int | None
     entries: NotRequired[list[Entry]]
+    part: NotRequired[int]
 
 
 @frozen
@@ -146,11 +148,21 @@ class LogSource:
 
 
 async def task_log(context: Context, args: TaskLogArgs) -> LogChunk:
-    task = last_part(context.node.replica, resolve(context.node.replica, args["node"]))
-    return await read_log(context, task, args)
+    return await read_log(context, resolve(context.node.replica, args["node"]), args)
 
 
 async def read_log(context: Context, task: WorknodeId, args: TaskLogArgs | LogsArgs) -> LogChunk:
+    """Like `_read_attempt`, in the chosen part of a restarted task; by default, in the last."""
+    replica = context.node.replica
+    part = place_of(replica.store, last_part(replica, task))
+    if args["part"] is not None and part.address == task:
+        part = part._replace(number=args["part"])
+    return {**await _read_attempt(context, part.id, args), "part": part.number}
+
+
+async def _read_attempt(
+    context: Context, task: WorknodeId, args: TaskLogArgs | LogsArgs
+) -> LogChunk:
     """
     Read the output of one attempt at a task; by default, the latest with a log.
 

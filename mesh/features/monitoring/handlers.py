@@ -19,7 +19,6 @@ from mesh.features.pruning.status import warn_of_pruning
 from mesh.features.reporting import warnings
 from mesh.operations.args import HealthArgs, LogsArgs
 from mesh.operations.context import Context
-from mesh.worknode.parts import last_part
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.view import kind_of
@@ -106,4 +105,4 @@ def _task_named(context: Context, name: str) -> WorknodeId | None:
         item = resolve(replica, name)
     except NotFound:
         return None
-    return last_part(replica, item) if kind_of(replica.store, item) in CLAIMABLE else None
+    return item if kind_of(replica.store, item) in CLAIMABLE else None

@@ -189,6 +189,12 @@ _LOG: Final = Operation(
             help="The attempt's number. Default: the latest that has a log.",
         ),
         Argument(
+            "part",
+            "int",
+            least=0,
+            help="For a task that has restarted: the part's number. Default: the last.",
+        ),
+        Argument(
             "after",
             "int",
             least=0,

@@ -162,6 +162,13 @@ FAMILY: Final = Family(
                     "--lines then counts these.",
                 ),
                 Argument(
+                    "part",
+                    "int",
+                    least=0,
+                    is_cli_argument=False,
+                    help="For a task that has restarted: the part's number. Default: the last.",
+                ),
+                Argument(
                     "after",
                     "int",
                     least=0,

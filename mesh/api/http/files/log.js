@@ -42,10 +42,13 @@ async function follow(element, node, attempt, transcript) {
   const status = h('p.meta', {}, 'Loading…');
   element.append(lines, status);
   let after;
+  let part;
   let isCut = false;
   while (element.isConnected) {
     try {
-      const { text, entries, place: offset, over } = await call('task_log', { node, attempt, after, transcript, lines: TAIL_LINES });
+      const chunk = await call('task_log', { node, attempt, part, after, transcript, lines: TAIL_LINES });
+      const { text, entries, place: offset, over } = chunk;
+      part = chunk.part;
       const isTail = transcript ? offset > RESPONSE_BYTES_MAX || entries.length === TAIL_LINES : new Blob([text]).size < offset;
       isCut = append(lines, entries ?? [{ kind: 'output', text }]) || isCut || (after === undefined && isTail);
       after = offset;

@@ -31,7 +31,7 @@ async def test_a_log_is_followed_live_and_outlives_its_node(tmp_path: Path) -> N
             await mesh.agree(anna, ben)
             assert await ben.do("file_list", node=task) == []
             chunk = await ben.do("logs", name=task, lines=1)
-            assert chunk == {"text": "two\n", "place": 8, "over": False, "attempt": 1}
+            assert chunk == {"text": "two\n", "place": 8, "over": False, "attempt": 1, "part": 0}
             log.write(text)
         followed = ""
         while not chunk["over"]:
