@@ -47,7 +47,7 @@ from mesh.worknode.pruned import is_stub, was_created
 from mesh.worknode.reading import Readable, distinct
 from mesh.worknode.record import STUB
 from mesh.worknode.steps import Line, Step, final_line, fresh_start_hlc, line_in, step_batches
-from mesh.worknode.store import Store
+from mesh.worknode.store import RESTARTED, Store
 from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import node_value
 
@@ -55,8 +55,6 @@ KIND: Final = "subtask"
 #: A part's origin key has its era and its number. It is not valid UTF-8, so no `--key` can produce
 #: it. If a field marked a part, anyone could set that field to exempt a task from its gates.
 _KEY: Final = re.compile(rb"\xffpart ([0-9a-f]{1,16}) ([1-9][0-9]{0,11})")
-#: On an address: the latest era in which it has restarted, in hexadecimal.
-_RESTARTED: Final[CellKey] = (NS_PLAIN, "_restarted", REGISTER)
 #: On an address: the attempts that only passed the last part's result on, and ran no handler.
 _CLOSING: Final[CellKey] = (NS_PLAIN, "_closing", SET)
 #: The era of a part's own steps until it starts afresh.
@@ -105,7 +103,7 @@ def address_of(store: Store, task: WorknodeId) -> WorknodeId:
 
 
 def has_ever_restarted(store: Store, task: WorknodeId) -> bool:
-    return store.cell(task, _RESTARTED) is not None
+    return store.cell(task, RESTARTED) is not None
 
 
 def restarted_era(store: Store, task: WorknodeId) -> int | None:
@@ -147,7 +145,7 @@ def last_part(replica: Readable, task: WorknodeId) -> WorknodeId:
 
 def latest_part(store: Store, task: WorknodeId) -> Part:
     """Return the last part of the latest era in which *task* has restarted, or else number 0."""
-    cell = store.cell(task, _RESTARTED)
+    cell = store.cell(task, RESTARTED)
     if not isinstance(cell, RegisterCell):
         return Part(task, 0, 0)
     return _last(store, Part(task, _hexadecimal(cell.value), 0))
@@ -155,7 +153,7 @@ def latest_part(store: Store, task: WorknodeId) -> Part:
 
 def restarted_hlc(store: Store, task: WorknodeId) -> int:
     """Return when an address last handed its work to a first part; 0 if it never has."""
-    cell = store.cell(task, _RESTARTED)
+    cell = store.cell(task, RESTARTED)
     return cell.hlc if isinstance(cell, RegisterCell) else 0
 
 
@@ -199,7 +197,7 @@ def creation_writes(store: Store, part: Part, start_name: str, text: str) -> lis
     writes: list[Write] = []
     if part.number == 1:
         writes += marker_writes(store, address, OF_RESTART, is_wanted=True)
-        writes.append(SetRegister(address, *_RESTARTED[:2], f"{part.era:x}"))
+        writes.append(SetRegister(address, *RESTARTED[:2], f"{part.era:x}"))
     start = Step(
         run=start_name, number=0, attempt=0, key=step_keys.START_KEY, name="restart",
         duration_ms=0, text=text,

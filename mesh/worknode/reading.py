@@ -30,7 +30,8 @@ from crdt.codec import encode
 from mesh.core.writes import Append, Increment, SetRegister
 from mesh.worknode.levels import DECISIONS, decided_values
 from mesh.worknode.lifecycle.status import status_of
-from mesh.worknode.store import PROGRESS, STATUS, Store
+from mesh.worknode.record import Worknode
+from mesh.worknode.store import PROGRESS, RESTARTED, STATUS, Store
 from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_versions
 
 
@@ -198,13 +199,25 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
         return FieldReader(_NO_CELLS, rows)
     task_state = record.task_state(replica.store.order)
     status = status_of(record, task_state) if task_state.highest_attempt else None
-    if task_state.holder is not None and replica.store.reported:
-        author = replica.table.authors[dot_entry(task_state.holder.at)]
-        if node in (reported := replica.store.reported.get(author, {})):
-            hlc, percent = reported[node]
-            rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]
+    author = _working_node(replica, node, record) if replica.store.reported else None
+    if author is not None and node in (reported := replica.store.reported.get(author, {})):
+        hlc, percent = reported[node]
+        rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]
     signed = decided_values(replica.store, node) if DECISIONS in record.cells else None
     return FieldReader(record.cells, rows, status, signed, (replica, node))
+
+
+def _working_node(replica: Readable, task: WorknodeId, record: Worknode) -> NodeKey | None:
+    """Return the node whose gossip on a task's progress counts, since it holds it or its part."""
+    store = replica.store
+    if (holder := record.task_state(store.order).holder) is not None:
+        return replica.table.authors[dot_entry(holder.at)]
+    for author, reported in store.reported.items() if RESTARTED in record.cells else ():
+        below = (it for it in reported if store.parent(it) == task) if task in reported else ()
+        claims = filter(None, (store.task_state(it).holder for it in below))
+        if any(replica.table.authors[dot_entry(claim.at)] == author for claim in claims):
+            return author
+    return None
 
 
 def register(replica: Readable, node: WorknodeId, ns: int, name: str) -> Value:

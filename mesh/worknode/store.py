@@ -20,7 +20,7 @@ from typing import Final, Protocol, TypeAlias
 
 from capability.columns import Registers
 from capability.ids import TRASH, NodeKey, WorknodeId
-from capability.ops import NS_WORK, OP_REGISTER
+from capability.ops import NS_PLAIN, NS_WORK, OP_REGISTER
 from capability.pruning import Manifest, PrunedKeys
 from crdt.cells import (
     DOT_INDEX_BITS,
@@ -68,6 +68,9 @@ _TREE_WAITING_MAX: Final = 4_096
 STATUS: Final = (NS_WORK, "status")
 #: The field whose current value is also gossiped outside the log; see `mesh.swarm.progress`.
 PROGRESS: Final = (NS_WORK, "progress")
+#: On a task that has restarted: the latest era in which it has, in hexadecimal.
+#: See `mesh.worknode.parts`.
+RESTARTED: Final[CellKey] = (NS_PLAIN, "_restarted", REGISTER)
 
 #: One node's current progress: task → (stamp, percent).
 Reported: TypeAlias = dict[WorknodeId, tuple[int, int]]

@@ -29,6 +29,7 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.worknode.names import short_id
+from mesh.worknode.parts import address_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json
 
@@ -55,9 +56,14 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
     task_id = resolve(context.node.replica, args["node"])
     require_claim_not_lost(context, task_id)
     _warn_if_unclaimed(context, task_id)
-    writes: list[Write] = [SetRegister(task_id, NS_WORK, "progress", args["percent"])]
+    address = address_of(context.node.replica.store, task_id)
+    # People read the address. The part's copy tells peers which claim stands behind the report.
+    writes: list[Write] = [
+        SetRegister(task, NS_WORK, "progress", args["percent"])
+        for task in dict.fromkeys((task_id, address))
+    ]
     writes += [
-        *note_writes(context, task_id, args["note"]),
+        *note_writes(context, address, args["note"]),
         *branch_writes(context, task_id, args["branch"]),
     ]
     holder = context.node.replica.store.task_state(task_id).holder

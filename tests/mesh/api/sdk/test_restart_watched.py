@@ -1,0 +1,48 @@
+"""What those who watch a task see of its restarts: its log and its progress."""
+
+import threading
+import time
+
+import pytest
+
+from mesh.testing import Cluster
+
+pytestmark = [pytest.mark.full, pytest.mark.integration]
+
+
+def test_a_followed_log_has_the_lines_of_every_part():
+    def chat(task):
+        turn = task.input or 0
+        task.log(f"{turn} begins")
+        time.sleep(0.6 if turn % 2 else 0)
+        task.log(f"{turn} ends")
+        if turn < 4:
+            task.restart(turn + 1)
+
+    lines = []
+    with Cluster(["a"], virtual=True) as cluster, cluster.connect("a") as m:
+        task = m.create("Chat")
+        reader = threading.Thread(target=lambda: lines.extend(m.logs(task, follow=True)))
+        reader.start()
+        cluster.sleep("1s")
+        cluster.start("a", lambda m: m.serve(chat, replay=True))
+        reader.join()
+
+        assert list(m.logs(task)) == ["4 begins", "4 ends"]
+        assert m.ask("logs", name=task.id, part=0)["text"] == "0 begins\n0 ends\n"
+    assert lines == [f"{turn} {what}" for turn in range(5) for what in ("begins", "ends")]
+
+
+def test_a_peer_sees_the_progress_of_a_part_at_its_address_within_seconds():
+    def crawl(task):
+        task.progress(task.input or 10)
+        if not task.input:
+            task.restart(80)
+        time.sleep(600)
+
+    with Cluster(["a", "b"], virtual=True) as cluster, cluster.connect("b") as m:
+        cluster.start("a", lambda m: m.serve(crawl, replay=True))
+        task = m.create("Crawl")
+        cluster.sleep("10s")
+
+        assert m.show(task)["fields"]["progress"] == 80
