@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
+from mesh.features.agents.claim_views import PartOf
 from mesh.worknode.text import Json
 
 
@@ -20,6 +21,8 @@ class EventView(TypedDict):
     short: str | None
     title: str | None
     data: Json
+    #: Only if the item is a part of a task that has restarted.
+    part_of: NotRequired[PartOf]
 
 
 class StreamNotice(TypedDict):

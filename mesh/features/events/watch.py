@@ -24,7 +24,9 @@ from mesh.operations.access_log import log_access
 from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.files import is_internal
 from mesh.worknode.names import ancestors_of, short_id, title_of
+from mesh.worknode.parts import part_of
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.redaction import redacted
@@ -108,6 +110,9 @@ class EventStream:
             replica = self._context.node.replica
             if isinstance(event, Reset):
                 return {"type": "reset", "cursor": event.cursor}
+            if event.type == "task.completed" and part_of(replica.store, event.node):
+                # Only a claim has ended. If the task is done, its address has an event of its own.
+                event = event._replace(type="task.released", data=())
             if self._types and event.type not in self._types:
                 event = event._replace(type=derived_type(replica, event) or event.type)
             if self._types and event.type not in self._types:
@@ -172,7 +177,7 @@ def _positions(store: Store, event: Event) -> Iterator[WorknodeId]:
 
 def _event_view(replica: Replica, views: Views, event: Event) -> EventView:
     is_worknode = replica.store.exists(event.node)
-    return {
+    view: EventView = {
         "type": event.type,
         "cursor": event.cursor,
         "at": iso(milliseconds(event.hlc)),
@@ -184,6 +189,9 @@ def _event_view(replica: Replica, views: Views, event: Event) -> EventView:
         "title": title_of(replica, event.node) if is_worknode else None,
         "data": _data(event),
     }
+    if (part := part_of(replica.store, event.node)) is not None:
+        view["part_of"] = {"address": id_text(part.address), "number": part.number}
+    return view
 
 
 def _data(event: Event) -> Json:
@@ -207,11 +215,13 @@ def derived_type(replica: Readable, event: Event) -> str | None:
     """
     kind = kind_of(replica.store, event.node)
     fields = read_fields(replica, event.node)
+    # The creation and the progress of a restarted task are announced for its address.
+    is_task = kind in CLAIMABLE and not is_internal(replica.store, event.node)
     if event.type == "node.created":
         about = fields.register(NS_SELF, "about") if kind == "alert" else None
         if isinstance(about, str) and about.startswith("plan "):
             return "security.violation"
-        if kind in CLAIMABLE:
+        if is_task:
             return "task.created"
         return {"agent": "agent.connected", "decision": "decision.made"}.get(kind)
     changed = event.data if event.type == "node.updated" and isinstance(event.data, tuple) else ()
@@ -220,4 +230,4 @@ def derived_type(replica: Readable, event: Event) -> str | None:
         return "agent.disconnected" if status == "disconnected" else "agent.connected"
     if kind in CLAIMABLE and "status" in changed and status == "blocked":
         return "task.blocked"
-    return "task.progress" if kind in CLAIMABLE and "progress" in changed else None
+    return "task.progress" if is_task and "progress" in changed else None
