@@ -22,7 +22,7 @@ as its `era`, so a step that arrives late cannot revive a discarded one.
 from __future__ import annotations
 
 import json
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from itertools import accumulate
 from typing import Final, NamedTuple
 
@@ -273,8 +273,6 @@ def divide_steps(
         line = _line_of(runs, line.era, max(reversed(own), key=lambda name: ranks[name][-1]))
     kept = {(step.run, step.number) for step in line.steps}
     stored = [(run.signer, it) for run in runs.values() if run.era == line.era for it in run.steps]
-    waits = {step_keys.step_key_of(it.key) for _, it in stored if step_keys.is_anchor(it.key)}
-    waits |= {it.key for _, it in stored if step_keys.taken_message(it.arguments) is not None}
     discarded = [
         (signer, step)
         for signer, step in stored
@@ -282,7 +280,7 @@ def divide_steps(
     ]
     starts = {step.run: signer for signer, step in stored if step.key == step_keys.START_KEY}
     winner = starts.get(line.steps[0].run) if len(starts) > 1 and line.steps else None
-    return DividedSteps(line, discarded, frozenset(waits), winner)
+    return DividedSteps(line, discarded, waits_among(step for _, step in stored), winner)
 
 
 def _final_line(
@@ -306,6 +304,22 @@ def all_steps(replica: Readable, task: WorknodeId) -> list[tuple[str, Step]]:
     """Return the steps of all lines, each with its era."""
     runs = _runs(replica, task).values()
     return [(run.era, step) for run in runs if run.era is not None for step in run.steps]
+
+
+def steps_by_signer(replica: Readable, task: WorknodeId) -> list[tuple[NodeKey, Step]]:
+    """Return the steps and notes of all lines, each with the node that has stored it."""
+    return [(run.signer, step) for run in _runs(replica, task).values() for step in run.steps]
+
+
+def waits_among(steps: Iterable[Step]) -> frozenset[str]:
+    """Return the keys of the *steps* that only read a time, a message or an answer."""
+    keys = set()
+    for step in steps:
+        if step_keys.is_anchor(step.key):
+            keys.add(step_keys.step_key_of(step.key))
+        if step_keys.taken_message(step.arguments) is not None:
+            keys.add(step.key)
+    return frozenset(keys)
 
 
 def _best_line(runs: dict[str, _Run], era: str, confirmations: Container[str]) -> Line:

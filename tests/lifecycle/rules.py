@@ -65,6 +65,7 @@ def decisions_stand(it):
         answers = it.steps("deliver", "approve", about=it.work)
         for code, kinds in ("despite_rejection", ["reject"]), ("despite_reopening", _REOPENINGS):
             missed = [step for step in it.steps(*kinds) if not any(a.saw(step) for a in answers)]
+            missed += _missed_liftings(it, answers) if code == "despite_reopening" else []
             if bool(missed) != (code in flags):
                 yield f"{code} is {'missing' if missed else 'unfounded'}"
         if it.steps(*_REOPENINGS, about=it.work):
@@ -76,6 +77,16 @@ def decisions_stand(it):
         is_reverted = any(original["merged"] == landing.about for _, original in reverts)
         if it.is_followed(landing, "revert") and not is_reverted:
             yield "a revert leaves a landing"
+
+
+def _missed_liftings(it, answers):
+    """Return the cancellations that were lifted, if the work knew of no step that lifted them."""
+    missed = []
+    for cancellation in it.steps("cancel"):
+        liftings = [s for s in it.steps("requeue", *_REOPENINGS) if s.saw(cancellation)]
+        if liftings and not any(answer.saw(step) for answer in answers for step in liftings):
+            missed.append(cancellation)
+    return missed
 
 
 def _on_goal(it, cancellations):

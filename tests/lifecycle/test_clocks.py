@@ -25,6 +25,8 @@ BY_A_RULE = {
     "history.plans": ("unattended-goal", "a:plan b:plan"),
     "history.overridden": ("delivered", "b:reject a:reject a:deliver a:attest a:land"),
     "history.overridden 2": ("landed", "a:reopen b:reopen a:deliver a:land"),
+    "history.overridden 3": ("asked", "b:cancel b:reopen a:answer a:deliver a:land"),
+    "history._knew": ("new", "a:cancel a:reopen b:deliver b:attest b:land"),
     "rival_plans.stray_writes": ("built-goal", "a:plan a:approve b:approve"),
     "stops._is_requeued": ("new", "a:ask b:cancel b:reopen"),
 }

@@ -25,7 +25,14 @@ from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.parts import place_of
-from mesh.worknode.steps import DividedSteps, Step, divide_steps, has_steps
+from mesh.worknode.steps import (
+    DividedSteps,
+    Step,
+    divide_steps,
+    has_steps,
+    steps_by_signer,
+    waits_among,
+)
 from mesh.worknode.task_state import FAILED, FREE, is_status_change
 from mesh.worknode.text import id_text, iso
 from mesh.worknode.view import kind_of
@@ -36,7 +43,8 @@ REPORTED_MAX: Final = 10
 _NAMED_MAX: Final = 3
 #: The later parts that are read to find the side with which a restarted task went on.
 _PARTS_MAX: Final = 50
-_CALL_NUMBER: Final = re.compile(r" \(\d+\)")
+#: What a run adds to a name: the number of a call, and the random tag of an agent's run.
+_ADDED: Final = re.compile(r" \(\d+\)| [0-9a-f]{8}(?=: )")
 
 
 class DiscardedStep(TypedDict):
@@ -109,6 +117,8 @@ def divergence_of(replica: Replica, task: WorknodeId) -> str | None:
     state = replica.store.task_state(task)
     if state.result is None or not _may_have_two_lines(replica, task):
         return None
+    if divergence := _restarted_elsewhere(replica, task):
+        return divergence
     steps = _divided(replica, task)
     actions = [step for _, step in steps.discarded_actions()]
     kept_names = {_given_name(step) for step in steps.kept.steps}
@@ -124,6 +134,37 @@ def divergence_of(replica: Replica, task: WorknodeId) -> str | None:
         name = replica.label(machine) or machine.hex()[:8]
         return f"it has failed on {name}, where a caller may have acted on that"
     return None
+
+
+def _restarted_elsewhere(replica: Replica, task: WorknodeId) -> str | None:
+    """Say what only one side has done, if one run has ended *task* and another restarted it."""
+    place = place_of(replica.store, task)
+    following = steps_by_signer(replica, place.shifted(1).id)
+    restarters = {signer for signer, step in following if step.key == step_keys.START_KEY}
+    if not restarters:
+        return None
+    state = replica.store.task_state(task)
+    results = filter(None, (state.result, *state.alternates))
+    ends = {(replica.author_of(result.at), result.attempt) for result in results}
+    stored = steps_by_signer(replica, task)
+    finishers = {signer for signer, step in stored if (signer, step.attempt) in ends} - restarters
+    if not finishers:
+        return None
+    later = [step for _, step in following]
+    for number in range(2, _PARTS_MAX):
+        later += [step for _, step in steps_by_signer(replica, place.shifted(number).id)]
+    restarted = [step for signer, step in stored if signer not in finishers] + later
+    shared = {_given_name(step) for step in restarted}
+    own = _actions([step for signer, step in stored if signer in finishers])
+    others = [step for step in own if _given_name(step) not in shared] + _actions(later)
+    if not others:
+        return None
+    return f"one run has ended it and another has restarted it, and only one ran {_named(others)}"
+
+
+def _actions(steps: list[Step]) -> list[Step]:
+    waits = waits_among(steps)
+    return [step for step in steps if step.key not in waits and not step_keys.is_note(step.key)]
 
 
 def _may_have_two_lines(replica: Replica, task: WorknodeId) -> bool:
@@ -170,8 +211,8 @@ def _failed_elsewhere(replica: Replica, task: WorknodeId) -> NodeKey | None:
 
 
 def _given_name(step: Step) -> str:
-    """Return a name without the numbers of its calls. A loop with more rounds is no other path."""
-    return _CALL_NUMBER.sub("", step.name)
+    """Return a name as the handler has given it. A loop with more rounds is no other path."""
+    return _ADDED.sub("", step.name)
 
 
 def _named(steps: Iterable[Step]) -> str:

@@ -38,6 +38,7 @@ from mesh.worknode.lifecycle.facts import (
     Objected,
     PlanApproved,
     PlanRejected,
+    Queued,
     Rejected,
     Settled,
 )
@@ -189,6 +190,10 @@ class History:
             is_answered = any(answer.saw(reopening) for answer in answers)
             if not is_answered or self._has_legacy_result_before(reopening):
                 missed["reopening"] = reopening
+        for cancellation in self.of(Cancelled):
+            reopenings = [fact for fact in self.of(Queued) if fact.saw(cancellation)]
+            if reopenings and not any(_knew(work, it) for work in answers for it in reopenings):
+                missed["reopening"] = reopenings[0]
         return missed
 
     def _answers(self, completion: Completion) -> Sequence[Fact]:
@@ -401,6 +406,12 @@ class History:
         step = last_status(self.record, self.state)
         decisions = {dot_entry(fact.dot) for fact in self.of(Decided)}
         return step is not None and dot_entry(step.at) not in decisions
+
+
+def _knew(work: Fact, decision: Fact) -> bool:
+    """Like `saw`. But a node that has a task's stored fact also stores one with its result."""
+    is_unaware = work.is_legacy and not decision.is_legacy and work.author != decision.author
+    return work.saw(decision) and not is_unaware
 
 
 def _precedence(completion: Completion) -> tuple[object, ...]:

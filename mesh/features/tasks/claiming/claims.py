@@ -242,6 +242,7 @@ async def _claim_selected(
                 if clearance.was_awaited and not _may_begin(context, task, task_filter):
                     return None
                 skips = must_skip_attempt(node, task)
+                is_too_late = _is_abandoned_and_expired(context, task)
                 attempt = await _claim(context, task, options, task_filter.stack, skips=skips)
         finally:
             promised.discard(task)
@@ -251,13 +252,25 @@ async def _claim_selected(
                 # Another machine has claimed another task for the same slot, a moment earlier.
                 await context.submit([ReleaseTask(task)])
                 return None
-    # If a partition began while the task was being claimed, give the claim back. The owner's side
-    # then claims the task again, and skips an attempt number.
-    if await is_cut_off_from_owner(node, task) or (not skips and must_skip_attempt(node, task)):
-        if holds_attempt(context, task, attempt):
-            await context.submit([ReleaseTask(task), *end_writes(context, task, SPLIT, attempt)])
-        return None
-    return attempt
+    if is_too_late:
+        # The takeover has only ended the other machine's claim, so that the task reads as expired.
+        cause = "expired"
+    elif await is_cut_off_from_owner(node, task) or (not skips and must_skip_attempt(node, task)):
+        # A partition began while the task was being claimed. The owner's side claims the task
+        # again, and skips an attempt number.
+        cause = SPLIT
+    else:
+        return attempt
+    if holds_attempt(context, task, attempt):
+        await context.submit([ReleaseTask(task), *end_writes(context, task, cause, attempt)])
+    return None
+
+
+def _is_abandoned_and_expired(context: Context, task: WorknodeId) -> bool:
+    """Whether a selected task has outlived its `expires_after` under another machine's claim."""
+    node = context.node
+    is_held = node.replica.store.task_state(task).holder is not None
+    return is_held and node.tasks.has_expired(task, node.now().wall_ms)
 
 
 def _may_begin(context: Context, task: WorknodeId, task_filter: TaskFilter) -> bool:

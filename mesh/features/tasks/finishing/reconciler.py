@@ -124,11 +124,11 @@ async def settle(node: Node, task: WorknodeId) -> None:
         row = node.tasks.row(task)
     if row is None:
         return
+    context = Context(node, is_running=True)
     if any(isinstance(stop, stops.CALLING_OFF) for stop in row.stops):
-        await _stop_runs(node, node.tasks.claimed([node.node_key]))
+        await _call_off(context)
     elif node.tasks.claims.get(node.node_key, task):
         await _stop_runs(node, [task])
-    context = Context(node, is_running=True)
     await restarted_tasks.withdraw_questions(context, task, row)
     if row.has_mapped:
         await pass_cancellation_on(context, task)
@@ -215,6 +215,15 @@ def _check_writes(context: Context, task: WorknodeId) -> list[Write]:
     # completes it without a verdict would cause an endless loop.
     is_due = state.status == COMPLETED and reopened_hlc(state) < history.facts[-1].hlc
     return writer_for(context, check).queued() if is_due else []
+
+
+async def _call_off(context: Context) -> None:
+    """End what goes on below cancelled goals and swarms."""
+    node = context.node
+    await _stop_runs(node, node.tasks.claimed([node.node_key]))
+    # A task that waits for its children need not change, and would then never be settled.
+    for task in node.tasks.mapping():
+        await pass_cancellation_on(context, task)
 
 
 async def _stop_runs(node: Node, tasks: Sequence[WorknodeId]) -> None:
