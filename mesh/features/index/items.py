@@ -31,7 +31,7 @@ from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
 from mesh.worknode.gates import checked_task, gate_cells
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.names import safe_name, title_of
-from mesh.worknode.parts import has_ever_restarted, has_successor, is_closing, part_of
+from mesh.worknode.parts import has_ever_restarted, has_successor, is_closing, last_part, part_of
 from mesh.worknode.reading import FieldReader, read_fields
 from mesh.worknode.record import CLAIMABLE, is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
@@ -318,12 +318,9 @@ class ItemReader:
         state = store.task_state(task)
         item.duplication = self._duplication(task, row)
         if (result := state.result) is not None:
-            author = replica.author_of(result.at)
             at_ms = milliseconds(result.hlc)
-            claim = state.claims[author, result.attempt]
-            # Of a restarted task's results, only that of its last part ends a run with the work.
-            if not (has_successor(store, task) or is_closing(store, task, result.attempt)):
-                item.result = item.actor(author, claim.session), milliseconds(claim.hlc), at_ms
+            if item.address is None:
+                item.result = self._result(item, task, result)
             claim = claim_for_result(replica, task, result)
             actor = item.actor(replica.author_of(claim.at), claim.session)
             item.completion = Completion(
@@ -341,6 +338,18 @@ class ItemReader:
             item.completion = Completion(
                 actor, at_ms, is_claimed=False, is_agent=False, took_s=None
             )
+
+    def _result(self, item: Item, task: WorknodeId, result: Step) -> tuple[int, int, int]:
+        """Return `Item.result`. A restarted task has that of its last part, which did the work."""
+        replica = self._replica
+        state = replica.store.task_state(task)
+        if is_closing(replica.store, task, result.attempt):
+            of_part = replica.store.task_state(last_part(replica, task))
+            if of_part.result is not None:
+                state, result = of_part, of_part.result
+        author = replica.author_of(result.at)
+        claim = state.claims[author, result.attempt]
+        return item.actor(author, claim.session), milliseconds(claim.hlc), milliseconds(result.hlc)
 
     def _duplication(self, task: WorknodeId, row: Row) -> tuple[str, int, bool] | None:
         store = self._replica.store

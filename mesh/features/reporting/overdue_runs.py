@@ -19,6 +19,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
 from mesh.worknode.batches import batch_of
 from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.parts import address_of
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import id_text
 
@@ -52,8 +53,10 @@ async def overdue_runs(context: Context, root: WorknodeId) -> list[OverdueRun]:
         row = node.tasks.row(task)
         claim = row.holder if row and not row.parked and is_inside(task) else None
         age_ms = now_ms - milliseconds(claim.hlc) if claim else 0
-        if row and claim and age_ms >= overdue_after_ms(0) and _is_comparable(context, task, claim):
-            limit = limit_ms(row.parent)
+        if claim and age_ms >= overdue_after_ms(0):
+            address = address_of(node.replica.store, task)
+            is_comparable = _is_comparable(context, address, claim)
+            limit = limit_ms(node.replica.store.parent(address)) if is_comparable else None
             if limit is not None and age_ms >= limit:
                 overdue.append((age_ms, task, claim))
         await slices.next()
