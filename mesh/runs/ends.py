@@ -60,8 +60,10 @@ def has_ended_in_a_wait(attempt: Attempt) -> bool:
     return is_suspended or attempt.claim is ClaimState.BLOCKED
 
 
-def outcome_of(attempt: Attempt) -> RunOutcome:
-    """Return how a handler's run has ended, as its worker knows it."""
+def outcome_of(attempt: Attempt, cause: EndCause | None = None) -> RunOutcome:
+    """Return how a handler's run has ended, as its worker knows it, perhaps with its *cause*."""
+    if cause is not None:
+        return ENDS[cause].outcome
     if has_ended_in_a_wait(attempt):
         return ENDS["waiting"].outcome
     if attempt.claim is ClaimState.RELEASED:

@@ -204,7 +204,7 @@ class _TwinInOtherLoop(_Twin, Task):
         with self._run.halting():
             try:
                 if (text := await self._wait_for(partial(steps.begin, scope))) is None:
-                    with self._run.computing(scope):
+                    with self._run.observer.computing(scope):
                         computed = function()
                         if inspect.isawaitable(computed):
                             computed = await computed

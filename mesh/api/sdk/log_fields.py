@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from mesh.api.sdk.run import CURRENT, LogFields
+from mesh.api.sdk.observer import IN_STEP, LogFields
+from mesh.api.sdk.run import CURRENT
 
 _OUTSIDE_A_RUN: Final = dict.fromkeys(LogFields.__annotations__)
 
@@ -18,6 +19,7 @@ def log_fields(record: logging.LogRecord) -> bool:
     record. Outside a run, each field is None.
     """
     run = CURRENT.get()
-    for name, value in (_OUTSIDE_A_RUN if run is None else run.log_fields()).items():
+    observer = IN_STEP.get() if run is None else run.observer
+    for name, value in (_OUTSIDE_A_RUN if observer is None else observer.log_fields()).items():
         record.__dict__.setdefault(name, value)
     return True

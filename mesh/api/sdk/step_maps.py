@@ -40,7 +40,7 @@ class Maps:
             if (text := await steps.begin(scope)) is None:
                 scope.era = steps.line.era
                 scope.function_name = "task.map"
-                with self._run.computing(scope):
+                with self._run.observer.computing(scope):
                     async with self._waiting(scope, under):
                         batch = self._batch(scope, inputs, under, options)
                         outcomes = [done async for done in Map(batch, inputs)]

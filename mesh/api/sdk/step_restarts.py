@@ -64,5 +64,6 @@ async def _request(run: Run, steps: Steps, text: str) -> None:
         # A retry would be refused in the same way.
         raise Fail(f"{refusal.message}; {refusal.hint}") from None
     else:
+        run.observer.cause = "restarted"
         run.conclude(ClaimState.COMPLETED)
         steps.traffic.has_asked = True

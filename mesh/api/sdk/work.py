@@ -308,7 +308,7 @@ class ClaimedTask(Worknode):
         self._outer = CURRENT.get()
         self._outer_handling = HANDLING.get()
         CURRENT.set(self._run)
-        self._span = self._run.in_span()
+        self._span = self._run.observer.in_span()
         self._span.__enter__()
         begin_handling(self)
         enter_handler()
@@ -746,7 +746,7 @@ class BlockingTask(ClaimedTask):
         computed = NOT_COMPUTED
         try:
             if (text := self._call(steps.begin_in_thread, scope)) is None:
-                with self._run.computing(scope):
+                with self._run.observer.computing(scope):
                     computed = _without_await(call())
                 text = self._call(steps.store_in_thread, scope, computed, returns)
         finally:

@@ -1,10 +1,13 @@
-"""What those who watch a task see of its restarts: its log and its progress."""
+"""What those who watch a task see of its restarts: its log, progress and log records."""
 
+import logging
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+import mesh
 from mesh.testing import Cluster
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -46,3 +49,24 @@ def test_a_peer_sees_the_progress_of_a_part_at_its_address_within_seconds():
         cluster.sleep("10s")
 
         assert m.show(task)["fields"]["progress"] == 80
+
+
+def test_log_records_name_the_address_also_in_the_steps_of_a_pool(m, jobs, caplog):
+    log = logging.getLogger("shop")
+
+    def handler(task):
+        log.warning("in the handler")
+        with ThreadPoolExecutor() as pool:
+            pool.submit(task.step, "pay", log.warning, "in the pool").result()
+        if not task.input:
+            task.restart(1)
+
+    task = m.create("Order", under=jobs)
+    caplog.handler.addFilter(mesh.log_fields)
+    try:
+        m.serve(handler, under=jobs, replay=True, until_empty=True)
+    finally:
+        caplog.handler.removeFilter(mesh.log_fields)
+
+    records = [(it.mesh_task, it.mesh_step) for it in caplog.records if it.name == "shop"]
+    assert records == [(task.id, None), (task.id, "pay")] * 2
