@@ -15,17 +15,9 @@ from mesh.worknode.parts import part_of, restarted_era
 #: The keys of `mesh show` that come from the last part: always, and only while the task goes on.
 _OF_LAST_PART: Final = (
     "has_input", "input_preview", "attempts", "steps", "step_count", "step_errors",
-    "discarded_steps", "mapped",
+    "discarded_steps", "mapped", "questions",
 )  # fmt: skip
-_OF_OPEN_PART: Final = (
-    "claim",
-    "why",
-    "waits_for",
-    "failure",
-    "questions",
-    "escalations",
-    "sessions",
-)
+_OF_OPEN_PART: Final = ("claim", "why", "waits_for", "failure", "escalations", "sessions")
 
 
 class PartView(WorknodeRef):
