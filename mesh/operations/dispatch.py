@@ -9,7 +9,7 @@ from typing import Any
 from attrs import evolve
 
 from capability.errors import CapabilityError
-from mesh.core.errors import DamagedRecord, MeshError
+from mesh.core.errors import DamagedRecord, MeshError, NotFound, UsageError
 from mesh.operations import provisional
 from mesh.operations.access_log import log_access
 from mesh.operations.arguments import check
@@ -20,7 +20,10 @@ from mesh.operations.spec import Handler, Operation
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.token_scope import scoped_arguments
 from mesh.storage.index_file import IndexReset
+from mesh.worknode.parts import address_of, current_part
 from mesh.worknode.redaction import redacted
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
 
 __all__ = ["OPERATIONS", "handler_of", "perform"]
 
@@ -107,12 +110,29 @@ async def _read(context: Context, operation: Operation, arguments: dict[str, Any
     return await handler_of(operation)(context, arguments)
 
 
+def _redirected(
+    context: Context, operation: Operation, arguments: dict[str, Any]
+) -> dict[str, Any]:
+    """Return the *arguments* with the address or the part that `after_restart` asks for."""
+    if operation.after_restart == "named" or not arguments["node"]:
+        return arguments
+    replica = context.node.replica
+    try:
+        named = resolve(replica, arguments["node"])
+    except (NotFound, UsageError):
+        # The handler may first have other arguments to refuse, or a better hint.
+        return arguments
+    choose = current_part if operation.after_restart == "part" else address_of
+    chosen = choose(replica.store, named)
+    return arguments if chosen == named else {**arguments, "node": id_text(chosen)}
+
+
 async def _perform_one(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:
     if operation.effect == "read":
         # State that is applied but not yet durable could still be lost, so do not reveal it.
         await context.node.settled()
     try:
-        result = await _handle(context, operation, arguments)
+        result = await _handle(context, operation, _redirected(context, operation, arguments))
     except DamagedRecord as error:
         context.node.distrust(error)
         raise

@@ -127,6 +127,9 @@ class Operation(NamedTuple):
             handler filters anything else that it reads with `Context.can_see`.
         has_custom_command: Whether its command is hand-written in `cli.commands`, because it does
             more than send the request and print the result.
+        after_restart: What the handler gets as `node` if that is a task that has restarted, or one
+            of its parts: the item as `named`, the task's `address`, or the current `part` in place
+            of an address. The twin tests show whether the choice is right.
     """
 
     name: str
@@ -148,6 +151,7 @@ class Operation(NamedTuple):
     has_custom_command: bool = False
     may: Literal["read", "work", "all"] = "all"
     subtree: tuple[str, ...] | None = None
+    after_restart: Literal["named", "address", "part"] = "named"
 
     @property
     def words(self) -> list[str]:

@@ -58,7 +58,7 @@ from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode import stops
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
-from mesh.worknode.parts import address_of, current_part
+from mesh.worknode.parts import address_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -116,7 +116,7 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     the same question has no effect.
     """
     replica = context.node.replica
-    task_id = current_part(replica.store, _task(context, args["node"]))
+    task_id = _task(context, args["node"])
     text = _require_text(args["text"], "question")
     task_state = replica.store.task_state(task_id)
     own = Caller.of(context).last_claim(replica, task_state)
@@ -300,7 +300,7 @@ def _escalation(
 
 async def answer(context: Context, args: AnswerArgs) -> Answered:
     """Answer a task's open questions, and unblock the task so that it can be claimed again."""
-    task_id = current_part(context.node.replica.store, _task(context, args["node"]))
+    task_id = _task(context, args["node"])
     text = _require_text(args["text"], "answer")
     replica = context.node.replica
     is_answered = all(question["answer"] for question in questions_of(context, task_id))

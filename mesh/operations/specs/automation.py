@@ -359,6 +359,7 @@ QUESTIONS: Final = Family(
             errors=(MISSING, (4, "another agent holds it"), (5, "it has ended"), DENIED),
             may="work",
             subtree=("node",),
+            after_restart="part",
         ),
         Operation(
             "answer",
@@ -393,6 +394,7 @@ QUESTIONS: Final = Family(
             errors=(MISSING, (5, "it has no open question, or its time is up"), DENIED),
             may="work",
             subtree=("node",),
+            after_restart="part",
         ),
         Operation(
             "questions",

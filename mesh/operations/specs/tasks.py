@@ -335,6 +335,7 @@ _DONE: Final = Operation(
     errors=(MISSING, _HELD, (5, "it is not ready, or the work violates the plan"), DENIED),
     may="work",
     subtree=("under", "node"),
+    after_restart="part",
 )
 
 _FAIL: Final = Operation(
@@ -357,6 +358,7 @@ _FAIL: Final = Operation(
     errors=(MISSING, _LOST, _HELD, DENIED),
     may="work",
     subtree=("node",),
+    after_restart="part",
 )
 
 _AGENTS: Final = Operation(
@@ -726,6 +728,7 @@ _REDRIVE: Final = Operation(
     errors=(MISSING, (5, "the task has neither failed nor expired"), DENIED),
     may="work",
     subtree=("node",),
+    after_restart="address",
 )
 
 _WAIT: Final = Operation(
@@ -911,6 +914,7 @@ _CANCEL: Final = _write(
     "`batch`",
     # A confined token's subtree becomes the first of these if it is missing.
     subtree=("under", "node"),
+    after_restart="address",
 )
 
 _REOPEN: Final = _write(
@@ -939,6 +943,7 @@ _REOPEN: Final = _write(
     ),
     answer=_CANCEL.answer,
     subtree=_CANCEL.subtree,
+    after_restart="address",
 )
 
 SHORTCUTS: Final = Family(

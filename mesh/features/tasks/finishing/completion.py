@@ -64,7 +64,6 @@ from mesh.worknode.parts import (
     Part,
     address_of,
     closing_write,
-    current_part,
     is_given_up,
     part_of,
     restarted_era,
@@ -104,7 +103,7 @@ class FailResult(WorkView):
 async def done(context: Context, args: DoneArgs) -> DoneResult:
     """Finish the caller's task, or submit it for review. An unclaimed task is claimed first."""
     store = context.node.replica.store
-    task_id = current_part(store, resolve(context.node.replica, args["node"]))
+    task_id = resolve(context.node.replica, args["node"])
     part = part_of(store, task_id)
     if part is not None and context.node.tasks.is_open(task_id) and not is_given_up(store, part):
         return await _done_in_part(context, part, args)
@@ -439,7 +438,7 @@ def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
 async def fail(context: Context, args: FailArgs) -> FailResult:
     """Record that the caller's attempt at a task failed; it is retried after a backoff."""
     replica = context.node.replica
-    task_id = current_part(replica.store, resolve(replica, args["node"]))
+    task_id = resolve(replica, args["node"])
     require_claim_not_lost(context, task_id)
     if Caller.of(context).last_claim(replica, replica.store.task_state(task_id)) is None:
         short = short_id(replica, task_id)

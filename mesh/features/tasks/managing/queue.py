@@ -27,7 +27,6 @@ from mesh.operations.context import Context
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, short_id
-from mesh.worknode.parts import address_of as address_of_part
 from mesh.worknode.parts import current_part
 from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
@@ -108,7 +107,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     """Requeue the failed or expired tasks at and below an item."""
     replica = context.node.replica
     backlog = context.node.tasks
-    root = address_of_part(replica.store, context.subtree(args["node"]))
+    root = context.subtree(args["node"])
     batch = None if args["batch"] is None else await batches.find(context, root, args["batch"])
     now_ms = context.node.now().wall_ms
     requeued = []

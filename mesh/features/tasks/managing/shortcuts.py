@@ -37,16 +37,16 @@ from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
-from mesh.worknode.parts import address_of, current_part
+from mesh.worknode.parts import current_part
 from mesh.worknode.pruned import is_stub, review_write
-from mesh.worknode.reading import read_fields
+from mesh.worknode.reading import read_fields, register
 from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.steps import fresh_start_write
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import SETTLED
-from mesh.worknode.text import instant_value, node_value
+from mesh.worknode.text import id_text, instant_value, node_value
 from mesh.worknode.view import WorknodeSummary, kind_of
 
 #: Lines of one explanation.
@@ -101,9 +101,10 @@ async def close(context: Context, args: CloseArgs) -> WorknodeSummary | DoneResu
         await _close_duplicate(context, item, resolve(replica, args["duplicate_of"]), reason)
     elif kind_of(replica.store, item) in {*CLAIMABLE, STUB}:
         default_args: DoneArgs = defaults(OPERATIONS["done"].arguments)
+        part = id_text(current_part(replica.store, item))
         return await done(
             context,
-            {**default_args, "node": args["node"], "result": reason, "folder": args["folder"]},
+            {**default_args, "node": part, "result": reason, "folder": args["folder"]},
         )
     else:
         await context.submit(_decision_writes(context, item, _CLOSED, reason))
@@ -135,7 +136,7 @@ async def _close_duplicate(
 async def cancel(context: Context, name: str, reason: str | None) -> WorknodeSummary:
     replica = context.node.replica
     backlog = context.node.tasks
-    item = address_of(replica.store, resolve(replica, name))
+    item = resolve(replica, name)
     short = short_id(replica, item)
     if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
         raise Precondition(
@@ -182,7 +183,6 @@ async def reopen(
     context: Context, item: WorknodeId, reason: str | None
 ) -> WorknodeSummary | StillOpen:
     replica = context.node.replica
-    item = address_of(replica.store, item)
     fields = read_fields(replica, item)
     short = short_id(replica, item)
     writes = reopen_writes(context, item, reason)
@@ -190,11 +190,13 @@ async def reopen(
     is_cancelled |= stops.CancelledSwarm() in context.node.tasks.stops(item)
     status = "cancelled" if is_cancelled else fields.register(*STATUS)
     if status not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
-        if fields.register(NS_PLAIN, "not_before") is None:
+        tasks = dict.fromkeys((item, context.node.tasks.current(item)))
+        deferred = [it for it in tasks if register(replica, it, NS_PLAIN, "not_before") is not None]
+        if not deferred:
             _warn_of_open_item(context, item)
             still_open: StillOpen = {**context.response(item), "was_open": True}
             return still_open
-        await context.submit([SetRegister(item, NS_PLAIN, "not_before", None)])
+        await context.submit([SetRegister(it, NS_PLAIN, "not_before", None) for it in deferred])
         return context.response(item)
     is_paused = fields.register(*STATUS) == "paused"
     if is_paused and stops.CancelledSwarm() in context.node.tasks.stops(item):
