@@ -1,0 +1,154 @@
+"""
+The features that have a twin, each with the table of what it may change.
+
+To add one, derive a class from `Feature`, override the methods in which its work differs, and list
+it in `FEATURES`. Its page of the manual must have each `reason` of its table, word for word.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from capability.ids import WorknodeId
+from mesh.api.embedded import Node
+from mesh.replica.state.eviction import prepare_snapshot
+from mesh.worknode.parts import has_ever_restarted
+from mesh.worknode.store import Store
+
+#: The plain twin sleeps for this long between two rounds of its work.
+PAUSE_S = 20
+
+
+class MayDiffer(NamedTuple):
+    """
+    A difference that a feature is about.
+
+    Attributes:
+        reason: A sentence of the feature's page.
+        places: Patterns, separated by spaces, for an operation and the keys of its answer, as in
+            `show.attempts.*`. For a writing operation, the keys are those of `effects.Effect`.
+        is_about_effects: Whether only writing operations show it. Any other row must be needed by
+            a reading one.
+    """
+
+    reason: str
+    places: str
+    is_about_effects: bool = False
+
+
+class Feature:
+    """The plain twin: it does the work without any feature."""
+
+    name = "plain"
+    #: The heading of the manual that lists `may_differ`, after its page.
+    section: tuple[str, str] | None = None
+    may_differ: tuple[MayDiffer, ...] = ()
+    #: The stage in which `make test-full` tries the writing operations. `make slow` tries all.
+    stage = "ready"
+
+    def prepare(self, m: Any, swarm: str) -> None:
+        """Set up the swarm, before it has tasks."""
+
+    def create(self, m: Any, title: str, **options: Any) -> str:
+        return str(m.create(title, **options).id)
+
+    def serve(self, m: Any, handler: Callable[[Any], object], **options: Any) -> None:
+        m.serve(handler, replay=True, **options)
+
+    def step(self, task: Any, name: str, function: Callable[[], object]) -> None:
+        task.step(name, function)
+
+    def progress_of(self, task: Any) -> tuple[str, int]:
+        """Return the task's input, and the round with which this run begins."""
+        return task.input, 0
+
+    def end_run(self, task: Any, text: str, next_round: int) -> None:
+        """End the run between two rounds, so that all twins have equally many runs."""
+        task.sleep(PAUSE_S, name=f"before round {next_round}")
+
+    async def before_call(self, node: Node) -> None:
+        """Act on the node before each operation that is compared."""
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        """Whether a done task shows the feature. Otherwise the twins would agree for no reason."""
+        return True
+
+
+class Restart(Feature):
+    name = "restart"
+    section = ("reference/python/restarts.md", "## What differs")
+    may_differ = (
+        MayDiffer(
+            "The input, steps and attempts are those of one part",
+            "show.input_preview show.step_count show.steps.* show.attempts.* *.attempt "
+            "steps_load.* loop_outlook.is_first_failure",
+        ),
+        MayDiffer("The key `part` says which part is meant", "show.part.* logs.part task_log.part"),
+        MayDiffer(
+            "The address stays `pending` while its part runs or asks",
+            "*.status report.by_status.*",
+        ),
+        MayDiffer(
+            "Setting the address to `pending` ends no wait of its part",
+            "update.at_once.stage update.later.questions.* edit.at_once.stage "
+            "edit.later.questions.* reopen.at_once.stage reopen.later.questions.*",
+            is_about_effects=True,
+        ),
+        MayDiffer(
+            "A fresh start of a failed task repeats only its part",
+            "redrive.paid reopen.paid",
+            is_about_effects=True,
+        ),
+        MayDiffer(
+            "What a run writes is stored on its part",
+            "history.* audit.entries.* log.* show.work_log.* *.fields.comments.* "
+            "*.fields.not_before",
+        ),
+        MayDiffer(
+            "The parts are items of the tree",
+            "*.children export.count sql.rows metrics.mesh_worknodes loop_take.*",
+        ),
+        MayDiffer(
+            "An explanation has a line for the address and one for its part", "why.* ready.*"
+        ),
+        MayDiffer(
+            "The address is claimed once more, to take the result",
+            "events.task.claimed.* events.task.released.*",
+        ),
+        MayDiffer(
+            "A cluster's verdict names the part",
+            "verdict.calls.task verdict.runs.task verdict.waited.*",
+        ),
+        MayDiffer(
+            "Only Python loops run a part", "brief.* pull_request_brief.* claim.* renew.claim*"
+        ),
+    )
+
+    def progress_of(self, task: Any) -> tuple[str, int]:
+        return (task.input, 0) if isinstance(task.input, str) else tuple(task.input)
+
+    def end_run(self, task: Any, text: str, next_round: int) -> None:
+        task.restart([text, next_round])
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return has_ever_restarted(store, task)
+
+
+class Eviction(Feature):
+    """Finished tasks have left memory. Users cannot tell, so nothing may differ."""
+
+    name = "eviction"
+    stage = "done"
+
+    async def before_call(self, node: Node) -> None:
+        await node.settled()
+        for _ in prepare_snapshot(node.replica.entry_store):
+            pass
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return task in store.worknodes.finished
+
+
+PLAIN = Feature()
+FEATURES = (Restart(), Eviction())
