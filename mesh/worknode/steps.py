@@ -48,8 +48,9 @@ _FRESH: Final = "_fresh_start"
 _FLAG: Final = "_step_flag"
 _FLAG_CHARACTERS_MAX: Final = 1_000
 _YES: Final = '"yes"'
-#: Characters per record, so that four bytes each stay below the limit of a value.
-_PART_CHARACTERS: Final = 15_000
+#: A long text is stored in pieces, under the keys `part` and `parts`. This is the size of one, so
+#: that four bytes each stay below the limit of a value.
+_PIECE_CHARACTERS: Final = 15_000
 
 
 class Fork(NamedTuple):
@@ -166,7 +167,7 @@ def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> l
     text = step.text
     place = {"run": step.run, "number": step.number}
     first, *rest = (
-        text[at : at + _PART_CHARACTERS] for at in range(0, len(text), _PART_CHARACTERS)
+        text[at : at + _PIECE_CHARACTERS] for at in range(0, len(text), _PIECE_CHARACTERS)
     )
     head: dict[str, Json] = {
         **place,
@@ -186,9 +187,9 @@ def step_batches(task: WorknodeId, step: Step, era: str, fork: Fork | None) -> l
         head["doubtful"] = True
     if step.number == 0:
         head |= {"era": era, "fork": fork and list(fork)}
-    parts = ({**place, "part": index, "text": part} for index, part in enumerate(rest))
+    pieces = ({**place, "part": index, "text": piece} for index, piece in enumerate(rest))
     batches: list[list[Write]] = [
-        [Append(task, NS_WORK, _LOG, from_json(record))] for record in (*parts, head)
+        [Append(task, NS_WORK, _LOG, from_json(record))] for record in (*pieces, head)
     ]
     if step.key == step_keys.FLAG_KEY:
         reason = str(json.loads(text))[:_FLAG_CHARACTERS_MAX]
@@ -371,20 +372,20 @@ def _line_of(runs: dict[str, _Run], era: str, last_run: str) -> Line:
 def _runs(replica: Readable, task: WorknodeId) -> dict[str, _Run]:
     """Return the runs that have stored a step, in the order of their first."""
     runs: dict[str, _Run] = {}
-    parts: dict[tuple[str, int, int], str] = {}
+    pieces: dict[tuple[str, int, int], str] = {}
     heads: dict[tuple[str, int], tuple[int, dict[str, Json]]] = {}
     signers: dict[str, NodeKey] = {}
     for hlc, signer, value in log(replica, task, NS_WORK, _LOG):
         match record := to_json(value):
             case {"run": str(name), "number": int(number), "part": int(index), "text": str(text)}:
-                parts[name, number, index] = text
+                pieces[name, number, index] = text
             case {"run": str(name), "number": int(number)}:
                 # A record that was sent twice is stored twice.
                 heads.setdefault((name, number), (hlc, record))
                 signers.setdefault(name, signer)
     for (name, number), (_, first) in heads.items():
         if number == 0 and (run := _run_of(first, signers[name])) is not None:
-            while step := _step_of(heads.get((name, len(run.steps))), parts):
+            while step := _step_of(heads.get((name, len(run.steps))), pieces):
                 run.steps.append(step)
             if run.steps:
                 runs[name] = run
@@ -401,7 +402,7 @@ def _run_of(first: dict[str, Json], signer: NodeKey) -> _Run | None:
 
 
 def _step_of(
-    head: tuple[int, dict[str, Json]] | None, parts: dict[tuple[str, int, int], str]
+    head: tuple[int, dict[str, Json]] | None, pieces: dict[tuple[str, int, int], str]
 ) -> Step | None:
     match head:
         case (
@@ -419,9 +420,9 @@ def _step_of(
             count = record.get("parts", 0)
         case _:
             return None
-    if type(count) is not int or not 0 <= count <= len(parts):
+    if type(count) is not int or not 0 <= count <= len(pieces):
         return None
-    rest = [parts.get((run, number, index)) for index in range(count)]
+    rest = [pieces.get((run, number, index)) for index in range(count)]
     if None in rest:
         return None
     whole = "".join([text, *filter(None, rest)])
