@@ -122,7 +122,9 @@ class Inspector:
             stage = node.tasks.stage(task, now_ms)
             if stage is not None and stage not in _ENDS:
                 still_open.add(id_text(task))
-                self._note_open_task(name, node, task, stage, waits)
+                # After a restart, it is the part that runs or waits, and never the address.
+                if node.tasks.current(task) == task:
+                    self._note_open_task(name, node, task, stage, waits)
         ran = self._ledger.tasks_run_since(before_s)
         closed = (self._open.get(name, set()) | ran) - still_open
         self._open[name] = still_open

@@ -118,7 +118,7 @@ class Restart(Feature):
         ),
         MayDiffer(
             "A cluster's verdict names the part",
-            "verdict.calls.task verdict.runs.task verdict.waited.*",
+            "verdict.calls.task verdict.runs.task verdict.waited.*asking*",
         ),
         MayDiffer(
             "Only Python loops run a part", "brief.* pull_request_brief.* claim.* renew.claim*"

@@ -70,3 +70,19 @@ def test_log_records_name_the_address_also_in_the_steps_of_a_pool(m, jobs, caplo
 
     records = [(it.mesh_task, it.mesh_step) for it in caplog.records if it.name == "shop"]
     assert records == [(task.id, None), (task.id, "pay")] * 2
+
+
+def test_a_verdict_has_no_wait_for_a_task_that_works_through_its_restarts():
+    def work(task):
+        minute = task.input or 1
+        task.step("work", time.sleep, 60)
+        if minute < 3:
+            task.restart(minute + 1)
+
+    with Cluster(["a"], virtual=True) as cluster, cluster.connect("a") as m:
+        cluster.start("a", lambda m: m.serve(work, replay=True))
+        task = m.create("Job")
+        cluster.sleep("4m")
+
+        assert m.show(task).stage == "done"
+        assert cluster.verdict().waited == {}
