@@ -144,7 +144,7 @@ class MeshMiddleware(AgentMiddleware[Any, Any, Any]):
 
 
 def _is_in_durable_graph() -> bool:
-    return Journal(current_task()).is_caller_in_part()
+    return Journal(current_task()).is_caller_in_unit()
 
 
 def _agent_name() -> str:
@@ -394,7 +394,7 @@ def _calling_middleware(metadata: dict[str, Any]) -> str | None:
 
 def _is_in_task_without_durable() -> bool:
     task = current_task()
-    return task is not None and Journal(task).scope.find_part is None
+    return task is not None and Journal(task).scope.find_unit is None
 
 
 def _callers_account() -> Account | None:

@@ -63,7 +63,7 @@ class Step:
 
 def calls_of(step: Scope, at_s: float, *, may_be_retried: bool) -> Iterator[StepCall]:
     """Yield the call of *step*, and those of the tools that it has run as a graph's node."""
-    is_record_of_graph = not (step.function_name or step.is_part)
+    is_record_of_graph = not (step.function_name or step.is_unit)
     if is_record_of_graph or step.function_name == BEGIN_FUNCTION:
         return  # These steps run none of the user's code.
     name = _name_of(step)
@@ -91,7 +91,7 @@ def _kind_of(step: Scope) -> tuple[str, ...]:
     around = _kind_of(step.parent)
     if step.function_name == CALL_FUNCTION:
         return (*(around or [step.parent.key]), without_place(without_tag(step.given_name)))
-    if step.is_part or around:
+    if step.is_unit or around:
         return (*(around or [step.parent.key]), step.given_name)
     return ()
 

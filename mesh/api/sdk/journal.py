@@ -2,9 +2,9 @@
 A run's steps, for a framework that resumes from records of its own and works through callbacks.
 
 Such a framework skips its finished work, so the work cannot be identified by counting calls, as
-steps are. Each piece of work is a *part* instead: a scope that is identified by the framework's own
-id. While a part runs, it counts as a running step, so questions wait for it and rehearsals stop
-before it. A part has no stored result. Instead, the framework stores *records*, which are kept in
+steps are. Each piece of work is a *unit* instead: a scope that is identified by the framework's own
+id. While a unit runs, it counts as a running step, so questions wait for it and rehearsals stop
+before it. A unit has no stored result. Instead, the framework stores *records*, which are kept in
 the line like steps, although no call of the handler corresponds to them.
 """
 
@@ -24,16 +24,16 @@ from mesh.api.sdk.steps import SIBLINGS_S_MAX
 from mesh.api.sdk.work import ClaimedTask
 from mesh.core.errors import MeshError
 
-#: How long a finished part counts as running while its record is not stored. The wait is limited to
+#: How long a finished unit counts as running while its record is not stored. The wait is limited to
 #: avoid a deadlock: the framework may have queued the record behind threads whose questions are
-#: waiting for this part. A guess.
+#: waiting for this unit. A guess.
 RECORD_S_MAX: Final = 5.0
 _T = TypeVar("_T")
 
 
 class Journal:
     """
-    One run's parts and records.
+    One run's units and records.
 
     Its coroutines run in the session's event loop, so call them through `perform` or `aperform`.
     """
@@ -68,8 +68,8 @@ class Journal:
     def has_responses(self) -> bool:
         return bool(self._responses)
 
-    def is_caller_in_part(self) -> bool:
-        return any(it.is_part for it in self.scope.innermost().lineage())
+    def is_caller_in_unit(self) -> bool:
+        return any(it.is_unit for it in self.scope.innermost().lineage())
 
     def can_store(self, value: object) -> bool:
         return self._steps.can_store(value)
@@ -89,12 +89,12 @@ class Journal:
         """Keep a model's response for the next `report_spending`."""
         self._responses.append((response, provider))
 
-    # -- a step that encloses parts -------------------------------------------------------------
+    # -- a step that encloses units -------------------------------------------------------------
 
     async def begin(self, scope: Scope) -> bool:
         """Begin a step, and return whether it is stored. `end` must follow, even after an error."""
         is_stored = await self._steps.begin(scope) is not None
-        # Only the step's parts count as running, and not the step itself. Otherwise a question that
+        # Only the step's units count as running, and not the step itself. Otherwise a question that
         # the handler asks while it reads the step's stream would wait for the step.
         self._steps.traffic.end(scope)
         return is_stored
@@ -115,54 +115,54 @@ class Journal:
             scope = self.call(name)
         return await self._steps.compute(scope, lambda: value, None)
 
-    async def confirm(self, part: Scope, text: str) -> bool:
-        with part.entered():
+    async def confirm(self, unit: Scope, text: str) -> bool:
+        with unit.entered():
             return await self._task._confirmation(text, None, approver=False)()  # noqa: SLF001
 
-    async def ask(self, part: Scope, text: str) -> str:
-        with part.entered():
+    async def ask(self, unit: Scope, text: str) -> str:
+        with unit.entered():
             question = self._task._question(text, again=True, timeout=None, default=None)  # noqa: SLF001
             return str(await question())
 
-    # -- parts ----------------------------------------------------------------------------------
+    # -- units ----------------------------------------------------------------------------------
 
-    async def begin_part(self, part: Scope) -> None:
-        await self._steps.begin(part)
+    async def begin_unit(self, unit: Scope) -> None:
+        await self._steps.begin(unit)
 
-    def check_outcome(self, part: Scope) -> None:
+    def check_outcome(self, unit: Scope) -> None:
         """
-        Raise Stopped if *part* has caught `Stopped`, or if the run is cancelled.
+        Raise Stopped if *unit* has caught `Stopped`, or if the run is cancelled.
 
-        The part's outcome must not be stored in those cases.
+        The unit's outcome must not be stored in those cases.
         """
-        if part.is_spoilt or self._run.is_cancelled:
+        if unit.is_spoilt or self._run.is_cancelled:
             self._run.raise_if_stopped()
 
-    def check_rejection(self, part: Scope) -> None:
-        """Fail the run if the rejected tool call *part* has stored steps that were not reached."""
-        if self._steps.missed_in(part):
-            self._steps.checks.refuse_rejected(part.name)
+    def check_rejection(self, unit: Scope) -> None:
+        """Fail the run if the rejected tool call *unit* has stored steps that were not reached."""
+        if self._steps.missed_in(unit):
+            self._steps.checks.refuse_rejected(unit.name)
 
-    def end_part(self, part: Scope) -> None:
-        part.has_ended = True
-        self._steps.traffic.end(part)
+    def end_unit(self, unit: Scope) -> None:
+        unit.has_ended = True
+        self._steps.traffic.end(unit)
 
-    def end_part_soon(self, part: Scope) -> None:
-        """End *part* after `RECORD_S_MAX`, unless storing its record ends it earlier."""
+    def end_unit_soon(self, unit: Scope) -> None:
+        """End *unit* after `RECORD_S_MAX`, unless storing its record ends it earlier."""
 
         async def wait() -> None:
             with anyio.move_on_after(RECORD_S_MAX):
-                await self._steps.traffic.until(lambda: part.has_ended)
-            self.end_part(part)
+                await self._steps.traffic.until(lambda: unit.has_ended)
+            self.end_unit(unit)
 
         self._run.link.background.start(wait)
 
-    async def outlast_siblings(self, part: Scope) -> None:
-        """Wait for the siblings of the failed *part*, before its error cancels them."""
+    async def outlast_siblings(self, unit: Scope) -> None:
+        """Wait for the siblings of the failed *unit*, before its error cancels them."""
         traffic = self._steps.traffic
 
         def have_ended() -> bool:
-            return not any(it.is_part and it.parent is part.parent for it in traffic.running)
+            return not any(it.is_unit and it.parent is unit.parent for it in traffic.running)
 
         with anyio.move_on_after(SIBLINGS_S_MAX):
             await traffic.until(have_ended)
@@ -174,15 +174,15 @@ class Journal:
         """The JSON of the line's steps and records, by key. Available once a step has begun."""
         return self._steps.line.results
 
-    def record(self, key: str, name: str, value: object, part: Scope | None) -> Record:
-        """Return the record of *value*, which *part* has produced. Raises Fail past a limit."""
+    def record(self, key: str, name: str, value: object, unit: Scope | None) -> Record:
+        """Return the record of *value*, which *unit* has produced. Raises Fail past a limit."""
         text = self._steps.record_text(name, value)
-        duration_s = anyio.current_time() - part.began_s if part else 0.0
+        duration_s = anyio.current_time() - unit.began_s if unit else 0.0
         return Record(key=key, name=name, text=text, duration_s=duration_s)
 
-    async def store(self, record: Record, part: Scope | None) -> None:
+    async def store(self, record: Record, unit: Scope | None) -> None:
         """Add *record* to the line at once, and wait until it is on disk."""
-        await self._steps.store_record(record, part)
+        await self._steps.store_record(record, unit)
 
     # -- spending -------------------------------------------------------------------------------
 

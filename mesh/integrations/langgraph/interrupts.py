@@ -39,10 +39,10 @@ add_class(Refusal, content=str.__str__, instance=Refusal)
 
 @frozen
 class Interview:
-    """Asks the questions of one interrupt, as steps inside *part*."""
+    """Asks the questions of one interrupt, as steps inside *unit*."""
 
     journal: Journal
-    part: Scope
+    unit: Scope
 
     async def answer(self, interrupt: Interrupt) -> Any:
         schema = interrupt.response_schema if isinstance(interrupt.response_schema, dict) else {}
@@ -59,10 +59,10 @@ class Interview:
         return await self._in_words(_text(interrupt.value), schema)
 
     async def _confirm(self, text: str) -> bool:
-        return await self.journal.confirm(self.part, _cut(text, _QUESTION_CHARACTERS_MAX))
+        return await self.journal.confirm(self.unit, _cut(text, _QUESTION_CHARACTERS_MAX))
 
     async def _ask(self, text: str) -> str:
-        return await self.journal.ask(self.part, _cut(text, _QUESTION_CHARACTERS_MAX))
+        return await self.journal.ask(self.unit, _cut(text, _QUESTION_CHARACTERS_MAX))
 
     async def _decide(self, action: Any, allowed: list[str]) -> dict[str, str]:
         """Return a decision for `HumanInTheLoopMiddleware`."""

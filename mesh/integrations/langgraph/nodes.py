@@ -1,5 +1,5 @@
 """
-Each execution of a node, which LangGraph calls a graph task, as a part of the current task's run.
+Each execution of a node, which LangGraph calls a graph task, as a unit of the current task's run.
 
 A graph task has the same id in each run, since that id follows from a stored checkpoint. Its
 namespace ends with the id, and is in the config that LangGraph passes on to all code in the node.
@@ -38,14 +38,14 @@ class Graph:
     Attributes:
         is_from_0_9: Release 0.9.0 has begun the run.
         namespaces: The namespaces of the subgraphs whose checkpoints are stored.
-        parts: The parts whose writes have not been stored, by the ids of their graph tasks.
+        units: The units whose writes have not been stored, by the ids of their graph tasks.
     """
 
     scope: Scope
     account: Account
     is_from_0_9: bool = False
     namespaces: set[str] = field(factory=set)
-    parts: dict[str, Scope] = field(factory=dict)
+    units: dict[str, Scope] = field(factory=dict)
 
 
 @frozen(eq=False)
@@ -115,22 +115,22 @@ class Nodes:
         is_stored = outer is None or _is_stored(outer, namespace, metadata)
         scope = graph.scope if outer is None else self.journal.scope.innermost()
         if is_stored:
-            scope = scope.part(str(name), namespace)
+            scope = scope.unit(str(name), namespace)
         node = Node(graph, namespace, scope, is_stored)
         self._by_namespace[namespace] = node
         self._by_chain[chain] = node
         if not is_stored:
             return None
-        graph.parts[node.task_id] = scope
+        graph.units[node.task_id] = scope
         return Work(self.journal, partial(self._begin, chain, node))
 
     def note_tool(self, name: str) -> None:
-        if (node := self.around_caller()) is not None and node.scope.is_part:
+        if (node := self.around_caller()) is not None and node.scope.is_unit:
             node.scope.tools.append(name)
 
     async def _begin(self, chain: UUID, node: Node) -> None:
         try:
-            await self.journal.begin_part(node.scope)
+            await self.journal.begin_unit(node.scope)
         except BaseException as error:
             # LangChain reports no end of a chain whose start has raised.
             self._forget(chain)
@@ -153,16 +153,16 @@ class Nodes:
         return node
 
     async def _finish(self, node: Node, output: object) -> None:
-        self.journal.end_part_soon(node.scope)
+        self.journal.end_unit_soon(node.scope)
         await self.journal.report_spending()
         self.journal.check_outcome(node.scope)
         if any(isinstance(it, ToolMessage) and it.status == "error" for it in messages_in(output)):
             self.journal.check_rejection(node.scope)
 
     async def _fail(self, node: Node, error: BaseException) -> None:
-        node.graph.parts.pop(node.task_id, None)
+        node.graph.units.pop(node.task_id, None)
         node.scope.has_raised = True
-        self.journal.end_part(node.scope)
+        self.journal.end_unit(node.scope)
         await self.journal.report_spending()
         if not isinstance(error, GraphBubbleUp | asyncio.CancelledError | GeneratorExit):
             await self.journal.outlast_siblings(node.scope)
@@ -191,7 +191,7 @@ def _callers_chain() -> UUID | None:
 
 def _callers_nodes() -> Nodes | None:
     handling = HANDLING.get()
-    found = None if handling is None else Journal(handling.task).scope.find_part
+    found = None if handling is None else Journal(handling.task).scope.find_unit
     return found if isinstance(found, Nodes) else None
 
 

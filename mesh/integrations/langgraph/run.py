@@ -79,9 +79,9 @@ class Runs(Nodes):
     def of(cls, task: ClaimedTask) -> Runs:
         journal = Journal(task)
         with _creating:
-            if not isinstance(journal.scope.find_part, cls):
-                journal.scope.find_part = cls(journal)
-            return journal.scope.find_part
+            if not isinstance(journal.scope.find_unit, cls):
+                journal.scope.find_unit = cls(journal)
+            return journal.scope.find_unit
 
     @property
     def predecessors(self) -> dict[str, str]:
@@ -267,14 +267,14 @@ class GraphRun:
 
     def _interview(self, interrupt_id: str) -> Interview:
         if interrupt_id not in self._interviews:
-            part = self.scope.part("interrupt", interrupt_id)
-            self._interviews[interrupt_id] = Interview(self.journal, part)
+            unit = self.scope.unit("interrupt", interrupt_id)
+            self._interviews[interrupt_id] = Interview(self.journal, unit)
         return self._interviews[interrupt_id]
 
     async def end(self, error: BaseException | None) -> None:
         self._runs.graphs.pop(self.scope.key, None)
-        for part in list(self._nodes.parts.values()):
-            self.journal.end_part(part)
+        for unit in list(self._nodes.units.values()):
+            self.journal.end_unit(unit)
         await self.journal.end(self.scope, error)
 
     # -- the checkpointer's log -----------------------------------------------------------------
@@ -293,14 +293,14 @@ class GraphRun:
         await self.journal.aperform(partial(self._store, change))
 
     async def _store(self, change: Change) -> None:
-        part = self._nodes.parts.pop(change.task_id, None) if change.task_id else None
+        unit = self._nodes.units.pop(change.task_id, None) if change.task_id else None
         try:
-            await self.journal.store(self._next_record(change, part), part)
+            await self.journal.store(self._next_record(change, unit), unit)
         finally:
-            if part is not None:
-                self.journal.end_part(part)
+            if unit is not None:
+                self.journal.end_unit(unit)
 
-    def _next_record(self, change: Change, part: Scope | None) -> Record:
+    def _next_record(self, change: Change, unit: Scope | None) -> Record:
         if self._refusal is not None:
             raise self._refusal
         head = change.head | ({"format": _FORMAT} if self._records == 0 else {})
@@ -310,18 +310,18 @@ class GraphRun:
 
         value = self.checkpoints.record_of(Change(head, fitted(change.values, fits)))
         kind = "writes" if change.task_id else "checkpoint"
-        name = part.name if part else self.scope.inner_name(kind)
+        name = unit.name if unit else self.scope.inner_name(kind)
         key = _record_key(self.scope.key, self._records)
         try:
-            record = self.journal.record(key, name, value, part)
+            record = self.journal.record(key, name, value, unit)
         except Fail as refusal:
             # Later records would need the cells of this one.
             self._refusal = refusal
             raise
         self.checkpoints.add(value)
         self._records += 1
-        if part is not None:
-            part.record_key = key
+        if unit is not None:
+            unit.record_key = key
         return record
 
     @property

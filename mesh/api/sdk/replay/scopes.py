@@ -50,10 +50,10 @@ class Scope:
         was_spared: A `spend` inside it has returned although the run was to end, so that the step
             can finish. Its next `spend` raises `Stopped`.
         is_spoilt: `Stopped` was raised inside it, so its return value must not be stored.
-        is_part: It is work that a framework resumes by its own records; see `journal`.
-        record_key: Of a part: the key of the record that holds its outcome, once there is one.
-        tools: Of a part: the name of each tool that it has called.
-        find_part: Of a whole run: returns the part that the calling code is in, if any.
+        is_unit: It is work that a framework resumes by its own records; see `journal`.
+        record_key: Of a unit: the key of the record that holds its outcome, once there is one.
+        tools: Of a unit: the name of each tool that it has called.
+        find_unit: Of a whole run: returns the unit that the calling code is in, if any.
     """
 
     parent: Scope | None = None
@@ -78,10 +78,10 @@ class Scope:
     was_spared: bool = False
     is_spoilt: bool = False
     has_ended: bool = False
-    is_part: bool = False
+    is_unit: bool = False
     record_key: str = ""
     tools: list[str] = field(factory=list)
-    find_part: Callable[[], Scope | None] | None = None
+    find_unit: Callable[[], Scope | None] | None = None
     _calls: Counter[tuple[str, str]] = field(factory=Counter)
     _latest: dict[tuple[str, str], Scope] = field(factory=dict)
 
@@ -103,16 +103,17 @@ class Scope:
             self._latest[kind, name] = scope
         return scope
 
-    def part(self, name: str, identity: str) -> Scope:
-        """Return a part, which is known by *identity* alone. Its calls are numbered from 1."""
+    def unit(self, name: str, identity: str) -> Scope:
+        """Return a unit, which is known by *identity* alone. Its calls are numbered from 1."""
         return Scope(
             parent=self,
+            # Stored keys depend on this word.
             key=self.inner_key(f"part {identity}"),
             name=self.inner_name(name),
             kind="step",
             given_name=name,
             moment=moment_of_call(),
-            is_part=True,
+            is_unit=True,
         )
 
     def inner_key(self, identity: str) -> str:
@@ -148,8 +149,8 @@ class Scope:
         current = SCOPE.get()
         if current is None or self not in current.lineage():
             current = self
-        part = self.find_part() if self.find_part else None
-        return current if part is None or part in current.lineage() else part
+        unit = self.find_unit() if self.find_unit else None
+        return current if unit is None or unit in current.lineage() else unit
 
     @contextmanager
     def entered(self) -> Iterator[None]:
