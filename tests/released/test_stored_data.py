@@ -56,6 +56,10 @@ PAUSED_WORKER_HINTS = (
         "start its program again"
     ),
 )
+HELD_DIGEST = (
+    "held back: its task of 2027-01-04T14:16Z waits for the end of task ueksfmj7 (waiting); "
+    "see: mesh why ueksfmj7"
+)
 
 
 @pytest.fixture(params=COMMITS)
@@ -97,6 +101,10 @@ def corrected(release, results):
         re.sub(hint, r"see mesh show \1; then mesh reopen \1", json.dumps(results))
     )
     results = json.loads(re.sub(*PAUSED_WORKER_HINTS, json.dumps(results)))
+    # A schedule that a task holds back announces no time, and says why.
+    for trigger in results.get("trigger_list", ()):
+        if release == "0.10.0" and trigger["title"] == "digest":
+            trigger.update(next=None, problem=HELD_DIGEST)
     if release in SINCE_0_6:
         return results
     # Workers are named by machine, and those of one machine share a cause.
