@@ -141,7 +141,7 @@ def liveness(history: History) -> Findings:
     starved = {}
     for task in history["stuck"]:
         key = task["key"]
-        if task["why"] == "waits for a message":
+        if task["why"].endswith("waits for a message"):
             starved[key] = _why_a_message_is_lost(history, key)
         yield Finding(f"{key} is still {task['stage']}: {task['why']}", starved.get(key))
     for task in history["failed"]:

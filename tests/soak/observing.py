@@ -54,7 +54,9 @@ async def settle(lab: Lab, users: Users, operator: Operator, within_s: float) ->
     lab.note("settled", seconds=seconds, hashes=hashes, awaited=sorted(users.awaited))
     for task in open_tasks:
         reasons = await lab.founder.call("ask", "why", node=task["id"])
-        lab.note("stuck", key=task["title"], stage=task["stage"], why=reasons[0]["why"])
+        # A task that has restarted has its part's reason below its own.
+        why = "; ".join(str(reason["why"]) for reason in reasons)
+        lab.note("stuck", key=task["title"], stage=task["stage"], why=why)
 
 
 async def read_back(lab: Lab, users: Users, operator: Operator) -> None:
