@@ -98,6 +98,7 @@ class Field:
             "name": self.name,
             "ns": NAMESPACE_NAMES.get(self.ns, self.ns),
             "renamed": self.renamed or None,
+            "tolerant": self.is_tolerant or None,
             "type": self.type,
             "value": self.value,
         }
@@ -136,6 +137,7 @@ class Field:
             default=pairs.get("default"),
             help=_text(pairs.get("help", ""), f"{location}: help", length_min=0),
             renamed=_text(pairs.get("renamed", ""), f"{location}: its new name", length_min=0),
+            is_tolerant=pairs.get("tolerant") is True,
         )
 
 
