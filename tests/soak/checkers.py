@@ -158,8 +158,9 @@ def liveness(history: History) -> Findings:
 
 
 def _why_a_message_is_lost(history: History, key: str) -> Allowance | None:
-    """Excuse a task only if no run has used one of its messages, and each copy may be lost."""
-    used = {effect["step"] for effect in history["effect"] if effect["key"] == key}
+    """Excuse a task only if each copy and each use of one of its messages may be lost."""
+    effects = (effect for effect in history["effect"] if effect["key"] == key)
+    used = {effect["step"] for effect in effects if not _why_lost(history, effect)}
     sent = [ack for ack in history.acks("message") if ack["key"] == key]
     for message in MESSAGES:
         copies = [ack for ack in sent if ack["value"] == message]

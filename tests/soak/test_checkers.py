@@ -163,6 +163,11 @@ VIOLATIONS = {
         "awaited": [line(891, "settled", hashes=["a"], awaited=["x"])],
         "hung": [line(100, "hung", life="h1.1")],
         "unread message": STARVED,
+        "message that another host has used": [
+            *STARVED,
+            *step("y", "h1", 100.5, f"use {MESSAGES[0]}"),
+            *fault("restore", 101, 120, ["h2"]),
+        ],
         "unread message of another host": STARVED + fault("restore", 101, 120, ["h3"]),
     },
     "second_starts": {
