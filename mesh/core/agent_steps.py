@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from typing import Final
 
 #: The names under which the functions of an agent's steps are stored and traced.
@@ -11,12 +12,25 @@ CALL_FUNCTION: Final = "agent.call"
 #: The size of the random tag in the names of a run's steps, as in `support 3fa2c1d0: request 2`.
 TAG_BYTES: Final = 4
 _TAG: Final = re.compile(rf" [0-9a-f]{{{2 * TAG_BYTES}}}(?=: )")
+#: The step whose result is that tag is named by this word and the agent's name.
+BEGIN_PREFIX: Final = "agent "
 _PLACE: Final = re.compile(r"(: request|: tool) [\d.]+")
 
 
 def without_tag(step: str) -> str:
-    """Return a step's name without the random tag of its run."""
+    """Return the name of an agent's step without the random tag of its run."""
     return _TAG.sub("", step, count=1)
+
+
+def tag_drawn_by(step: str, text: str) -> str | None:
+    """Return the tag that a step with the stored result *text* has drawn, if it begins a run."""
+    tag = text.strip('"')
+    return tag if BEGIN_PREFIX in step and _TAG.match(f" {tag}: ") else None
+
+
+def without_drawn_tags(step: str, tags: Container[str | None]) -> str:
+    """Return any step's name without *tags*. A user's name may have an id of the same form."""
+    return _TAG.sub(lambda found: "" if found[0].lstrip() in tags else found[0], step)
 
 
 def without_place(step: str) -> str:

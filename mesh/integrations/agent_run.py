@@ -33,7 +33,7 @@ from mesh.api.sdk.journal import Journal
 from mesh.api.sdk.replay.digests import Uncompared
 from mesh.api.sdk.steps import SIBLINGS_S_MAX, Steps
 from mesh.api.sdk.work import Task
-from mesh.core.agent_steps import BEGIN_FUNCTION, CALL_FUNCTION, TAG_BYTES
+from mesh.core.agent_steps import BEGIN_FUNCTION, BEGIN_PREFIX, CALL_FUNCTION, TAG_BYTES
 from mesh.core.errors import UsageError
 
 UNNAMED: Final = "unnamed"
@@ -55,12 +55,12 @@ class AgentRun:
     @classmethod
     async def begin(cls, agent: str, prompt: object, *given: object) -> Self:
         """*given* is what else may say which item the run is for: `deps` and earlier messages."""
-        tag = await async_task().step(f"agent {agent}", _new_tag, prompt, Uncompared(*given))
+        tag = await async_task().step(BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(*given))
         return cls(f"{agent} {tag}")
 
     @classmethod
     def begin_blocking(cls, agent: str, prompt: object, *given: object) -> Self:
-        tag = current_task().step(f"agent {agent}", _new_tag, prompt, Uncompared(*given))
+        tag = current_task().step(BEGIN_PREFIX + agent, _new_tag, prompt, Uncompared(*given))
         return cls(f"{agent} {tag}")
 
     async def step(self, name: str, work: Callable[[], Awaitable[Any]]) -> Any:

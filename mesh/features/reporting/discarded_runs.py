@@ -15,6 +15,7 @@ from typing import Final, TypedDict
 from capability.ids import NodeKey, WorknodeId
 from crdt.hlc import milliseconds
 from mesh.core import step_keys
+from mesh.core.agent_steps import tag_drawn_by, without_drawn_tags
 from mesh.features.agents.claim_views import result_summary
 from mesh.features.agents.questions import threads_of
 from mesh.features.reporting.repeat_advice import DESPITE_SHARE, DESPITE_SHARE_BY_REGION
@@ -43,8 +44,7 @@ REPORTED_MAX: Final = 10
 _NAMED_MAX: Final = 3
 #: The later parts that are read to find the side with which a restarted task went on.
 _PARTS_MAX: Final = 50
-#: What a run adds to a name: the number of a call, and the random tag of an agent's run.
-_ADDED: Final = re.compile(r" \(\d+\)| [0-9a-f]{8}(?=: )")
+_CALL_NUMBER: Final = re.compile(r" \(\d+\)")
 
 
 class DiscardedStep(TypedDict):
@@ -121,8 +121,8 @@ def divergence_of(replica: Replica, task: WorknodeId) -> str | None:
         return divergence
     steps = _divided(replica, task)
     actions = [step for _, step in steps.discarded_actions()]
-    kept_names = {_given_name(step) for step in steps.kept.steps}
-    if others := [step for step in actions if _given_name(step) not in kept_names]:
+    all_steps = [*steps.kept.steps, *(step for _, step in steps.discarded)]
+    if others := _on_another_path(actions, steps.kept.steps, all_steps):
         return f"a discarded run took another path, and ran {_named(others)}"
     if wait := _first_other_outcome(replica, task, steps):
         if after := [step for step in actions if step.hlc > wait.hlc]:
@@ -154,9 +154,8 @@ def _restarted_elsewhere(replica: Replica, task: WorknodeId) -> str | None:
     for number in range(2, _PARTS_MAX):
         later += [step for _, step in steps_by_signer(replica, place.shifted(number).id)]
     restarted = [step for signer, step in stored if signer not in finishers] + later
-    shared = {_given_name(step) for step in restarted}
     own = _actions([step for signer, step in stored if signer in finishers])
-    others = [step for step in own if _given_name(step) not in shared] + _actions(later)
+    others = _on_another_path(own, restarted, [*own, *restarted]) + _actions(later)
     if not others:
         return None
     return f"one run has ended it and another has restarted it, and only one ran {_named(others)}"
@@ -210,9 +209,20 @@ def _failed_elsewhere(replica: Replica, task: WorknodeId) -> NodeKey | None:
     return None if machine == replica.author_of(result.at) else machine
 
 
-def _given_name(step: Step) -> str:
-    """Return a name as the handler has given it. A loop with more rounds is no other path."""
-    return _ADDED.sub("", step.name)
+def _on_another_path(steps: list[Step], path: Iterable[Step], known: list[Step]) -> list[Step]:
+    """
+    Return those of *steps* whose names, as the handler has given them, *path* lacks.
+
+    A loop with more rounds is no other path. Nor is another tag that a *known* step has drawn for
+    an agent's run.
+    """
+    tags = {tag_drawn_by(step.name, step.text) for step in known}
+
+    def given_name(step: Step) -> str:
+        return without_drawn_tags(_CALL_NUMBER.sub("", step.name), tags)
+
+    names = set(map(given_name, path))
+    return [step for step in steps if given_name(step) not in names]
 
 
 def _named(steps: Iterable[Step]) -> str:

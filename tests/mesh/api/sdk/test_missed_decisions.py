@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from mesh.integrations.agent_run import AgentRun
 from mesh.testing import Cluster
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -131,9 +132,19 @@ def test_an_end_on_one_side_and_a_restart_on_the_other_are_flagged(
 def test_two_runs_of_an_agent_that_differ_only_in_their_tags_are_not_flagged(cluster, a, b):
     task = a.create("Complaint")
     split(cluster)
-    serve(a, lambda task: task.step("support 0a1b2c3d: refund", lambda: "refunded"))
-    serve(b, lambda task: task.step("support 4e5f6a7b: refund", lambda: "refunded"))
+    for m in (a, b):
+        serve(m, lambda _: AgentRun.begin_blocking("support", "Help").step_blocking("refund", str))
     heal(cluster)
 
     assert a.show(task)["discarded_steps"]
     assert flags(a) == []
+
+
+def test_steps_whose_names_differ_in_an_id_that_looks_like_a_tag_are_flagged(cluster, a, b):
+    a.create("Complaint")
+    split(cluster)
+    serve(a, lambda task: task.step("order 10000017: refund", str))
+    serve(b, lambda task: task.step("order 10000018: refund", str))
+    heal(cluster)
+
+    assert flags(a) == ["runs_diverged"]
