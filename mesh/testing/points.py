@@ -9,6 +9,7 @@ import anyio
 
 from crdt.classes import frozen
 from mesh.api.sdk import failures
+from mesh.api.sdk.replay.line import Line
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.replay.traffic import Traffic
 from mesh.api.sdk.run import Run
@@ -76,7 +77,7 @@ class Interrupter:
     def note_end(self, run: Run, error: BaseException | None) -> None:
         """Only `before_outcome` can change how a run ends."""
 
-    async def before_step(self, run: Run, traffic: Traffic, step: Scope) -> None:
+    async def before_step(self, run: Run, traffic: Traffic, line: Line, step: Scope) -> None:  # noqa: ARG002
         if run.address != self._task:
             return
         if run is not self._stopping:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from mesh.api.sdk.replay.line import Line
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.replay.traffic import Traffic
 from mesh.api.sdk.run import Run
@@ -18,8 +19,8 @@ class Points(Protocol):
     def note_end(self, run: Run, error: BaseException | None) -> None:
         """The handler or block of *run* has ended, in whatever way."""
 
-    async def before_step(self, run: Run, traffic: Traffic, step: Scope) -> None:
-        """Raise if *step*, which is not stored, must not be computed now."""
+    async def before_step(self, run: Run, traffic: Traffic, line: Line, step: Scope) -> None:
+        """Raise if *step*, which *line* lacks, must not be computed now."""
 
     def before_outcome(self, run: Run, error: Exception | None) -> Exception | None:
         """Return the error with which *run* ends, now that its handler has ended with *error*."""
