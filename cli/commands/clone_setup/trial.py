@@ -431,8 +431,10 @@ class _Run:
             return
         if payer:
             self.app.note(payer)
+        # The sandbox refuses a host with the status 403, which an agent takes for a bad login.
+        refusal = self._refusal() if "the sandbox refused" in report.text else None
         remedies = {
-            Fault.LOGIN: lack or f"log in: {_LOGINS.get(name)}",
+            Fault.LOGIN: refusal or lack or f"log in: {_LOGINS.get(name)}",
             Fault.QUOTA: "its login works; wait for its quota, or use another account",
             Fault.CAPACITY: "its provider is overloaded; try again later: mesh doctor",
             Fault.MODEL: f"name another model under [models.{name}] in {PATH}",
