@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
+from cli.output.allowances import subscription_lines
 from cli.output.batches import batch_lines, tasks_to_come, without_grouped_failures
 from cli.output.policy import budget_line, costliest_lines, pruned_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
@@ -79,11 +80,13 @@ def report(data: Report | QueueReport) -> str:
     lines += trouble_lines(data)
     lines += _finished(data, when)
     lines += _flagged(data.get("flagged", []), when)
+    lines += _listed(f"cancelled{when}", data.get("cancelled_tasks", []), lambda _: "")
     lines += _listed(f"reverted{when}", data.get("reverted", []), _revert)
     lines += _listed(f"returned by a lander{when}", data.get("returned", []), _returns)
     lines += _duplicated(data, when)
     lines.append("")
     lines += _usage(data, when)
+    lines += subscription_lines(data)
     lines += costliest_lines(data.get("costliest", []))
     for budget in data.get("hard_budgets", ()):
         lines += f"budget of {plain(budget['of']['title'])}: {budget_line(budget)}".split("\n")

@@ -25,6 +25,7 @@ from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.goal_workspace import GoalWorkspace, goal_prompt
 from mesh.worker.agents.models import Choice, Models, Role
 from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
+from mesh.worker.agents.reserve import Reserve
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch
@@ -89,6 +90,7 @@ class AgentOptions:
     model: str | None
     escalate: tuple[str, ...]
     fallback: tuple[str, ...]
+    reserve: int | None
     prompt: Path | None
     require_verdict: bool
     stall: str | None
@@ -127,6 +129,11 @@ class AgentOptions:
             raise UsageError(
                 "no command was given to run for each task",
                 hint="set this clone up with `mesh setup`; or add --agent NAME, or -- COMMAND",
+            )
+        if "reserve" in clone_settings().typed:
+            raise UsageError(
+                "--reserve needs --agent, since a command reports no allowance",
+                hint="add --agent claude or --agent codex",
             )
         if self.model or self.prompt or self.dry_run:
             raise UsageError(
@@ -197,6 +204,7 @@ class AgentOptions:
             models=models,
             free_models=frozenset(clone_settings().entries("free-models")),
             sessions=Sessions(app.home.path.absolute(), Path.cwd(), wrap),
+            reserve=Reserve(app.home.path.absolute(), Path.cwd(), self.reserve or 0),
         )
 
     def workspace(self, tasks: Workspace, stopping: threading.Event, *, checks: bool) -> Workspace:

@@ -130,6 +130,9 @@ class PlainDriver:
     task_filter: Mapping[str, Any] = field(factory=dict)
     stall_s: float | None = None
 
+    def pause(self, now_s: float) -> Report | None:  # noqa: ARG002
+        return None
+
     def start(self, assignment: Assignment, checkout: Checkout) -> PlainRun:  # noqa: ARG002
         document = json.dumps({**brief_of(assignment), **assignment.task}, ensure_ascii=False)
         stdin = document.encode(errors="replace")

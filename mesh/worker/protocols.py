@@ -201,6 +201,9 @@ class Driver(Protocol):
     def task_filter(self) -> Mapping[str, Any]:
         """Filters that limit a worker's claims to tasks that this kind of command can handle."""
 
+    def pause(self, now_s: float) -> Report | None:
+        """Return why no run may start before `Report.reset_at_s`, if that is so."""
+
     def start(self, assignment: Assignment, checkout: Checkout) -> Run: ...
 
     def settle(self, assignment: Assignment, report: Report) -> Report:

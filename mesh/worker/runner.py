@@ -63,6 +63,7 @@ _COUNTED_AS: Final = {
     Outcome.DEFERRED: "later",
     Outcome.NEEDS_ANSWER: "asked",
 }
+_RESERVE_REMEDY: Final = "start the worker again after the reset, or with a lower --reserve"
 _REMEDIES: Final = {
     Fault.QUOTA: "wait for the quota to reset, then start the worker again",
     Fault.LOGIN: "check the agent's login or API key, then start the worker again",
@@ -265,6 +266,7 @@ class Worker:
                 continue
             held = task["claim"]
             assert held is not None
+            self._keep_reserve()
             with self._lock:
                 # The same claim comes back if the node has refused to end it.
                 is_new = held["token"] != last_token
@@ -294,6 +296,8 @@ class Worker:
 
     def _wanted_next(self) -> Mapping[str, Any]:
         """Return the arguments with which a job claims a task as it finishes one, if it may."""
+        if self.toolkit.driver.pause(self._clock.wall()) is not None:
+            return {}
         with self._lock:
             if self._is_stopping() or self.breaker.cause is not None:
                 return {}
@@ -312,6 +316,9 @@ class Worker:
         Returns the result of the `worker_claim` operation, whose `task` may be None.
         """
         now_s = self._clock.now()
+        reserve = self._keep_reserve()
+        if reserve is not None and self.until_empty and self._is_left_with_work(job):
+            self._give_up(reserve.text, _RESERVE_REMEDY)
         with self._lock:
             is_admitted = self.breaker.admits(job.session, self._clock.wall())
             suspects = list(self.breaker.suspects) if self.breaker.cause else []
@@ -327,6 +334,27 @@ class Worker:
                 # Every available task has been tried: start another round.
                 del self.breaker.suspects[:-1]
         return self._claim(job, skipped, min(wait_s, _WAIT_S))
+
+    def _keep_reserve(self) -> Report | None:
+        """Pause while the driver may start no run, and return the cause."""
+        now_s = self._clock.wall()
+        cause = self.toolkit.driver.pause(now_s)
+        with self._lock:
+            is_news = self.breaker.keep_reserve(cause, now_s)
+        if cause is not None and is_news:
+            self.cancel_claim_waits()
+            if not self.until_empty:
+                # A worker and its reviewer would both say it.
+                self.connection.note(self._pause_notice(cause))
+        return cause
+
+    def _is_left_with_work(self, job: Connection) -> bool:
+        """Whether tasks remain, and all that this worker has begun has ended or landed."""
+        return not (self._busy or self.is_empty(job) or self._is_landing())
+
+    def _give_up(self, reason: str, remedy: str) -> None:
+        record_stop(self.connection.home.path, reason, remedy)
+        self._fail(Unavailable(reason, hint=remedy))
 
     def _claim(self, job: Connection, skip: list[str], wait_s: float) -> WorkerClaim:
         options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip}
@@ -367,10 +395,7 @@ class Worker:
             if report.skip_s:
                 self._skipped[task["id"]] = self._clock.now() + report.skip_s
         if report.fault is not None and self.until_empty:
-            reason = _last_line(report.text)
-            remedy = _REMEDIES[report.fault]
-            record_stop(self.connection.home.path, reason, remedy)
-            self._fail(Unavailable(reason, hint=remedy))
+            self._give_up(_last_line(report.text), _REMEDIES[report.fault])
         if (is_open and not was_open) or report.skip_s:
             # Otherwise this worker's idle jobs would receive the task that is about to be released.
             self.cancel_claim_waits()
@@ -382,7 +407,9 @@ class Worker:
             job, assignment, final, self._folder, execution.has_run, self._wanted_next
         )
         self._announce(sender, is_sent=sender.run(), began_s=began_s)
-        if is_open != was_open and self.failure is None:
+        # A probe that finds the reserve still reached has resumed nothing.
+        has_changed = is_open != was_open and (is_open or self._keep_reserve() is None)
+        if has_changed and self.failure is None:
             job.echo(self._pause_notice(report) if is_open else "resumed")
         if self.landing is not None:
             self.landing.lander.watch.notify()
@@ -415,6 +442,9 @@ class Worker:
         """Return why this worker has paused, for the registry; empty if it has not."""
         if (cause := self.breaker.cause) is None:
             return ""
+        if self.breaker.is_at_reserve and self._clock.wall() >= self.breaker.resume_at_s:
+            # There may be no task with which to probe.
+            return ""
         reason = _last_line(cause.text) or "no reason given"
         if cause.reset_at_s is None:
             return reason
@@ -443,9 +473,13 @@ class Worker:
         if self._has_reviews():
             self._closing.wait(_IDLE_S / 2)
             return False
+        return not self._is_landing() and self.is_empty(job)
+
+    def _is_landing(self) -> bool:
+        """Whether a delivery is expected to land. If so, this takes a moment."""
         # This job must stay free for tasks, so it never lands anything itself.
         if not self._landing_lock.acquire(timeout=_IDLE_S):
-            return False
+            return True
         try:
             # The lander may have delivered a revert meanwhile.
             is_expecting = self.landing is not None and (
@@ -458,7 +492,7 @@ class Worker:
             self._landing_lock.release()
         if is_expecting:
             self._closing.wait(_IDLE_S / 4)
-        return not is_expecting and self.is_empty(job)
+        return is_expecting
 
     def _has_reviews(self) -> bool:
         if (reviewer := self.reviewer) is None:

@@ -23,7 +23,8 @@ def configure(agent: str, home: Path, url: str, *, is_subscriber: bool = False) 
         case "codex":
             _write(
                 home / ".codex" / "config.toml",
-                'model_provider = "scripted"\n[analytics]\nenabled = false\n'
+                'model_provider = "scripted"\ncheck_for_update_on_startup = false\n'
+                "[analytics]\nenabled = false\n[features]\nplugins = false\n"
                 f'[model_providers.scripted]\nname = "scripted"\nbase_url = "{url}/v1"\n'
                 'env_key = "OPENAI_API_KEY"\nwire_api = "responses"\n',
             )

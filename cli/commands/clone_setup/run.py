@@ -12,7 +12,7 @@ from typing import Any
 
 from cli import interrupts
 from cli.app import App
-from cli.commands.clone_setup import unattended
+from cli.commands.clone_setup import reserve, unattended
 from cli.commands.clone_setup.plan import Plan, make_plan
 from cli.commands.clone_setup.project import link_project
 from cli.commands.clone_setup.questions import confirm
@@ -82,6 +82,7 @@ def set_up(
     if is_open and (not plan.has_mesh or unattended.may_offer(app, plan.project.id)):
         plan.unattended = unattended.ask(app)
     data = _apply(app, plan)
+    reserve.offer(app, plan.repository, may_ask=sys.stdin.isatty() and not is_confirmed)
     refinement = Refinement(app, plan, is_confirmed, breaks=bool(steps))
     offered = set(plan.dropped)
     tried = refinement.run(drafts=drafts)

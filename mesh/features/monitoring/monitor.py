@@ -35,7 +35,7 @@ from mesh.features.monitoring.peer_down import (
     stale_alert_writes,
 )
 from mesh.features.monitoring.senders import is_sender, publish_channels
-from mesh.features.reporting import setup_needed
+from mesh.features.reporting import allowances, setup_needed
 from mesh.features.reporting.mesh_problems import MESH_PROBLEMS
 from mesh.features.runs import paused_workers, takers
 from mesh.node.node import Node
@@ -88,6 +88,7 @@ class Monitor:
             await paused_workers.publish(self.node)
             await setup_needed.publish(self.node)
             await takers.publish(self.node)
+            await allowances.publish(self.node)
             topics = (*settings.get("notify", ()), *_TOPICS)
             await publish_channels(self.node, settings.get("alerts", ()), topics)
 

@@ -72,6 +72,14 @@ class RevertedTask(WorknodeRef):
     reason: str
 
 
+class CancelledTask(WorknodeRef):
+    """A task that was cancelled in the period, and still is."""
+
+    at: str
+    #: The key of its batch.
+    batch: str | None
+
+
 class JudgedGoal(WorknodeRef):
     """A goal that was completed, or that is open and was found not to be met."""
 
@@ -112,6 +120,7 @@ class Account(TypedDict):
     flagged: list[FlaggedTask]
     returned: list[ReturnedTask]
     reverted: list[RevertedTask]
+    cancelled_tasks: list[CancelledTask]
     goals: list[JudgedGoal]
     open_goals: list[OpenGoal]
     finished_work: list[DoneTask]
@@ -178,6 +187,7 @@ async def account(
         "flagged": flagged,
         "returned": returned,
         "reverted": reverted,
+        "cancelled_tasks": await _cancelled(context, rest, since_ms, until_ms, slices),
         "goals": goals,
         "open_goals": list(_unjudged(context, open_goals)),
         "finished_work": work.listed(),
@@ -205,6 +215,27 @@ async def _overages(
             flagged.append(_flagged(context.node.replica, task, [OVERAGE]))
         await slices.next()
     return flagged
+
+
+async def _cancelled(
+    context: Context,
+    tasks: list[tuple[int, WorknodeId]],
+    since_ms: int,
+    until_ms: int,
+    slices: TimeSlices,
+) -> list[CancelledTask]:
+    node = context.node
+    cancelled = list[CancelledTask]()
+    for ended_ms, task in tasks:
+        await slices.next()
+        replica = node.replica
+        if checked_task(replica.store, task) or part_of(replica.store, task):
+            continue
+        stage = node.tasks.stage(task, node.now().wall_ms)
+        if stage is Stage.CANCELLED and since_ms <= ended_ms <= until_ms:
+            batch = _batch_key(replica, task)
+            cancelled.append({**reference(replica, task), "at": iso(ended_ms), "batch": batch})
+    return cancelled
 
 
 async def _all_returned(

@@ -23,6 +23,7 @@ from mesh.features.query import period_summary as summaries
 from mesh.features.query import reports
 from mesh.features.query.work_totals import WorkTotals
 from mesh.features.reporting.account import Account, account
+from mesh.features.reporting.allowances import Subscriptions, subscriptions
 from mesh.features.reporting.batches import BatchView, batches
 from mesh.features.reporting.causes import Cause, causes, headline
 from mesh.features.reporting.commits import (
@@ -121,7 +122,7 @@ class FinishedTask(reports.FinishedTask, DeliveryOutcome):
 
 
 @final
-class Report(reports.Report[FinishedTask], Account, Repeats):
+class Report(reports.Report[FinishedTask], Account, Repeats, Subscriptions):
     """The result of `mesh report`."""
 
     #: Older nodes omit it.
@@ -282,6 +283,7 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
         "unserved": await unserved_swarms(context, survey.waits, survey.tasks),
         "frozen": frozen_workers(context, root),
         "overdue": await overdue_runs(context, root),
+        **subscriptions(context, _ms(counts["since"]), _ms(counts["until"])),
         **await repeats(context, map(_id, counts["duplicated"])),
         **await account(context, root, _ms(counts["since"]), _ms(counts["until"]), outcomes),
     }

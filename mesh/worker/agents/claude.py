@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from mesh.core.allowances import Allowance, latest
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
 from mesh.worker.agents.requests import Request
@@ -25,6 +26,7 @@ from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, be
 _LOGIN_TRIES_MAX: Final = 2
 #: The endings of a turn that was stopped, even if it is not reported as an error.
 _ABORTED: Final = re.compile(r"max_|abort|refusal|exceeded|exhausted|too_long|^error")
+_WINDOW_NAMES: Final = {"five_hour": "5 hours", "seven_day": "7 days"}
 
 
 def _argv(launch: Launch) -> list[str]:
@@ -50,6 +52,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "rate_limit_event", "rate_limit_info": {"status": status} as limit}:
             transcript.reset_at_s = number(limit, "resetsAt") if status == "rejected" else None
             transcript.is_overage |= event["rate_limit_info"].get("isUsingOverage") is True
+            reported = _allowances(event["rate_limit_info"])
+            transcript.allowances = latest((*transcript.allowances, *reported))
         case {"type": "system", "subtype": "compact_boundary"}:
             transcript.is_compacted = True
         case {"type": "assistant"} if request := _read_request(event):
@@ -59,6 +63,34 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             request.add_to(transcript.requests)
         case {"type": "result"}:
             _read_result(transcript, event)
+
+
+def _allowances(limit: Mapping[str, Any]) -> list[Allowance]:
+    """
+    Read the `rate_limit_info` of an event, as Claude Code 2.1.358 prints it.
+
+    `unifiedWindows` repeats the headers `anthropic-ratelimit-unified-*-utilization`, as fractions.
+    Version 2.1.207 lacks it (claude-code issue 77018), and tells of one window, `rateLimitType`.
+    """
+    listed = limit.get("unifiedWindows")
+    windows = dict(listed) if isinstance(listed, dict) else {}
+    kind = limit.get("rateLimitType")
+    # Paid credits are no allowance of the subscription.
+    if isinstance(kind, str) and kind != "overage":
+        used_up = {"utilization": 1} if limit["status"] == "rejected" else {}
+        windows.setdefault(kind, {**used_up, **limit})
+    return [
+        Allowance(_window_name(key), 100 * used, number(window, "resetsAt") or None)
+        for key, window in windows.items()
+        if (used := number(window, "utilization")) is not None
+    ]
+
+
+def _window_name(key: str) -> str:
+    """Turn `seven_day_opus` into "7 days, opus"."""
+    for start, name in _WINDOW_NAMES.items():
+        key = key.replace(f"{start}_", f"{name}, ").replace(start, name)
+    return key.replace("_", " ")
 
 
 def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:

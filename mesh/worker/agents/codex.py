@@ -13,6 +13,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
+from mesh.core.allowances import Allowance
+from mesh.core.report_texts import counted
 from mesh.core.sessions import MCP_VARIABLES
 from mesh.observe.masking import COPIED_VARIABLE, TRACKED_VARIABLE, is_secret_name
 from mesh.worker.agents.conversations import Conversation
@@ -171,8 +173,45 @@ def _read_request(line: Mapping[str, Any]) -> Request | None:
             return request._replace(model=model) if isinstance(model, str) else request
         case {"payload": {"info": {"last_token_usage": usage, "total_token_usage": totals}}}:
             # Older versions have only this form. It has no id, and forked threads repeat it.
-            return _request("", usage, totals)._replace(is_echo=True)
+            return _request("", usage, totals)._replace(is_echo=True, allowances=_allowances(line))
+        case {"payload": {"rate_limits": dict()}}:
+            return Request("", allowances=_allowances(line))
     return None
+
+
+def _allowances(line: Mapping[str, Any]) -> tuple[Allowance, ...]:
+    """
+    Read the `rate_limits` of a `token_count` line, as Codex 0.177.3 writes it to its rollout.
+
+    They repeat the headers `x-codex-primary-*` and `x-codex-secondary-*`. `codex exec --json` does
+    not print them (codex issue 14728). Some plans have their week in the primary slot.
+    """
+    limits = line["payload"].get("rate_limits")
+    if not isinstance(limits, dict):
+        return ()
+    family = limits.get("limit_name") or limits.get("limit_id")
+    suffix = "" if limits.get("limit_id") in (None, "codex") else f", {family}"
+    reported_s = 0.0
+    with suppress(ValueError, OverflowError, OSError):
+        reported_s = datetime.fromisoformat(str(line.get("timestamp"))).timestamp()
+    return tuple(
+        Allowance(
+            (_window_name(count(limits, slot, "window_minutes")) or slot) + suffix,
+            used,
+            number(limits, slot, "resets_at") or None,
+            reported_s,
+        )
+        for slot in ("primary", "secondary")
+        if (used := number(limits, slot, "used_percent")) is not None
+    )
+
+
+def _window_name(minutes: int) -> str | None:
+    # A week may be given as 10,079 minutes.
+    hours = round(minutes / 60)
+    if hours >= 24 and hours % 24 == 0:
+        return counted(hours // 24, "day")
+    return counted(hours, "hour") if hours else None
 
 
 def _request(name: str, usage: object, totals: object) -> Request:

@@ -24,6 +24,7 @@ from mesh.worker.agents.models import Choice, Models, Purpose, Role, own_failure
 from mesh.worker.agents.outages import Outages
 from mesh.worker.agents.prompt import render
 from mesh.worker.agents.reading import ReadingCheckout
+from mesh.worker.agents.reserve import Reserve
 from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch, Profile, Transcript
@@ -59,6 +60,7 @@ class AgentDriver:
     sessions: Sessions | None = field(default=None, kw_only=True)
     free_models: frozenset[str] = field(default=frozenset(), kw_only=True)
     #: A copy with other settings shares these.
+    reserve: Reserve | None = field(default=None, kw_only=True)
     _outages: Outages = field(factory=Outages, kw_only=True)
     _lock: threading.Lock = field(factory=threading.Lock, kw_only=True)
 
@@ -110,7 +112,18 @@ class AgentDriver:
         )
         attempt = {"node": task, "attempt": assignment.attempt}
         transcript = Transcript(model=choice.model, free_models=self.free_models)
-        return AgentRun(command, profile, attempt, transcript, job, client.clock.now, session)
+        clock = client.clock.now
+        return AgentRun(
+            command, profile, attempt, transcript, job, clock, session, reserve=self.reserve
+        )
+
+    def pause(self, now_s: float) -> Report | None:
+        """Apply the reserve to the agent that would run next, so that it starts no fallback."""
+        if self.reserve is None:
+            return None
+        with self._lock:
+            choice = self._outages.preferred(self.models.choices(Role.IMPLEMENT, 0), now_s)
+        return self.reserve.pause(AGENTS[choice.agent], now_s)
 
     def settle(self, assignment: Assignment, report: Report) -> Report:
         """Release the task for a fallback, if its agent could not work and another may."""

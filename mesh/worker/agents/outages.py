@@ -49,10 +49,14 @@ class Outages:
     _down: dict[Choice, _Outage] = field(factory=dict)
     _running: dict[str, _Start] = field(factory=dict)
 
-    def choose(self, job: str, among: Sequence[Choice], now_s: float) -> Choice:
+    def preferred(self, among: Sequence[Choice], now_s: float) -> Choice:
         """Return the first choice that may work; if none may, the one that is due first."""
         due_s = {one: self._down[one].retry_at_s if one in self._down else 0.0 for one in among}
-        choice = min(among, key=lambda one: max(now_s, due_s[one]))
+        return min(among, key=lambda one: max(now_s, due_s[one]))
+
+    def choose(self, job: str, among: Sequence[Choice], now_s: float) -> Choice:
+        """Return the `preferred` choice, and note that *job* runs it."""
+        choice = self.preferred(among, now_s)
         if (outage := self._down.get(choice)) is not None and not outage.has_known_end:
             # The other jobs wait for the outcome of this try.
             outage.retry_at_s = now_s + outage.backoff.pause_s

@@ -6,6 +6,7 @@ This reads the user's own settings. Those of a project or an administrator can s
 
 from __future__ import annotations
 
+import hashlib
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -43,6 +44,10 @@ class _Payer(NamedTuple):
     is_stored_subscription: bool = False
 
 
+_TOKEN: Final = "CLAUDE_CODE_OAUTH_TOKEN"  # noqa: S105 - a name
+_TOKEN_PAYER: Final = _Payer(f"the subscription of {_TOKEN}")
+
+
 def declined(profile: Profile, folder: Path) -> dict[str, None]:
     """Return the variables to unset for an agent whose worker runs in *folder*."""
     if profile.name != "claude" or not _is_declined(profile.login, os.environ.get(_KEY, "")):
@@ -56,13 +61,10 @@ def declined(profile: Profile, folder: Path) -> dict[str, None]:
 
 def who_pays(profile: Profile, folder: Path) -> list[str]:
     """Return a sentence that names the login or key, and any advice. Empty for a custom agent."""
-    if (read := _READERS.get(name := profile.name)) is None:
+    if (name := profile.name) not in _READERS:
         return []
-    unset = declined(profile, folder)
-    variables = {key: value for key, value in os.environ.items() if key not in unset}
-    found = read(profile.login, stored_login(profile.login), variables)
-    payer = next(found, _Payer("the login in its own settings, if it has one"))
-    instead = f", and not {_KEY}, which you declined" if unset else ""
+    payer = _payer(profile, folder)
+    instead = f", and not {_KEY}, which you declined" if declined(profile, folder) else ""
     lines = [f"{name} uses {payer.name}{instead}"]
     if payer.is_stored_subscription:
         way, terms = _FOR_SCRIPTS[name]
@@ -70,6 +72,33 @@ def who_pays(profile: Profile, folder: Path) -> list[str]:
             way += "; otherwise each sandbox gets a copy of your login's token"
         lines.append(f"for unattended runs, {way}. The terms: {terms}")
     return lines
+
+
+def reports_allowances(profile: Profile, folder: Path) -> bool:
+    """Whether a subscription pays, and the agent says how much of it is used."""
+    if profile.name not in {"claude", "codex"}:
+        return False
+    payer = _payer(profile, folder)
+    return payer.is_stored_subscription or payer == _TOKEN_PAYER
+
+
+def login_key(profile: Profile, folder: Path) -> str:
+    """Return a name for the agent's login, which changes with the account and holds no secret."""
+    if profile.name not in _READERS:
+        return profile.name
+    payer = _payer(profile, folder)
+    tokens = stored_login(profile.login).get("tokens")
+    account = tokens.get("account_id") if isinstance(tokens, dict) else None
+    token = os.environ.get(_TOKEN) if payer == _TOKEN_PAYER else None
+    digest = hashlib.sha256(ascii((payer.name, account, token)).encode()).hexdigest()
+    return f"{profile.name}-{digest[:12]}"
+
+
+def _payer(profile: Profile, folder: Path) -> _Payer:
+    unset = declined(profile, folder)
+    variables = {key: value for key, value in os.environ.items() if key not in unset}
+    found = _READERS[profile.name](profile.login, stored_login(profile.login), variables)
+    return next(found, _Payer("the login in its own settings, if it has one"))
 
 
 def _keys(variables: Mapping[str, object], *names: str) -> Iterator[_Payer]:
@@ -96,8 +125,8 @@ def _claude(login: Login, stored: Document, variables: Mapping[str, str]) -> Ite
     yield from _keys(variables, _KEY)
     if settings.get("apiKeyHelper"):
         yield _Payer("the API key from its apiKeyHelper")
-    if variables.get("CLAUDE_CODE_OAUTH_TOKEN"):
-        yield _Payer("the subscription of CLAUDE_CODE_OAUTH_TOKEN")
+    if variables.get(_TOKEN):
+        yield _TOKEN_PAYER
     account = parse_document(login.text(".claude.json")) or {}
     match stored.get("claudeAiOauth"), account:
         case {"accessToken": _}, {"oauthAccount": {"emailAddress": str(address)}}:

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from attrs import define, field
 
+from mesh.core.allowances import Allowance, latest
 from mesh.worker.agents.metering import NOTHING, Counts
 from mesh.worker.sandbox.logins import parse_document
 
@@ -32,6 +33,7 @@ class Request(NamedTuple):
         thread: The conversation, of the agent or a subagent, that it continues.
         is_pending: Whether it was answered, but its usage is not known yet.
         is_echo: Whether the line counts only in a session that has no better kind of line.
+        allowances: What the line says of the agent's subscription.
     """
 
     key: str
@@ -44,6 +46,7 @@ class Request(NamedTuple):
     thread: str = ""
     is_pending: bool = False
     is_echo: bool = False
+    allowances: tuple[Allowance, ...] = ()
 
     def is_free(self, free_models: Collection[str]) -> bool:
         return self.model in free_models or self.alias in free_models
@@ -77,6 +80,8 @@ class Requests:
     read_request: ReadRequest
     #: The first that was named in this turn.
     model: str | None = None
+    #: The last that were reported in any turn.
+    allowances: tuple[Allowance, ...] = field(default=(), kw_only=True)
     _offsets: dict[str, int] = field(factory=dict)
     _earlier: set[str] = field(factory=set)
     _turn: dict[str, Request] = field(factory=dict)
@@ -112,6 +117,8 @@ class Requests:
 
     def add(self, request: Request) -> None:
         """Note a request, unless it is of an earlier turn. One without a key only names a model."""
+        if request.allowances:
+            self.allowances = latest((*self.allowances, *request.allowances))
         if request.key not in self._earlier:
             self.model = self.model or request.model
             if request.key:

@@ -10,11 +10,13 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
+from mesh.core.allowances import Allowance
 from mesh.core.tariffs import zero_cost_warning
 from mesh.runs.outcomes import Call, Fault, Outcome, Report
 from mesh.worker.agents.bill import Bill
 from mesh.worker.agents.jobs import Incomplete, Job, Work
 from mesh.worker.agents.metering import Meter
+from mesh.worker.agents.reserve import Reserve
 from mesh.worker.agents.resuming import resuming
 from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.transcript import AgentError, Profile, Transcript
@@ -81,6 +83,9 @@ class AgentRun:
     job: Job = field(factory=Work)
     clock: Callable[[], float] = SYSTEM.now
     session: Session | None = None
+    reserve: Reserve | None = field(default=None, kw_only=True)
+    #: Those that the reserve was last given.
+    _allowances: tuple[Allowance, ...] = field(default=(), init=False)
     #: The command line of a new session.
     _argv: tuple[str, ...] = field(init=False)
     #: What this turn was given.
@@ -279,6 +284,7 @@ class AgentRun:
         if self.session is None:
             return self._bill.with_turn(transcript, {}, meter)
         requests = self.session.requests(transcript.session)
+        self._note_allowances(transcript.allowances or requests.allowances)
         transcript.model, noted = transcript.model or requests.model, requests.turn
         transcript.omits_usage &= all(it.thread == transcript.session for it in noted.values())
         bill = self._bill.with_turn(transcript, noted, meter)
@@ -286,6 +292,22 @@ class AgentRun:
             self._warned.add(model)
             self.session.warn(zero_cost_warning(model))
         return bill
+
+    def _note_allowances(self, allowances: tuple[Allowance, ...]) -> None:
+        """Pass a new report on at once, so that no other job starts a run in spite of it."""
+        if self.reserve and self.session and allowances and allowances != self._allowances:
+            self._allowances = allowances
+            self.reserve.note(self.profile, allowances, self.session.clock.wall())
+
+    def _note_limits(self, report: Report) -> None:
+        """Tell the reserve of a usage limit, and the user if the agent reports no allowance."""
+        if self.reserve is None or self.session is None:
+            return
+        if report.fault is Fault.QUOTA:
+            self.reserve.note_limit(self.profile, self.session.clock.wall())
+        is_silent = self.transcript.has_begun and not (self._allowances or self.transcript.error)
+        if is_silent and (warning := self.reserve.warning_of_silence(self.profile)):
+            self.session.warn(warning)
 
     def _read_meter(self) -> None:
         if self.profile.conversation.stored_requests and not self.transcript.requests:
@@ -354,6 +376,7 @@ class AgentRun:
             report = self._refused()
             has_no_verdict = False
         self._charge()
+        self._note_limits(report)
         self._leave_session()
         usage = {
             **self._usage(self._bill),

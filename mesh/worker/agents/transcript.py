@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
+from mesh.core.allowances import Allowance
 from mesh.runs.outcomes import Fault
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import NOTHING, Counts
@@ -122,6 +123,7 @@ class Transcript:
         omits_usage: Whether the events miss the requests of a subagent.
         refusals: The tools that it was not allowed to use.
         reset_at_s: When its exhausted quota resets, in Unix seconds.
+        allowances: What its events last said of its subscription.
         retrying: The error of a request that it is silently waiting to repeat.
         reconnections: How often it has said that it still waits for the network.
         has_responded: Whether the model has, for agents that count tokens only at the end.
@@ -157,6 +159,7 @@ class Transcript:
     is_overage: bool = False
     #: Whether it has gone on after an error, for which it still exits with 1.
     has_recovered: bool = False
+    allowances: tuple[Allowance, ...] = ()
 
     @property
     def own(self) -> Counts:

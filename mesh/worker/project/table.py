@@ -58,6 +58,12 @@ _AGENTS: Final = (
         metavar="AGENT[:MODEL]",
     ),
     Setting(
+        "reserve", Kind.INTEGER, Change.NEVER, Group.AGENTS,
+        "Start no run while less than this share of a subscription's allowance is left, and go on "
+        "at its reset. For Claude Code and Codex.",
+        bounds=(0, 99), metavar="PERCENT",
+    ),
+    Setting(
         "free-models", Kind.SET, Change.NEVER, Group.AGENTS,
         "This machine's runs on these models cost no dollars, and count only as runs and tokens.",
         option=False, git="freeModel",
