@@ -13,10 +13,10 @@ from attrs import evolve
 
 from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import skip_reason
+from tests.judging.history import History
+from tests.judging.ledger import read_ledger
 from tests.soak.faults import DECK
-from tests.soak.history import History
 from tests.soak.lab import Shape
-from tests.soak.ledger import read_ledger
 from tests.soak.process_lab import MIXED_DECK, OWN_NAMESPACES
 from tests.soak.report import print_report
 from tests.soak.run import Plan, soak

@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from tests.soak.ledger import Ledger, digest
+from tests.judging.ledger import Ledger, digest
 
 
 def main(folder: str, host: str, life: str) -> None:
@@ -23,7 +23,8 @@ def main(folder: str, host: str, life: str) -> None:
 
     signal.signal(signal.SIGTERM, stop)
     ledger.note("start", type=job["type"], task=os.environ["MESH_TASK_ID"])
-    time.sleep(job["seconds"])
+    [[_, seconds]] = job["program"]
+    time.sleep(seconds)
     print(run, end="", flush=True)
     ledger.note("end", outcome="done", digest=digest(run))
 

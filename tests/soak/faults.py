@@ -11,9 +11,9 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from random import Random
 
-from tests.soak.history import History
+from tests.judging.history import History
+from tests.judging.ledger import read_ledger
 from tests.soak.lab import RELAY, Host, Lab
-from tests.soak.ledger import read_ledger
 from tests.soak.network import Loss, both_ways, one_way
 from tests.soak.operator import Operator
 from tests.soak.service import CORE, FOUNDER, REGIONS

@@ -13,21 +13,12 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
-from tests.soak.ledger import Ledger
+from tests.judging.ledger import Ledger, internal_errors
 from tests.soak.network import Loss
 from tests.soak.service import FOUNDER, CallFailed, Service
 
 RELAY = "relay"
 RESTART_DELAY_S = 10
-#: The events and errors in a node's log that only a bug can cause.
-INTERNAL_ERRORS = (
-    "driver.effect_failed",
-    "api.failed",
-    "beside.failed",
-    "node.failed",
-    "link.failed",
-    "MeshError: internal error",
-)
 
 
 class Shape(StrEnum):
@@ -118,9 +109,8 @@ class Host(ABC):
             text = (self.home / "node.log").read_text(errors="replace")
             name = f"node-{self.life}.jsonl"
             (self.out / name).write_text(text)
-            for error in INTERNAL_ERRORS:
-                if count := text.count(f'"{error}'):
-                    self.note("internal_error", log=name, error=error, count=count)
+            for error, count in internal_errors(text).items():
+                self.note("internal_error", log=name, error=error, count=count)
 
     def remove_home(self) -> None:
         self.save_log()

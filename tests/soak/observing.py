@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from tests.soak.history import History
+from tests.judging.history import History
+from tests.judging.ledger import read_ledger
 from tests.soak.lab import Lab
-from tests.soak.ledger import read_ledger
 from tests.soak.operator import Operator
 from tests.soak.service import CARD_FILE_BYTES, CARDS, CORE, SAMPLE_S, WORK, CallFailed
 from tests.soak.workload import BOARD, Users

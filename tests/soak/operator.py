@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import Any
 
 from mesh.core.status_texts import DIVERGED
-from tests.soak.history import History
+from tests.judging.history import History
+from tests.judging.ledger import read_ledger
 from tests.soak.lab import Host, Lab
-from tests.soak.ledger import read_ledger
 from tests.soak.service import CORE, VAULT, CallFailed
 
 #: A restored node that gives this reason needs no repair.

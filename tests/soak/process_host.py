@@ -17,8 +17,8 @@ from typing import Any
 
 from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import run
+from tests.judging.ledger import Ledger
 from tests.soak.lab import RESTART_DELAY_S, Host
-from tests.soak.ledger import Ledger
 from tests.soak.program import LINE_BYTES_MAX, READY
 from tests.soak.service import COMMANDS, JOBS, REGIONS, CallFailed, becomes_true
 

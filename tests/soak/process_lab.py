@@ -9,9 +9,9 @@ from pathlib import Path
 
 from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import run
+from tests.judging.ledger import Ledger
 from tests.released.release import LATEST, release_source
 from tests.soak.lab import RELAY, Lab, Shape
-from tests.soak.ledger import Ledger
 from tests.soak.network import Network
 from tests.soak.process_host import SCRATCH, WORKER_HOSTS, ProcessHost, start_module
 from tests.soak.service import CORE, REGIONS

@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from mesh import connect, init, join
-from tests.soak.handlers import Client, Worker, reply
-from tests.soak.ledger import Ledger
+from tests.judging.ledger import Ledger
+from tests.judging.programs import Worker
+from tests.soak.handlers import Client, reply, serve
 from tests.soak.service import FOUNDER
 
 LINE_BYTES_MAX = 1 << 26
@@ -47,7 +48,7 @@ class Program:
             self._spawn(self._note_stalls())
             self._spawn(self._take_calls(client))
             print(json.dumps({"id": READY}), flush=True)
-            await Worker(client, self.ledger, self.settings["life"]).serve()
+            await serve(session, Worker(self.ledger, self.settings["life"]))
 
     def _open_session(self) -> Any:
         node = self.settings.get("node")

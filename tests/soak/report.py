@@ -6,8 +6,9 @@ import json
 from collections import Counter
 from typing import Any
 
-from tests.soak.checkers import CHECKERS, GROWTH_MAX
-from tests.soak.history import History
+from tests.judging.checkers import CHECKERS
+from tests.judging.history import History
+from tests.soak.checkers import GROWTH_MAX
 
 VIOLATIONS_SHOWN_MAX = 8
 

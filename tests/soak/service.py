@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any, Protocol
 
-from tests.soak.ledger import Ledger
+from tests.judging.ledger import Ledger
 
 #: The permanent members. A `guest` comes and goes, and a `twin` runs a copy of another's home.
 CORE = ("h1", "h2", "h3", "h4", "h5")
@@ -29,7 +29,6 @@ VAULT = f"{ASYNC}/vault"
 JOBS = 3
 RATE_STARTS = 3
 RATE_PERIOD_S = 10
-CALL_USD = 0.01
 MESSAGES = ("m0", "m1", "m2")
 CARDS = ("card0", "card1", "card2")
 CARD_FILE_BYTES = 200_000

@@ -9,8 +9,8 @@ import pytest
 
 from tests.acceptance.machine import REPOSITORY
 from tests.acceptance.netns import skip_reason
-from tests.soak.history import History
-from tests.soak.ledger import read_ledger
+from tests.judging.history import History
+from tests.judging.ledger import read_ledger
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1500)]
 

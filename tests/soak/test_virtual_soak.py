@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from tests.acceptance.machine import REPOSITORY
-from tests.soak.history import History
-from tests.soak.ledger import read_ledger
+from tests.judging.history import History
+from tests.judging.ledger import read_ledger
 
 SHAPES = ("lan", "lan", "hub")
 SHORT = ("--duration", "45", "--pace", "0.4", "--gap", "12")

@@ -25,9 +25,10 @@ from mesh.storage.blobs import BlobStore
 from mesh.storage.sqlite import SqliteStore
 from mesh.testing import Cluster
 from mesh.testing.virtual.turns import patiently
-from tests.soak.handlers import Client, Worker, reply
+from tests.judging.ledger import Ledger
+from tests.judging.programs import Worker
+from tests.soak.handlers import Client, reply, serve
 from tests.soak.lab import RESTART_DELAY_S, Host, Lab, Shape
-from tests.soak.ledger import Ledger
 from tests.soak.network import Loss
 from tests.soak.service import CORE, FOUNDER, REGIONS, CallFailed, becomes_true
 
@@ -121,7 +122,7 @@ class VirtualHost(Host):
             self._served = client, asyncio.get_running_loop()
             ledger = self._ledger.stamped(host=self.name, life=self.life)
             try:
-                await Worker(client, ledger, self.life).serve()
+                await serve(session, Worker(ledger, self.life))
             except MeshError:
                 self._note_death(last_words=traceback.format_exc()[-500:])
             await asyncio.sleep(RESTART_DELAY_S)

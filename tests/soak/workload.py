@@ -9,12 +9,14 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
-from tests.soak.ledger import digest
+from tests.judging.ledger import digest
+from tests.judging.programs import Job, Program
 from tests.soak.service import (
     ASYNC,
     CARD_FILE_BYTES,
     CARDS,
     COMMANDS,
+    JOBS,
     MESSAGES,
     RATE_PERIOD_S,
     RATE_STARTS,
@@ -45,6 +47,7 @@ MIX = {
     "edit": 25,
 }
 REGIONAL_SWARMS = (f"{ASYNC}/eu", f"{ASYNC}/us")
+CHILDREN = f"{ASYNC}/children"
 PAID = f"{ASYNC}/paid"
 RATED = f"{ASYNC}/rated"
 CRON = f"{ASYNC}/cron"
@@ -66,6 +69,25 @@ BUDGET_PERIOD = "90d"
 RAISE_USD = 0.15
 RAISE_PERIOD_S = 120
 PRUNE_PERIOD_S = 60
+
+
+def _job(key: str, task_type: str, seconds: float = 0.2, sleep_s: float = 0) -> Job:
+    """The types that are not listed here differ only in how and where their tasks are created."""
+    brief = ["step", 0.3]
+    receive = ["receive", None]
+    programs: dict[str, Program] = {
+        "steps": [["step", seconds]] * 4,
+        "threaded": [["step", seconds]] * 4,
+        "parent": [brief, ["map", CHILDREN, 2, [["work", 0.2]]]],
+        "sleeper": [brief, ["sleep", sleep_s], brief],
+        "inbox": [receive] * len(MESSAGES),
+        "chat": [receive, ["restart"]] * (len(MESSAGES) - 1) + [receive],
+        "refund": [brief, ["confirm", None]],
+        "large": [["attach", 100_000]],
+        "paid": [["step", 1]] * 3,
+    }
+    program = programs.get(task_type, [["work", seconds]])
+    return {"key": key, "type": task_type, "program": program, "is_paid": task_type == "paid"}
 
 
 class Users:
@@ -92,7 +114,7 @@ class Users:
     async def set_up(self) -> None:
         for swarm in REGIONAL_SWARMS:
             await self._create(swarm, "swarm", region=swarm.rpartition("/")[2])
-        for swarm in (f"{ASYNC}/children", PAID, RATED, CRON):
+        for swarm in (CHILDREN, PAID, RATED, CRON):
             await self._create(swarm, "swarm")
         await self._create(VAULT, "swarm", exclusive="always")
         await self._create(BOARD, "folder")
@@ -102,6 +124,9 @@ class Users:
             self.ids[name] = await self._create(f"{BOARD}/{name}", "project")
         call = self.service.founder.call
         await call("set_rate", RATED, f"{RATE_STARTS}/{RATE_PERIOD_S}s")
+        # A handler starts a little after its claim.
+        limit = {"starts": RATE_STARTS, "period_s": RATE_PERIOD_S, "lateness_s": 3}
+        self.note("rate", **limit, jobs=JOBS, type="rated")
         cron = CRON_OF_TICK[self._tick_s]
         trigger = await call("schedule", cron, "tick {date} {time}", under=CRON, key="tick")
         self._schedule = trigger["id"]
@@ -147,12 +172,8 @@ class Users:
     async def submit(self, key: str, task_type: str, *, seconds: float | None = None) -> None:
         """Create a task, perhaps meddle with it, and wait for its result."""
         dice = self.service.dice(key)
-        job = {
-            "type": task_type,
-            "key": key,
-            "sleep_s": dice.randint(5, 40),
-            "seconds": seconds or dice.choice([0.2, 1, 2, 4]),
-        }
+        sleep_s = dice.randint(5, 40)
+        job = _job(key, task_type, seconds or dice.choice([0.2, 1, 2, 4]), sleep_s)
         parent = PARENT_OF_TYPE.get(task_type) or dice.choice(REGIONAL_SWARMS)
         self.awaited.add(key)
         creations = await self._create_task(job, parent, dice)
@@ -168,9 +189,7 @@ class Users:
             await self._collect(key, task["id"], host)
         self.awaited.discard(key)
 
-    async def _create_task(
-        self, job: dict[str, Any], parent: str, dice: Random
-    ) -> list[tuple[Member, Any]]:
+    async def _create_task(self, job: Job, parent: str, dice: Random) -> list[tuple[Member, Any]]:
         """Return the host and the reply of each call that has succeeded."""
         key = job["key"]
         if job["type"] == "exclusive":
@@ -212,6 +231,7 @@ class Users:
         # A task that has ended refuses a message permanently, and a restored node for a while.
         while copies and key in self.awaited:
             host = await self.service.client(dice)
+            self.note("tries", what="message", key=key, value=message)
             try:
                 await host.call("send", task, message, key=message)
             except CallFailed:
@@ -227,7 +247,7 @@ class Users:
         host = await self.service.client(dice)
         with suppress(CallFailed):
             if choice < 0.4:
-                self.note("cancels", key=key)
+                self.note("tries", what="cancel", key=key)
                 await host.call("cancel", task)
                 self.note("ack", what="cancel", host=host.name, key=key)
             elif choice < 0.7 and parent in REGIONAL_SWARMS:
@@ -236,7 +256,7 @@ class Users:
                 await host.call("update", task, set={"priority": dice.randint(1, 3)})
 
     async def _map(self, key: str) -> None:
-        jobs = [{"type": "plain", "key": f"{key}.{number}"} for number in range(5)]
+        jobs = [_job(f"{key}.{number}", "plain") for number in range(5)]
         self.awaited.add(key)
         try:
             host, outcomes = await self.service.insist(

@@ -37,6 +37,14 @@ class Allowance(Enum):
         GUARANTEES,
         "The next run uses the steps of one machine, and ignores the other's.",
     )
+    NEAR_THE_CUT = (
+        GUARANTEES,
+        "a partition repeats only tasks that were started within seconds of the cut",
+    )
+    SUBTASKS = (
+        "reference/tasks/workers.md",
+        "A task that has gained open subtasks runs again after them.",
+    )
     ONE_DISK = (GUARANTEES, "Until a peer has received the write, it exists on only one disk.")
     ABANDONED_THREAD = ("reference/python/failures.md", "Is stopped; a thread is not waited for")
     WORKERS_CLOCK = ("reference/python/waiting.md", "The clock of the worker's node decides")

@@ -1,4 +1,4 @@
-"""The record of a soak: one JSON line for each thing that a user, a handler or a fault has done."""
+"""The record of a run: one JSON line for each thing that a user, a handler or a fault has done."""
 
 from __future__ import annotations
 
@@ -15,6 +15,15 @@ from attrs import evolve, field, frozen
 #: A line has the time `t`, the `event`, and that event's facts.
 Line = dict[str, Any]
 FILE_NAME = "ledger.jsonl"
+#: The events and errors in a node's log that only a bug can cause.
+INTERNAL_ERRORS = (
+    "driver.effect_failed",
+    "api.failed",
+    "beside.failed",
+    "node.failed",
+    "link.failed",
+    "MeshError: internal error",
+)
 
 
 @frozen
@@ -44,6 +53,11 @@ class Ledger:
 def read_ledger(folder: Path) -> list[Line]:
     *lines, _unfinished = (folder / FILE_NAME).read_text().split("\n")
     return [json.loads(line) for line in lines]
+
+
+def internal_errors(log: str) -> dict[str, int]:
+    """Count the internal errors in the text of a node's log."""
+    return {error: count for error in INTERNAL_ERRORS if (count := log.count(f'"{error}'))}
 
 
 def digest(value: Any) -> str:

@@ -7,10 +7,10 @@ import time
 import pytest
 
 from tests.acceptance.machine import REPOSITORY
-from tests.soak.allowances import Allowance
-from tests.soak.checkers import CHECKERS
-from tests.soak.history import History
-from tests.soak.ledger import FILE_NAME, Ledger, read_ledger
+from tests.judging.allowances import Allowance
+from tests.judging.checkers import CHECKERS
+from tests.judging.history import ALL, History
+from tests.judging.ledger import FILE_NAME, Ledger, read_ledger
 from tests.soak.report import print_report
 from tests.soak.service import MESSAGES
 
@@ -22,14 +22,48 @@ def line(t, event, **facts):
 def run(key, host, start, end, *, kind="plain", outcome="done", task="id", **facts):
     stamp = {"key": key, "host": host, "life": f"{host}.1", "run": f"{host}.1/{key}/{start}"}
     return [
-        line(start, "start", type=kind, task=task, **stamp),
+        line(start, "start", type=kind, task=task, is_threaded=kind == "threaded", **stamp),
         line(end, "end", outcome=outcome, digest="right", message="", **stamp, **facts),
     ]
 
 
-def step(key, host, t, name):
-    stamp = {"key": key, "host": host, "run": f"{host}.1/{t}", "step": name}
-    return [line(t, "effect", **stamp), line(t + 1, "stored", **stamp)]
+def step(key, host, t, name, **facts):
+    stamp = {"key": key, "host": host, "run": f"{host}.1/{key}/{t}", "step": name}
+    return [
+        line(t, "effect", is_step=True, **stamp, **facts),
+        line(t + 1, "performed", **stamp),
+        line(t + 1, "stored", **stamp),
+    ]
+
+
+def paying(key, host, t, **options):
+    """Return a run that is cut off after its effect has begun."""
+    effect, *_ = step(key, host, t, "pay")
+    return [*run(key, host, t, t + 1, outcome="CancelledError", **options), effect]
+
+
+def sleep(key, began, woke, seconds):
+    return [
+        line(began, "sleeps", key=key, at=1, seconds=seconds),
+        line(woke, "woke", key=key, at=1),
+    ]
+
+
+def decision(what, key, t, host="h1", **facts):
+    return [line(t, event, what=what, key=key, host=host, **facts) for event in ("tries", "ack")]
+
+
+def sent(key, t, *messages):
+    return [it for message in messages for it in decision("message", key, t, value=message)]
+
+
+def done(key, *, flags=(), got=(), **options):
+    """Return a task that has run from 100 to 110, with its final state."""
+    return [
+        line(99, "ack", what="task", key=key, host="h1", **options),
+        *run(key, "h2", 100, 110),
+        line(900, "final", key=key, stage="done", flags=flags, got=got),
+    ]
 
 
 def fault(kind, start, end, hosts=(), pairs=(), **facts):
@@ -54,8 +88,8 @@ def card(name, comments, *, is_on_board=True):
     ]
 
 
-def calls(*times):
-    return [line(t, "spent", host="h1", run="h1.1/1") for t in times]
+def calls(*times, host="h1"):
+    return [line(t, "spent", host=host, key="order", run="h1.1/1", seconds=1) for t in times]
 
 
 def rated(*times):
@@ -100,19 +134,21 @@ SOUND = [
     line(0, "begin"),
     line(0, "ready", life="h1.1"),
     line(0, "limit", usd=0.02),
+    line(0, "rate", starts=3, period_s=10, lateness_s=3, jobs=3, type="rated"),
     line(0, "schedule", wall=30, tick_s=60),
     *created("order", "done", t=1),
     *run("order", "h1", 2, 4, outcome="Halted"),
     *step("order", "h1", 2, "before"),
-    line(4, "sleeps", key="order", seconds=10),
+    *sleep("order", 4, 14, 10),
+    *sent("order", 5, *MESSAGES),
     *run("order", "h2", 14, 20, got=["m1", "m0", "m2"]),
     *step("order", "h2", 14, "after"),
     line(16, "answers", text="Pay order?", word="yes"),
-    *step("order", "h2", 17, "Pay order?"),
+    *step("order", "h2", 17, "pay", question="Pay order?"),
     line(21, "result", key="order", digest="right"),
-    *run("deploy", "h1", 5, 6, kind="exclusive", outcome="CancelledError"),
+    *paying("deploy", "h1", 5, kind="exclusive"),
     line(7, "by_hand", action="answer", key="deploy"),
-    *run("deploy", "h2", 8, 9, kind="exclusive"),
+    *paying("deploy", "h2", 8, kind="exclusive"),
     *calls(10, 11),
     *rated(30, 31, 32, 40),
     *run(tick(1), "h1", 30, 31, kind="cron"),
@@ -132,23 +168,27 @@ SOUND = [
 REPEAT = run("x", "h1", 100, 110) + run("x", "h2", 130, 140)
 OVERLAP = run("x", "h1", 100, 110) + run("x", "h2", 105, 115)
 STEP_TWICE = step("x", "h1", 100, "pay") + step("x", "h2", 130, "pay")
-EARLY_WAKING = [line(100, "sleeps", key="x", seconds=30), *step("x", "h1", 110, "after")]
+EARLY_WAKING = sleep("x", 100, 110, 30)
 SPLIT = fault("split", 95, 135, pairs=[("h1", "h2")])
 STARVED = [
     line(100, "ack", what="message", host="h2", key="y", value=MESSAGES[0]),
     line(891, "stuck", key="y", stage="waiting", why="waits for a message"),
 ]
+CONFIRMED = step("x", "h1", 100, "pay", question="Pay x?")
+SHARED_TWICE = STEP_TWICE + paying("x", "h1", 100)[:2] + SPLIT
 NEVER_OVER = fault("kill", 150, 210, ["h4"]) + alert(200, "raised", "h4")
 
 #: For each checker, the additions to the sound ledger that it must call violations.
 VIOLATIONS = {
     "convergence": {
         "two states": [line(891, "settled", hashes=["a", "b"], awaited=[])],
+        "two views": [line(900, "views", key="x", by_host={"h1": "done", "h2": "ready"})],
         "no state": [line(891, "settled", hashes=[None, None], awaited=[])],
     },
     "durable_tasks": {
         "gone": created("x", "NotFound"),
         "gone long before a restore": created("x", "NotFound") + fault("restore", 110, 120, ["h2"]),
+        "cancelled by no person": created("x", "cancelled") + run("x", "h1", 100, 110),
         "done without a run": created("x", "done"),
     },
     "results": {"of no run": [line(100, "result", key="order", digest="wrong")]},
@@ -162,6 +202,7 @@ VIOLATIONS = {
         "failed": [line(891, "failed", key="x", failure="lost")],
         "awaited": [line(891, "settled", hashes=["a"], awaited=["x"])],
         "hung": [line(100, "hung", life="h1.1")],
+        "leftover": [line(891, "leftover", what="a question")],
         "unread message": STARVED,
         "message that another host has used": [
             *STARVED,
@@ -177,6 +218,9 @@ VIOLATIONS = {
         "long after a split": run("x", "h1", 100, 110) + run("x", "h2", 300, 310) + SPLIT,
         "clock": REPEAT + fault("clock", 95, 135, ["h2"], offset_s=-150),
         "SIGTERM": REPEAT + fault("terminate", 109, 135, ["h1"]),
+        "after its subtask": run("x/1", "h1", 100, 101) + REPEAT,
+        "before a reopening": REPEAT + decision("reopen", "x", 131),
+        "async and released": OVERLAP + decision("release", "x", 104),
         "latency": OVERLAP + fault("latency", 95, 135, ["h1"]),
     },
     "exclusive_tasks": {
@@ -186,8 +230,8 @@ VIOLATIONS = {
             *SPLIT,
         ],
         "no person": [
-            *run("x", "h1", 100, 110, kind="exclusive", outcome="CancelledError"),
-            *run("x", "h2", 130, 140, kind="exclusive"),
+            *paying("x", "h1", 100, kind="exclusive"),
+            *paying("x", "h2", 130, kind="exclusive"),
         ],
     },
     "steps": {
@@ -195,12 +239,75 @@ VIOLATIONS = {
         "SIGTERM": STEP_TWICE + fault("terminate", 102, 135, ["h1"]),
     },
     "sleeps": {"early": EARLY_WAKING},
-    "messages": {"twice": run("x", "h1", 100, 110, got=["m0", "m0", "m1"])},
-    "confirmations": {
-        "no": [line(99, "answers", text="Pay x?", word="no"), *step("x", "h1", 100, "Pay x?")],
-        "late": [*step("x", "h1", 100, "Pay x?"), line(105, "answers", text="Pay x?", word="yes")],
+    "shares": {"by region": [line(0, "shares", by_region=True), *SHARED_TWICE]},
+    "verdict": {
+        "omitted": [line(900, "verdict", repeated=[])],
+        "invented": [line(900, "verdict", repeated=["deploy pay", "order pay"])],
     },
-    "budget": {"beyond two heartbeats": calls(42)},
+    "messages": {
+        "twice": sent("x", 99, "m0") + run("x", "h1", 100, 110, got=["m0", "m0"]),
+        "never sent": run("x", "h1", 100, 110, got=["m0"]),
+    },
+    "timeouts": {
+        "missed": [
+            line(100, "listens", key="x", at=0, seconds=20),
+            *sent("x", 105, "m0"),
+            line(120, "received", key="x", host="h2", at=0, message=None, earlier=[]),
+        ]
+    },
+    "unread_messages": {
+        "no flag": done("x") + sent("x", 105, "m0"),
+        "false flag": done("x", flags=["unread_message"]),
+        "out of order": done("x", got=["m1", "m0"]) + sent("x", 105, "m0", "m1"),
+    },
+    "stops": {
+        "paused": decision("pause", "x", 100) + run("x", "h2", 110, 120),
+        "paused again": [
+            *decision("resume", ALL, 99),
+            *decision("pause", ALL, 100),
+            *run("x", "h2", 110, 120),
+        ],
+        "map of a cancelled task": decision("cancel", "x", 100) + run("x.1", "h2", 110, 120),
+        "step despite the brake": [
+            *run("x", "h2", 100, 120),
+            *decision("brake", ALL, 101),
+            *step("x", "h2", 110, "pay"),
+        ],
+    },
+    "expiries": {
+        "late": decision("task", "x", 100, expires_after_s=15) + run("x", "h2", 120, 121),
+    },
+    "prerequisites": {
+        "early": done("x") + done("y", after="x"),
+    },
+    "outcomes": {
+        "no approval": done("x", is_gated=True),
+        "cancellation lost": done("x") + decision("cancel", "x", 109),
+        "reopening ignored": done("x") + decision("reopen", "x", 120),
+        "reopening lost": [
+            *created("x", "cancelled"),
+            *decision("cancel", "x", 101),
+            *decision("reopen", "x", 120, "h2"),
+        ],
+    },
+    "spending": {"too much": [line(900, "used", usd=0.03)]},
+    "budget_per_task": {
+        "too much": [
+            line(0, "limit_per_task", usd=0.01),
+            *(line(t, "counted", key="order") for t in (10, 11, 12)),
+        ]
+    },
+    "overlaps": {
+        "beside": run("a", "h1", 100, 110, kind="alone") + run("b", "h1", 105, 115, kind="alone")
+    },
+    "confirmations": {
+        "no": [line(99, "answers", text="Pay x?", word="no"), *CONFIRMED],
+        "late": [*CONFIRMED, line(105, "answers", text="Pay x?", word="yes")],
+    },
+    "budget": {
+        "beyond two heartbeats": calls(42),
+        "one side goes on": calls(100, 134, host="h2") + SPLIT,
+    },
     "rate": {"one too many": rated(100, 101, 102, 103)},
     "schedule": {
         "twice": run(tick(1), "h2", 25, 26, kind="cron", outcome="Stopped", task="another"),
@@ -243,6 +350,8 @@ ALLOWED = {
     Allowance.FAR_CLOCK: REPEAT + fault("clock", 95, 135, ["h2"], offset_s=-3600),
     Allowance.UNSEEN_STEP: STEP_TWICE + SPLIT,
     Allowance.OTHER_STEPS: STEP_TWICE + step("x", "h2", 400, "pay") + SPLIT,
+    Allowance.NEAR_THE_CUT: [line(0, "shares", by_region=False), *SHARED_TWICE],
+    Allowance.SUBTASKS: REPEAT + run("x/1", "h1", 111, 120),
     Allowance.ONE_DISK: [
         *created("x", "NotFound"),
         *STARVED,

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import defaultdict
 from collections.abc import Iterable
 
 from attrs import field, frozen
 
-from tests.soak.ledger import Line
+from tests.judging.ledger import Line
+from tests.judging.programs import root_of
 
-#: How long a healed fault may still keep two nodes apart.
-AFTERMATH_S = 20
-#: How long a write may take to reach the other nodes without any fault.
-SPREAD_S = 5
+#: The key in a decision that concerns the swarm with all tasks.
+ALL = "*"
+#: After these decisions, a task has no steps.
+FRESH_STARTS = ("reopen", "reject", "fresh")
 #: A node accepts timestamps that are this far ahead of its clock.
 SKEW_S_MAX = 60
 #: These faults take back writes that had already arrived.
@@ -32,6 +34,7 @@ class Run:
     end: float
     outcome: str
     digest: str | None
+    is_threaded: bool
 
     @property
     def has_ended(self) -> bool:
@@ -61,6 +64,13 @@ class History:
         self._zero = begin["t"]
         #: The hub or relay through which all hosts are connected, if there is one.
         self._middle = begin.get("middle")
+        #: How long a healed fault may still keep two nodes apart.
+        self.aftermath_s = begin.get("aftermath_s", 20)
+        #: How long a write may take to reach the other nodes without any fault.
+        self.spread_s = begin.get("spread_s", 5)
+        self.heartbeat_s = begin.get("heartbeat_s", 15)
+        #: The first acknowledgement of each task that a user has created, with its options.
+        self.tasks = {ack["key"]: ack for ack in reversed(self.acks("task"))}
         #: The runs of each task, by its key.
         self.runs = self._pair_runs()
         self.faults = self._pair_faults()
@@ -69,36 +79,80 @@ class History:
     def __getitem__(self, event: str) -> list[Line]:
         return self._lines[event]
 
-    def acks(self, what: str) -> list[Line]:
-        return [ack for ack in self["ack"] if ack["what"] == what]
+    def of(self, key: str, event: str) -> list[Line]:
+        return [line for line in self[event] if line["key"] == key]
+
+    def run_of(self, line: Line) -> Run:
+        return next(run for run in self.runs[line["key"]] if run.name == line["run"])
+
+    def acks(self, *whats: str) -> list[Line]:
+        return [ack for ack in self["ack"] if ack["what"] in whats]
+
+    def decisions(
+        self, key: str, *whats: str, since: float = -math.inf, until: float = math.inf
+    ) -> list[Line]:
+        """Return the acknowledged calls that people have made for one task."""
+        return [it for it in self.acks(*whats) if it["key"] == key and since <= it["t"] <= until]
+
+    def has_begun_afresh(self, key: str, until: float = math.inf) -> bool:
+        """Whether a person has had the task, or the one that has led to it, begin again."""
+        return any(self.decisions(it, *FRESH_STARTS, until=until) for it in (key, root_of(key)))
+
+    def has_finished(self, key: str, until: float = math.inf) -> bool:
+        return any(run.outcome == "done" and run.end <= until for run in self.runs.get(key, ()))
+
+    def is_exclusive(self, key: str) -> bool:
+        return any(run.type == "exclusive" for run in self.runs.get(key, ()))
+
+    def is_forked(self, key: str) -> bool:
+        """Whether a host has run the task while a fault may have hidden another host's run."""
+        return any(
+            earlier.host != run.host
+            and self.faults_that_hide(
+                {earlier.host, run.host}, min(earlier.end, run.start), run.start
+            )
+            for earlier, run in itertools.combinations(self.runs.get(key, ()), 2)
+        )
+
+    def must_know(self, later: Line, write: Line, margin_s: float = 0) -> bool:
+        """Whether the host of the *later* line has had the *write* for *margin_s*."""
+        hosts = {later["host"], write["host"]}
+        faults = self.faults_of(hosts, write["t"], later["t"])
+        if len(hosts) == 1:
+            faults = [fault for fault in faults if fault.hosts & hosts]
+        if kinds(faults) & UNDOING_FAULTS:
+            return False
+        return later["t"] >= self._arrival(write["t"], faults)[0] + margin_s
 
     def at(self, t: float) -> str:
-        return f"{t - self._zero:.0f} s"
+        return f"{t - self._zero:.1f} s"
 
     def faults_of(self, hosts: Iterable[str], since: float, until: float) -> list[Fault]:
         """Return the faults and stalls of that time that affect *hosts*, or their connection."""
         hosts = set(hosts)
-        return [
-            fault
-            for fault in self.faults + self.stalls
-            if fault.start <= until
-            and since <= fault.end + AFTERMATH_S
-            and self._affects(fault, hosts)
-        ]
+        return [it for it in self.faults_anywhere(since, until) if self._affects(it, hosts)]
 
     def faults_that_hide(self, hosts: Iterable[str], since: float, until: float) -> list[Fault]:
         """Return the faults for which a write made at *since* may not have arrived by *until*."""
-        faults = self.faults_of(hosts, since - SPREAD_S, until)
+        faults = self.faults_of(hosts, since - self.spread_s, until)
         if kinds(faults) & UNDOING_FAULTS:
             return faults
-        # The write arrives in the first gap between the faults.
-        hidden_until = since + SPREAD_S
+        arrival, unbroken = self._arrival(since, faults)
+        return unbroken if until <= arrival + self.aftermath_s else []
+
+    def _arrival(self, written: float, faults: list[Fault]) -> tuple[float, list[Fault]]:
+        """A write arrives in the first gap between the faults. Return when, and those before it."""
+        arrival = written + self.spread_s
         unbroken = []
         for fault in sorted(faults, key=lambda fault: fault.start):
-            if fault.start <= hidden_until:
-                hidden_until = max(hidden_until, fault.end + AFTERMATH_S)
+            if fault.start <= arrival:
+                arrival = max(arrival, fault.end + self.aftermath_s)
                 unbroken.append(fault)
-        return unbroken if until <= hidden_until + AFTERMATH_S else []
+        return arrival, unbroken
+
+    def faults_anywhere(self, since: float, until: float) -> list[Fault]:
+        faults = self.faults + self.stalls
+        return [it for it in faults if it.start <= until and since <= it.end + self.aftermath_s]
 
     def _affects(self, fault: Fault, hosts: set[str]) -> bool:
         if fault.hosts & hosts:
@@ -126,6 +180,7 @@ class History:
                 end=end["t"],
                 outcome=end["outcome"],
                 digest=end.get("digest"),
+                is_threaded=start.get("is_threaded", False),
             )
             runs[run.key].append(run)
         return runs
@@ -158,7 +213,7 @@ class History:
             for line in self["stall"]
             if not any(
                 line["host"] in freeze.hosts
-                and freeze.start <= line["t"] <= freeze.end + AFTERMATH_S
+                and freeze.start <= line["t"] <= freeze.end + self.aftermath_s
                 for freeze in freezes
             )
         ]

@@ -1,0 +1,124 @@
+"""A person's decision stands, and a task starts only when its options allow it."""
+
+from __future__ import annotations
+
+from tests.judging.findings import Finding, Findings, checker
+from tests.judging.history import ALL, History
+from tests.judging.ledger import Line
+from tests.judging.programs import is_in_map, root_of
+
+#: The decisions that keep a task from starting, each with those that lift it.
+LIFTS = {
+    "cancel": ("reopen", "reject", "unarchive"),
+    "archive": ("reopen", "reject", "unarchive"),
+    "pause": ("resume", "reopen", "cancel"),
+    "brake": ("resume", "reopen", "cancel"),
+}
+#: How long a node may take to stop a run.
+STOPPING_S = 2
+EXPIRING_S = 2
+
+
+def _stops(history: History, line: Line, *whats: str) -> list[Line]:
+    """Return the decisions of these kinds that hold for the task of *line* at its time."""
+    root = root_of(line["key"])
+    holding = []
+    for stop in history.acks(*whats):
+        # Of the decisions about a task, only a cancellation reaches the tasks of its maps.
+        reaches = stop["what"] == "cancel" or not is_in_map(line["key"])
+        if stop["key"] != ALL and not (stop["key"] == root and reaches):
+            continue
+        # A task that was finished meanwhile stays done, and its subtasks go on.
+        is_too_late = stop["what"] in {"cancel", "archive"} and history.has_finished(root)
+        lifts = history.decisions(
+            stop["key"], *LIFTS[stop["what"]], since=stop["t"], until=line["t"]
+        )
+        if not is_too_late and not lifts:
+            holding.append(stop)
+    return holding
+
+
+@checker
+def stops(history: History) -> Findings:
+    for start in history["start"]:
+        for stop in _stops(history, start, *LIFTS):
+            if history.must_know(start, stop):
+                yield _despite(history, start, "starts", stop)
+    for effect in history["effect"]:
+        # The brake stops no exclusive task, and a subtask's run goes on at a cancellation.
+        whats = ["cancel"] if effect["key"] == root_of(effect["key"]) else []
+        if not history.is_exclusive(effect["key"]):
+            whats.append("brake")
+        for stop in _stops(history, effect, *whats):
+            if history.must_know(effect, stop, STOPPING_S):
+                yield _despite(history, effect, f"begins {effect['step']!r}", stop)
+
+
+def _despite(history: History, line: Line, act: str, stop: Line) -> Finding:
+    return Finding(
+        f"{line['key']}: {line['run']} {act} at {history.at(line['t'])}, despite the "
+        f"{stop['what']} of {history.at(stop['t'])}"
+    )
+
+
+@checker
+def expiries(history: History) -> Findings:
+    for key, task in history.tasks.items():
+        for run in history.runs[key] if "expires_after_s" in task else ():
+            is_expired = run.start > task["t"] + task["expires_after_s"] + EXPIRING_S
+            is_renewed = history.decisions(key, "redrive", "fresh", "reopen", until=run.start)
+            if is_expired and not is_renewed:
+                yield Finding(f"{key}: {run.name} starts at {history.at(run.start)}, when expired")
+
+
+def _awaits_review(history: History, key: str, until: float = float("inf")) -> bool:
+    is_gated = history.tasks[key].get("is_gated", False)
+    return is_gated and not history.decisions(key, "approve", "move", until=until)
+
+
+@checker
+def prerequisites(history: History) -> Findings:
+    for key, task in history.tasks.items():
+        needed = task.get("after")
+        for run in history.runs[key] if needed else ():
+            if history.decisions(needed, "cancel", "archive", until=run.start):
+                continue
+            is_finished = history.has_finished(needed, run.start)
+            if not is_finished or _awaits_review(history, needed, run.start):
+                yield Finding(f"{key} starts at {history.at(run.start)}, before {needed} is done")
+
+
+@checker
+def outcomes(history: History) -> Findings:
+    """A task's last stage agrees with the decisions about it, or a flag says that it does not."""
+    for final in history["final"]:
+        if final["stage"] == "cancelled" and _is_brought_back(history, final["key"]):
+            yield Finding(f"{final['key']} is cancelled, although a person has brought it back")
+        elif final["stage"] == "done" and "flags" in final:
+            yield from _judge_done_task(history, final["key"], final["flags"])
+
+
+def _is_brought_back(history: History, key: str) -> bool:
+    """Whether each cancellation or archival was lifted by a person who had seen it."""
+    lift_of = {"cancel": "reopen", "archive": "unarchive"}
+    ends = history.decisions(key, *lift_of)
+    return bool(ends) and all(
+        any(history.must_know(lift, end) for lift in history.decisions(key, lift_of[end["what"]]))
+        for end in ends
+    )
+
+
+def _judge_done_task(history: History, key: str, flags: list[str]) -> Findings:
+    if _awaits_review(history, key):
+        yield Finding(f"{key} is done without an approval")
+    is_lifted = history.decisions(key, *LIFTS["cancel"])
+    if history.decisions(key, "cancel") and not is_lifted and "despite_cancellation" not in flags:
+        yield Finding(f"{key} is done despite its cancellation, and has the flags {flags}")
+    for order in history.decisions(key, "reopen", "reject"):
+        is_redone = any(
+            run.outcome == "done" and run.end >= order["t"] for run in history.runs[key]
+        )
+        is_flagged = any(flag.startswith("despite") for flag in flags)
+        is_overruled = any(history.must_know(it, order) for it in history.decisions(key, "approve"))
+        if not (is_redone or is_flagged or is_overruled):
+            yield Finding(f"{key} is done despite the {order['what']} of {history.at(order['t'])}")

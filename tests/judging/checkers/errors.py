@@ -1,0 +1,46 @@
+"""No call, handler or log has an error that only a bug can cause."""
+
+from __future__ import annotations
+
+from tests.judging.allowances import Allowance
+from tests.judging.findings import Finding, Findings, checker, named
+from tests.judging.history import History, kinds
+from tests.judging.programs import PLANNED
+
+#: The ways in which the mesh ends a sound handler's run.
+SOUND_OUTCOMES = {"done", "restarted", "Halted", "Stopped", "CancelledError"}
+#: The errors with which a program may end, since only a person can help it.
+LAST_WORDS = {
+    "revoked read and write access": Allowance.REVOKED_LOOP,
+    "older than what its peers hold": Allowance.HOME_RESTORED,
+    "has forked": Allowance.HOME_RESTORED,
+    "hold different entries": Allowance.HOME_RESTORED,
+}
+
+
+def why_refused(words: str) -> Allowance | None:
+    return next((LAST_WORDS[error] for error in LAST_WORDS if error in words), None)
+
+
+@checker
+def errors(history: History) -> Findings:
+    for error in history["error"]:
+        is_missing_result = (error["method"], error["error"]) == ("result", "NotFound")
+        blames_another_task = is_missing_result and error["subject"] not in error["message"]
+        if error["error"] == "Unexpected" or blames_another_task:
+            call = f"{error['method']}({error['subject']})"
+            is_released = any(line["host"] == error["host"] for line in history["released"])
+            yield Finding(
+                f"{call} on {error['host']} has raised: {error['message'][-200:]}",
+                Allowance.RELEASED_WAITS if blames_another_task and is_released else None,
+            )
+    for end in history["end"]:
+        if end["outcome"] not in SOUND_OUTCOMES and end["message"] != PLANNED:
+            faults = history.faults_of([end["host"]], end["t"], end["t"])
+            yield Finding(
+                f"{end['key']}: {end['run']} at {history.at(end['t'])} got {end['outcome']}; "
+                f"{named(faults)}: {end['message'][:120]}",
+                Allowance.REVOKED if "revoke" in kinds(faults) else why_refused(end["message"]),
+            )
+    for error in history["internal_error"]:
+        yield Finding(f"{error['log']} has {error['count']} of {error['error']}")

@@ -1,0 +1,199 @@
+"""A run or a step is repeated only where the manual says so, and a verdict tells of it."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+
+from attrs import frozen
+
+from tests.judging.allowances import Allowance
+from tests.judging.findings import Finding, Findings, checker, named
+from tests.judging.history import ALL, Fault, History, Run, kinds
+from tests.judging.ledger import Line
+from tests.judging.programs import root_of
+
+#: These faults keep no node from the others, so they excuse no repeat. A clock that is very far
+#: behind, and the thread of a terminated program, have sentences of their own.
+HARMLESS_FAULTS = {"clock", "terminate", "latency"}
+#: A claim that is parked for longer holds no task.
+CLOCK_DIFFERENCE_S_MAX = 11 * 60
+#: These decisions end a claim, so that the task can begin again elsewhere.
+CLAIM_ENDS = ("cancel", "archive", "release", "defer", "brake")
+
+
+@frozen
+class SecondStart:
+    """A *run* that overlaps or repeats the *earlier* run of its task."""
+
+    verb: str
+    earlier: Run
+    run: Run
+    faults: list[Fault]
+
+
+def _why_repeated(faults: list[Fault]) -> Allowance | None:
+    causes = kinds(faults) - HARMLESS_FAULTS
+    if causes - {"load", "kill", "kill_worker"}:
+        return Allowance.APART
+    if causes - {"load"}:
+        return Allowance.HOLDER_GONE
+    if causes:
+        return Allowance.LATE_CLAIM
+    if any(abs(fault.clock_offset_s) > CLOCK_DIFFERENCE_S_MAX for fault in faults):
+        return Allowance.FAR_CLOCK
+    return None
+
+
+def _was_stopped(history: History, run: Run, until: float = math.inf) -> bool:
+    """Whether a person has ended the run's claim, by a decision that its host lacked at first."""
+    start = {"host": run.host, "t": run.start}
+    return any(
+        decision["t"] <= until and not history.must_know(start, decision)
+        for key in (run.key, root_of(run.key), ALL)
+        for decision in history.decisions(key, *CLAIM_ENDS)
+    )
+
+
+def _has_gained_subtasks(history: History, run: Run) -> bool:
+    """Whether the run's host may have seen an open subtask at the run's end."""
+    subtasks = (key for key in history.runs if key.startswith(f"{run.key}/"))
+    return any(not history.has_finished(key, run.end - history.spread_s) for key in subtasks)
+
+
+def _second_starts(history: History) -> Iterator[SecondStart]:
+    for key, runs in history.runs.items():
+        for number, run in enumerate(runs):
+            for earlier in reversed(runs[:number]):
+                hosts = {earlier.host, run.host}
+                if run.start < earlier.end:
+                    faults = history.faults_of(hosts, earlier.start, run.start)
+                    yield SecondStart("overlaps", earlier, run, faults)
+                    break
+                if earlier.outcome == "done":
+                    faults = history.faults_that_hide(hosts, earlier.end, run.start)
+                    if not history.has_begun_afresh(key, run.start):
+                        yield SecondStart("repeats", earlier, run, faults)
+                    break
+
+
+def _why_started_again(history: History, second: SecondStart) -> Allowance | None:
+    earlier = second.earlier
+    is_terminated = "terminate" in kinds(second.faults)
+    if earlier.is_threaded and (is_terminated or _was_stopped(history, earlier, second.run.start)):
+        return Allowance.ABANDONED_THREAD
+    if allowance := _why_repeated(second.faults):
+        return allowance
+    if second.verb == "repeats" and _has_gained_subtasks(history, earlier):
+        return Allowance.SUBTASKS
+    return None
+
+
+@checker
+def second_starts(history: History) -> Findings:
+    for second in _second_starts(history):
+        run, earlier = second.run, second.earlier
+        yield Finding(
+            f"{run.key}: {run.name} at {history.at(run.start)} {second.verb} {earlier.name} "
+            f"({history.at(earlier.start)} to {history.at(earlier.end)}); {named(second.faults)}",
+            _why_started_again(history, second),
+        )
+
+
+def _effects(history: History) -> dict[tuple[str, str], list[Line]]:
+    """Return the beginnings of each effect, by its task and its step."""
+    effects = defaultdict(list)
+    for effect in history["effect"]:
+        effects[effect["key"], effect["step"]].append(effect)
+    return effects
+
+
+@checker
+def exclusive_tasks(history: History) -> Findings:
+    """No fault excuses these. A task with a key has another type, since it is not exclusive."""
+    exclusive = set(filter(history.is_exclusive, history.runs))
+    for key in sorted(exclusive):
+        for earlier, run in itertools.pairwise(history.runs[key]):
+            if run.start < earlier.end and not _was_stopped(history, earlier, run.start):
+                at = history.at(run.start)
+                yield Finding(f"{key} is held by {earlier.name} and {run.name} at {at}")
+    for (key, step), effects in _effects(history).items():
+        by_hand = [it["t"] for it in history["by_hand"] if it.get("key") == key]
+        for first, second in itertools.pairwise(effects if key in exclusive else ()):
+            is_answered = any(first["t"] < t <= second["t"] for t in by_hand)
+            is_stopped = _was_stopped(history, history.run_of(first), second["t"])
+            if not (is_answered or is_stopped or history.has_begun_afresh(key, second["t"])):
+                yield Finding(f"{key}: {second['run']} repeats {step!r} without a person")
+
+
+@checker
+def steps(history: History) -> Findings:
+    stored = defaultdict(list)
+    for step in history["stored"]:
+        stored[step["key"], step["step"]].append(step)
+    # Two machines may each have stored steps for these tasks.
+    diverged = {
+        second.run.key
+        for second in _second_starts(history)
+        if _why_started_again(history, second) not in {None, Allowance.SUBTASKS}
+    }
+    for effect in history["effect"]:
+        key = effect["key"]
+        earlier = [step for step in stored[key, effect["step"]] if step["t"] < effect["t"]]
+        if not earlier or history.has_begun_afresh(key, effect["t"]):
+            continue
+        last = earlier[-1]
+        faults = history.faults_that_hide({last["host"], effect["host"]}, last["t"], effect["t"])
+        allowance = None
+        if key in diverged:
+            allowance = Allowance.OTHER_STEPS
+        elif _why_repeated(faults):
+            allowance = Allowance.UNSEEN_STEP
+            diverged.add(key)
+        yield Finding(
+            f"{key}: {effect['run']} repeats {effect['step']!r} at {history.at(effect['t'])}, "
+            f"stored by {last['run']} at {history.at(last['t'])}; {named(faults)}",
+            allowance,
+        )
+
+
+@checker
+def shares(history: History) -> Findings:
+    """With `when_apart=share`, no two hosts finish the same step."""
+    for setting in history["shares"]:
+        hosts = defaultdict(set)
+        for step in history["performed"]:
+            hosts[step["key"], step["step"]].add(step["host"])
+        for (key, step), performers in hosts.items():
+            if len(performers) == 1 or history.has_begun_afresh(key):
+                continue
+            if not any(_was_stopped(history, run) for run in history.runs[key]):
+                # A region's share does not depend on who was heard of last.
+                is_excused = not setting["by_region"] and _began_near_a_cut(history, key)
+                yield Finding(
+                    f"{key}: {sorted(performers)} have each finished {step!r}",
+                    Allowance.NEAR_THE_CUT if is_excused else None,
+                )
+
+
+def _began_near_a_cut(history: History, key: str) -> bool:
+    """A silent cut is noticed only after three heartbeats."""
+    return any(
+        -1 <= run.start - fault.start <= 3 * history.heartbeat_s
+        for run in history.runs[key]
+        for fault in history.faults
+    )
+
+
+@checker
+def verdict(history: History) -> Findings:
+    for said in history["verdict"]:
+        for (key, step), effects in _effects(history).items():
+            is_repeated = len(effects) > 1 and effects[0]["is_step"]
+            is_reported = f"{key} {step}" in said["repeated"]
+            if is_repeated and not is_reported and not history.has_begun_afresh(key):
+                yield Finding(f"{key}: {step!r} ran {len(effects)} times, and the verdict omits it")
+            elif is_reported and not is_repeated:
+                yield Finding(f"{key}: {step!r} ran once, and the verdict says otherwise")

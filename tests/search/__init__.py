@@ -1,0 +1,24 @@
+"""
+The search: short, dense scenarios in virtual time, which look for faults where features meet.
+
+A seed draws a *scenario*: two or three hosts, a few tasks with little programs, some features, and
+the times of faults and of people's acts. A scenario is plain JSON, so a failing one can be shrunk.
+The handler, the ledger and the checkers are those of `tests.judging`, which the soak uses too.
+
+| Job | Module |
+| --- | --- |
+| Drawing a scenario | `scenarios` |
+| What a person can do | `acts` |
+| The settings of the swarm and of its tasks | `features` |
+| Playing a scenario | `world`, and `ending` for what follows its last event |
+| Shrinking a scenario | `shrinking` |
+
+A feature joins in up to four places:
+
+- A setting is a subclass of `Feature` in a module of `features`.
+- A handler's call is a method of `tests.judging.programs.Run`. The feature's `draw` puts it into
+  the programs, so that the other seeds keep their scenarios.
+- A person's act is a function with `@act`, or an event that `draw` adds.
+- Its rule is a checker in `tests.judging.checkers`, with a ledger that it fails in
+  `tests/judging/test_checkers.py`.
+"""

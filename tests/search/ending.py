@@ -1,0 +1,137 @@
+"""After a scenario's last event: end all faults, help every task to its end, and read it back."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from contextlib import suppress
+from typing import Any
+
+from mesh import MeshError, NotFound
+from tests.judging.history import ALL, History
+from tests.judging.ledger import FILE_NAME, digest, internal_errors, read_ledger
+from tests.judging.programs import key_of
+from tests.search.layout import CATCH_UP_S, FOUNDER, SWARM
+from tests.search.world import World
+
+FINAL_STAGES = {"done", "cancelled"}
+LOOK_PERIOD_S = 3
+#: Longer than any sleep of a program.
+SILENCE_S_MAX = 75
+SETTLE_S_MAX = 400
+REDRIVES_MAX = 4
+
+
+def settle(world: World) -> None:
+    """Do whatever a person must, until every task has ended or nothing happens any more."""
+    world.heal()
+    for host in world.cluster.names:
+        world.start(host)
+    world.cluster.sleep(CATCH_UP_S)
+    for feature in world.features:
+        feature.wind_down()
+    paused = History(read_ledger(world.ledger.folder)).acks("pause", "brake")
+    for key in sorted({ack["key"] for ack in paused}):
+        world.act("resume", FOUNDER, key)
+
+    ledger_file = world.ledger.folder / FILE_NAME
+    redrives: Counter[str] = Counter()
+    began_s = changed_s = time.time()
+    while tasks := _open_tasks(world):
+        size = ledger_file.stat().st_size
+        world.act("yes", FOUNDER, ALL)
+        world.act("approve", FOUNDER, ALL)
+        for task in tasks:
+            _help(world, task, redrives)
+        world.cluster.sleep(LOOK_PERIOD_S)
+        if ledger_file.stat().st_size > size:
+            changed_s = time.time()
+        if time.time() > min(changed_s + SILENCE_S_MAX, began_s + SETTLE_S_MAX):
+            break
+    world.cluster.sleep(LOOK_PERIOD_S)
+
+
+def _help(world: World, task: Any, redrives: Counter[str]) -> None:
+    key = key_of(task["title"])
+    if task["stage"] == "failed" and redrives[task["id"]] < REDRIVES_MAX:
+        redrives[task["id"]] += 1
+        world.act("redrive", FOUNDER, key, task["id"])
+    elif task["stage"] in {"waiting", "ready"}:
+        shown = world.founder.show(task["id"])
+        code = (shown["wait"] or {}).get("code")
+        if code == "whole_budget":
+            world.act("resume", FOUNDER, key, task["id"])
+        elif code == "receiving" and not shown.get("unread_count"):
+            world.act("send", FOUNDER, key, task["id"])
+
+
+def _open_tasks(world: World) -> list[Any]:
+    tasks = world.founder.list(under=SWARM, kind="task")
+    return [it for it in tasks if it["stage"] not in FINAL_STAGES and not _is_held(world, it)]
+
+
+def _is_held(world: World, task: Any) -> bool:
+    """Whether a task waits, as documented, for a cancelled prerequisite or below such a task."""
+    if task["stage"] != "waiting":
+        return False
+    reasons = world.founder.ask("why", node=task["id"])
+    return any(it["stage"] == "cancelled" or "cancelled" in (it["why"] or "") for it in reasons)
+
+
+def read_back(world: World) -> None:
+    _read_what_is_open(world)
+    for key, task in world.ids.items():
+        views = {host: _view(person.session, task) for host, person in world.people.items()}
+        world.note("views", key=key, by_host=views)
+        world.note("final", key=key, **views[FOUNDER])
+        if result_digest := views[FOUNDER].get("digest"):
+            world.note("result", key=key, digest=result_digest)
+    for feature in world.features:
+        feature.read_back()
+    with world.people[FOUNDER].trying("report", ALL):
+        world.founder.ask("report")
+
+    verdict = world.cluster.verdict()
+    world.note("verdict", repeated=sorted({step for _, step in verdict.repeated}))
+    hashes = [person.session.ask("status")["state_hash"] for person in world.people.values()]
+    world.note("settled", hashes=hashes, awaited=[])
+    for host in world.cluster.names:
+        with suppress(FileNotFoundError):
+            log = (world.cluster.home(host) / "node.log").read_text(errors="replace")
+            for error, count in internal_errors(log).items():
+                world.note("internal_error", log=host, error=error, count=count)
+    world.note("finished")
+
+
+def _read_what_is_open(world: World) -> None:
+    founder = world.founder
+    stuck = _open_tasks(world)
+    for task in stuck:
+        why = "; ".join(str(reason["why"]) for reason in founder.ask("why", node=task["id"]))
+        world.note("stuck", key=key_of(task["title"]), stage=task["stage"], why=why)
+    if stuck:
+        return
+    for part in founder.list(under=SWARM, kind="subtask"):
+        if part["stage"] not in FINAL_STAGES:
+            world.note("leftover", what=f"the part {part['path']}")
+    for question in founder.questions():
+        world.note("leftover", what=f"the question {question['text']!r}")
+
+
+def _view(session: Any, task: str) -> dict[str, Any]:
+    """Return what one host shows of a task."""
+    try:
+        shown = session.show(task)
+    except NotFound:
+        # An archived task leaves no trace when it is pruned.
+        return {"stage": "Pruned"}
+    if shown["kind"] == "pruned_task":
+        return {"stage": "Pruned"}
+    view = {"stage": shown["stage"], "flags": sorted(it["code"] for it in shown.get("flags") or ())}
+    if shown["stage"] != "done":
+        return view
+    try:
+        result = session.result(task, timeout_s=5)
+    except MeshError as error:
+        return view | {"digest": f"{type(error).__name__}: {error}"}
+    return view | {"digest": digest(result), "got": result["got"]}

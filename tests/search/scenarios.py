@@ -1,0 +1,80 @@
+"""Draws a scenario from a seed."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from tests.judging.history import ALL
+from tests.search.acts import ACTS
+from tests.search.features import FEATURES
+from tests.search.layout import FOUNDER
+from tests.search.programs import draw_program
+
+#: The `seed`, the `hosts` with their regions, `is_threaded`, the `tasks`, the `events`, and the
+#: settings of its `features`.
+Scenario = dict[str, Any]
+#: The time `at`, the `act` or fault, its `host`, and for an act the `key` of its task.
+Event = dict[str, Any]
+
+#: The events fall into this many seconds.
+SPAN_S = 32
+#: Each fault, with the event that ends it. One that is listed twice is drawn twice as often.
+FAULTS = (("split", "heal"), ("split", "heal"), ("silence", "heal"), ("kill", "start"))
+
+
+def draw_scenario(seed: int) -> Scenario:
+    """The tasks of two seeds in three restart."""
+    dice = Random(f"scenario {seed}")
+    hosts = {FOUNDER: "eu", "b": "us"}
+    if dice.random() < 1 / 3:
+        hosts["c"] = "eu"
+    tasks = [
+        {"key": f"T{number}", "program": draw_program(dice, has_restarts=seed % 3 != 0)}
+        for number in range(dice.randint(3, 5))
+    ]
+    keys = [task["key"] for task in tasks]
+    scenario = {
+        "seed": seed,
+        "hosts": hosts,
+        "is_threaded": dice.random() < 0.5,
+        "tasks": tasks,
+        "events": _draw_faults(dice, list(hosts)) + _draw_acts(dice, list(hosts), keys),
+        "features": {},
+    }
+    for name, feature in FEATURES.items():
+        # With dice of its own, a new feature changes only the scenarios that have it.
+        own_dice = Random(f"{name} {seed}")
+        if own_dice.random() < feature.chance:
+            scenario["features"][name] = feature.draw(own_dice, scenario)
+    scenario["events"].sort(key=lambda event: event["at"])
+    return scenario
+
+
+def _draw_faults(dice: Random, hosts: list[str]) -> list[Event]:
+    events = []
+    at = dice.uniform(0.5, 8)
+    while at < SPAN_S - 8 and dice.random() < 0.92:
+        host = dice.choice(hosts)
+        fault, remedy = dice.choice(FAULTS)
+        events.append({"at": round(at, 2), "act": fault, "host": host})
+        at += dice.choice([6, 14, 22, 28])
+        events.append({"at": round(at, 2), "act": remedy, "host": host})
+        at += dice.uniform(1, 10)
+    return events
+
+
+def _draw_acts(dice: Random, hosts: list[str], keys: list[str]) -> list[Event]:
+    events = []
+    weights = [act.weight for act in ACTS.values()]
+    for name in dice.choices(list(ACTS), weights, k=dice.randint(12, 26)):
+        act = ACTS[name]
+        key = ALL if dice.random() < act.chance_of_all else dice.choice(keys)
+        at = dice.uniform(1, SPAN_S)
+        host = FOUNDER if act.needs_founder else dice.choice(hosts)
+        events.append({"at": round(at, 2), "act": name, "host": host, "key": key})
+        if act.undone_by and dice.random() < 0.5:
+            at += dice.uniform(1, 12)
+            host = dice.choice(hosts)
+            events.append({"at": round(at, 2), "act": act.undone_by, "host": host, "key": key})
+    return events

@@ -1,0 +1,66 @@
+"""The search finds no violation, on a few seeds in this process and on many in their own."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from tests.acceptance.machine import REPOSITORY
+from tests.search.features import FEATURES
+from tests.search.running import play
+from tests.search.scenarios import draw_scenario
+from tests.search.shrinking import shrink
+
+SEEDS_PER_CASE = 25
+
+
+def search(first, last):
+    command = (sys.executable, "-m", "tests.search", "run", str(first), str(last))
+    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, (
+        f"{done.stdout}{done.stderr}\nSee: python -m tests.search show SEED"
+    )
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_a_seed_has_no_violation(seed):
+    outcome = play(draw_scenario(seed))
+    assert outcome.violations == []
+    assert outcome.history["stored"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(101, 401, SEEDS_PER_CASE))
+def test_hundreds_of_seeds_have_no_violation(first):
+    search(first, first + SEEDS_PER_CASE - 1)
+
+
+@pytest.mark.slow
+def test_new_scenarios_have_no_violation(campaign):
+    for seed in campaign():
+        search(10 * seed, 10 * seed + 9)
+
+
+def test_a_scenario_is_json_that_its_seed_repeats():
+    for seed in range(50):
+        assert json.loads(json.dumps(draw_scenario(seed))) == draw_scenario(seed)
+
+
+def test_the_slow_tier_has_every_feature():
+    drawn = {name for seed in range(101, 401) for name in draw_scenario(seed)["features"]}
+    assert drawn == set(FEATURES)
+
+
+def test_shrinking_leaves_only_what_the_failure_needs():
+    def fails(scenario):
+        has_step = any(["step", 0] in task["program"] for task in scenario["tasks"])
+        return has_step and any(event["act"] == "send" for event in scenario["events"])
+
+    *_, smallest = shrink(draw_scenario(1), fails)
+    assert [task["program"] for task in smallest["tasks"]] == [[["step", 0]]]
+    assert [event["act"] for event in smallest["events"]] == ["send"]
+    assert not smallest["features"]

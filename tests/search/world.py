@@ -1,0 +1,223 @@
+"""Plays a scenario's events on a cluster in virtual time."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import time
+import traceback
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+from mesh.testing import Cluster
+from tests.judging.history import ALL
+from tests.judging.ledger import Ledger
+from tests.judging.programs import PLANNED, Worker
+from tests.search.acts import ACTS, Person
+from tests.search.features import FEATURES, NewTask
+from tests.search.layout import (
+    CATCH_UP_S,
+    ELSEWHERE,
+    FOUNDER,
+    HEARTBEAT_S,
+    JOBS,
+    MAIN,
+    MAPS,
+    SWARM,
+)
+from tests.search.scenarios import Event, Scenario
+
+#: The nodes need this long to learn of each other's workers, and the voters to elect a leader.
+WARM_UP_S = 8
+
+
+@contextmanager
+def open_world(scenario: Scenario, folder: Path) -> Iterator[World]:
+    """Start the scenario's hosts. The ledger goes into *folder*."""
+    options = {"virtual": True, "seed": scenario["seed"], "beat_s": HEARTBEAT_S}
+    with Cluster(scenario["hosts"], **options) as cluster, ExitStack() as stack:
+        yield World(scenario, cluster, folder, stack)
+
+
+class World:
+    def __init__(
+        self, scenario: Scenario, cluster: Cluster, folder: Path, stack: ExitStack
+    ) -> None:
+        self.scenario = scenario
+        self.cluster = cluster
+        self.ledger = Ledger(folder, time.time)
+        self.note = self.ledger.note
+        #: The people at the hosts that are running.
+        self.people: dict[str, Person] = {}
+        #: The ids of the scenario's tasks, by their keys.
+        self.ids: dict[str, str] = {}
+        #: What each host's `serve` is called with.
+        self.serve_options = {"under": SWARM, "jobs": JOBS, "replay": True, "renew_retries": True}
+        self.features = [FEATURES[name](self, it) for name, it in scenario["features"].items()]
+        self._stack = stack
+        self._lives: Counter[str] = Counter()
+        self._ledgers_of_workers: dict[str, Ledger] = {}
+        self._planned: set[str] = set()
+        self._numbers = itertools.count(1)
+        #: The number of the fault that keeps each host down, or that cuts it off.
+        self._deaths: dict[str, int] = {}
+        self._cuts: list[int] = []
+        self._note_logged_errors()
+        for host in cluster.names:
+            self._connect(host)
+
+    @property
+    def founder(self) -> Any:
+        """The founder's session."""
+        return self.people[FOUNDER].session
+
+    def play(self) -> None:
+        self._set_up()
+        began_s = time.time()
+        self.note("begin", aftermath_s=CATCH_UP_S, spread_s=0.5, heartbeat_s=HEARTBEAT_S)
+        for feature in self.features:
+            feature.begin()
+        for task in self.scenario["tasks"]:
+            self._create(task)
+        for event in self.scenario["events"]:
+            self.cluster.sleep(max(0, began_s + event["at"] - time.time()))
+            self._cause(event)
+
+    def _set_up(self) -> None:
+        for path in (SWARM, MAIN, ELSEWHERE, MAPS):
+            parent, _, name = path.rpartition("/")
+            self.founder.create(name, kind="swarm", under=parent or None)
+        for feature in self.features:
+            feature.set_up()
+        self.cluster.converge()
+        for host in self.cluster.names:
+            self.cluster.start(host, self._program(host))
+        self.cluster.sleep(WARM_UP_S)
+
+    def _create(self, drawn: dict[str, Any]) -> None:
+        task = NewTask(job={**drawn, "type": "plain"}, options={"under": MAIN, "set": {}})
+        for feature in self.features:
+            feature.prepare(task)
+        self.ids[task.key] = self.founder.create(task.key, input=task.job, **task.options).id
+        self.note("ack", what="task", key=task.key, host=FOUNDER, **task.facts)
+
+    def _cause(self, event: Event) -> None:
+        host = event["host"]
+        # A shrunk scenario may have lost the host.
+        if host not in self.cluster.names:
+            return
+        if "key" not in event:
+            getattr(self, event["act"])(host)
+        elif host in self.people:
+            self.act(event["act"], host, self._aim(event))
+
+    # Workers.
+
+    def _program(self, host: str) -> Callable[[Any], Any]:
+        async def serve(session: Any) -> None:
+            await session.serve(self._new_worker(host).handle, **self.serve_options)
+
+        def serve_in_threads(session: Any) -> None:
+            session.serve(self._new_worker(host).handle_in_thread, **self.serve_options)
+
+        return serve_in_threads if self.scenario["is_threaded"] else serve
+
+    def _new_worker(self, host: str) -> Worker:
+        self._lives[host] += 1
+        life = self._life(host)
+        ledger = Ledger(self.ledger.folder, time.time).stamped(host=host, life=life)
+        self._ledgers_of_workers[host] = ledger
+        # The block's end unwinds the handlers, which is no part of the scenario.
+        self._stack.callback(ledger.close)
+        return Worker(ledger, life, planned=self._planned)
+
+    def _life(self, host: str) -> str:
+        return f"{host}.{self._lives[host]}"
+
+    def _note_logged_errors(self) -> None:
+        handler = _ErrorNotes(self.ledger)
+        logging.root.addHandler(handler)
+        self._stack.callback(logging.root.removeHandler, handler)
+
+    # People.
+
+    def _connect(self, host: str) -> None:
+        session = self._stack.enter_context(self.cluster.connect(host))
+        self.people[host] = Person(session, self.ledger.stamped(host=host), self._numbers)
+
+    def act(self, name: str, host: str, key: str, task: str | None = None) -> None:
+        """Have the person at *host* act. A task that the scenario does not list needs its id."""
+        if task := task or (SWARM if key == ALL else self.ids.get(key)):
+            ACTS[name].function(self.people[host], key, task)
+
+    def _aim(self, event: Event) -> str:
+        """Return the event's key, or else that of the next task to which its act applies."""
+        key = event["key"]
+        stages = ACTS[event["act"]].stages
+        if key == ALL or not stages:
+            return key
+        tasks = self.people[event["host"]].session.list(under=SWARM, kind="task")
+        fitting = {task["id"] for task in tasks if task["stage"] in stages}
+        in_turn = sorted(self.ids, key=lambda other: (other < key, other))
+        return next((other for other in in_turn if self.ids[other] in fitting), key)
+
+    # Faults.
+
+    def kill(self, host: str) -> None:
+        if host in self.people:
+            self._deaths[host] = self._note_fault("kill", hosts=[host])
+            self._ledgers_of_workers[host].close()
+            self.note("died", host=host, life=self._life(host), was_ordered=True)
+            self.cluster.kill(host)
+            del self.people[host]
+
+    def start(self, host: str) -> None:
+        if host not in self.people:
+            self.cluster.restart(host)
+            self._connect(host)
+            self.note("healed", id=self._deaths.pop(host))
+
+    def split(self, host: str) -> None:
+        self._note_cut("split", host)
+        self.cluster.partition(host)
+
+    def silence(self, host: str) -> None:
+        """Cut a host off without closing a connection."""
+        self._note_cut("silence", host)
+        self.cluster.link(host, self._others(host), silent=True)
+
+    def heal(self, _: str = "") -> None:
+        self.cluster.heal()
+        while self._cuts:
+            self.note("healed", id=self._cuts.pop())
+
+    def _others(self, host: str) -> list[str]:
+        return [other for other in self.cluster.names if other != host]
+
+    def _note_cut(self, kind: str, host: str) -> None:
+        pairs = [(host, other) for other in self._others(host)]
+        self._cuts.append(self._note_fault(kind, pairs=pairs))
+
+    def _note_fault(self, kind: str, hosts: Any = (), pairs: Any = ()) -> int:
+        number = next(self._numbers)
+        self.note("fault", id=number, kind=kind, hosts=hosts, pairs=pairs)
+        return number
+
+
+class _ErrorNotes(logging.Handler):
+    """Notes what the SDK logs as an error, apart from the failures that a program has planned."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        super().__init__(logging.ERROR)
+        self._ledger = ledger
+
+    def emit(self, record: logging.LogRecord) -> None:
+        error = record.exc_info[1] if record.exc_info else None
+        text = record.getMessage()
+        if error:
+            text += "".join(traceback.format_exception(error))[-1500:]
+        if PLANNED not in text:
+            self._ledger.note("internal_error", log=record.name, error=text, count=1)
