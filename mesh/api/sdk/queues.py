@@ -336,7 +336,9 @@ class NodeQueue:
     async def steps(
         self, task: str, attempt: int, steps: Sequence[Mapping[str, Any]], *, between_steps: bool
     ) -> News:
-        """Store records of a line in their order. Usually they share one request."""
+        """Store any records of a line in their order. Usually they share one request."""
+        if not steps:
+            return News.of(await self._report(task, attempt=attempt))
         *earlier, last = steps
         reports = [_Report([task, {"attempt": attempt, "step": step}]) for step in earlier]
         self._unsent.extend(reports)

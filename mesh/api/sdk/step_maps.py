@@ -44,6 +44,8 @@ class Maps:
                     async with self._waiting(scope, under):
                         batch = self._batch(scope, inputs, under, options)
                         outcomes = [done async for done in Map(batch, inputs)]
+                    if any(done.stage == "cancelled" for done in outcomes):
+                        await self._raise_if_cancelled_too()
                     results = [done.result for done in sorted(outcomes, key=lambda it: it.index)]
                 try:
                     text = steps.result_text(scope, results)
@@ -54,6 +56,11 @@ class Maps:
                 await steps.store(scope, text)
         stored: list[Any] = json.loads(text)
         return stored
+
+    async def _raise_if_cancelled_too(self) -> None:
+        """The children's cancellation may come from the task's own, and be reported first."""
+        await self._run.send_steps([], is_alone=False)
+        self._run.raise_if_stopped()
 
     def _batch(
         self, scope: Scope, inputs: list[Any], under: str, options: Mapping[str, Any]
