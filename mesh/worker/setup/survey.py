@@ -5,6 +5,7 @@ The additions are the tests of further parts, and the plain steps of CI and of s
 dropped if it fails the trial run. Whatever is left out is named, with the reason.
 
 No step of CI replaces another command: its arguments, variables or settings may choose other tests.
+The one exception is a plain `tox` whose settings run all of pytest's tests.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from mesh.worker.setup.files import Proposal
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 from mesh.worker.setup.proposal import READERS, inside, joined, propose
 from mesh.worker.setup.shell_lists import Command
+from mesh.worker.setup.tox import runs_whole_suite
 
 #: With more, the file would be unreadable. A guess.
 ADDED_MAX: Final = 20
@@ -247,7 +249,14 @@ class Survey:
         name = _name(command.text, command.folder, step.file)
         if any(name == other.name for other in self.added):
             name = f"{name}, as step {len(self.added) + 1}"
-        self._add(Addition(name, joined(parts)))
+        self._add(Addition(name, joined(parts), self._run_by_tox(script, command.folder)))
+
+    def _run_by_tox(self, script: str, folder: str) -> tuple[str, ...]:
+        """Return the guesses that the command *script* of CI would run a second time."""
+        if folder or not runs_whole_suite(_key(script).text, self.files.text("tox.ini")):
+            return ()
+        guesses = (usual for usual in self.base.check if _key(usual).text == "pytest")
+        return tuple(usual for usual in guesses if _key(usual) not in self._required)
 
     def _variables(self, step: Step, command: Command) -> tuple[str, ...]:
         """Return the assignments to put before *command*, and note those that are left to [env]."""
