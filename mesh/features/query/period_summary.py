@@ -69,6 +69,8 @@ class Series(TypedDict):
 
     step_s: float
     done: list[int]
+    #: How many of `done` are checks of gates.
+    checks_done: list[int]
     failures: list[int]
     open: list[int]
     cost_usd: list[float]
@@ -146,7 +148,6 @@ class _Summary:
     period: _Period
     ended: defaultdict[Stage, _Events] = field(factory=lambda: defaultdict(_Events))
     duplicated: _Events = field(factory=_Events)
-    checks_done: int = 0
     usage: UsageSum = field(factory=UsageSum)
     #: Amounts by the name of a series and the interval.
     amounts: Counter[tuple[str, int]] = field(factory=Counter)
@@ -171,7 +172,8 @@ class _Summary:
         self.amounts["open", period.step_of(facts.since_ms)] += not is_part
         if stage is not None and not is_part:
             self.ended[stage].add(ended_ms, task, batch)
-            self.checks_done += facts.is_check and stage is Stage.DONE
+            is_done_check = facts.is_check and stage is Stage.DONE
+            self.amounts["checks_done", period.step_of(ended_ms)] += is_done_check
             self.amounts["open", period.step_of(ended_ms)] -= 1
             self.amounts["done", period.step_of(ended_ms)] += stage is Stage.DONE
         recent = [run for run in facts.runs if run.last_ms >= period.since_ms]
@@ -249,7 +251,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         "since": iso(period.since_ms),
         "until": iso(now_ms),
         "done": _outcome(context, summary.ended[Stage.DONE]),
-        "checks_done": summary.checks_done,
+        "checks_done": sum(summary.series("checks_done")),
         "failed": _outcome(context, summary.ended[Stage.FAILED]),
         "duplicated": _outcome(context, summary.duplicated),
         "usage": summary.usage.total(),
@@ -258,6 +260,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         "series": {
             "step_s": period.length_ms / period.steps / 1_000,
             "done": summary.series("done"),
+            "checks_done": summary.series("checks_done"),
             "failures": summary.series("failures"),
             "open": list(accumulate(summary.series("open"))),
             "cost_usd": [micros / MICROS_PER_USD for micros in summary.series("cost")],

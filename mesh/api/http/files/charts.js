@@ -19,6 +19,8 @@ export function charts({ since, series, usage }) {
   const start = new Date(since) / 1000;
   const times = series.done.map((_, index) => start + (index + 0.5) * series.step_s);
   const sum = (values) => values.reduce((total, value) => total + value, 0);
+  // As in the overview, the checks of gates are no tasks.
+  const done = series.done.map((number, index) => number - series.checks_done[index]);
   let spent = 0;
   const chart = (title, total, values, options) => h('figure.panel.chart', { 'data-tone': options.tone },
     h('figcaption', {}, title, h('b', {}, total)),
@@ -26,7 +28,7 @@ export function charts({ since, series, usage }) {
     island('div.plot', [darkScheme.matches, Math.round(series.step_s), Math.floor(start / series.step_s), ...values].join(),
       (element) => plot(element, times, values, options)));
   return h('div.charts', { 'data-key': 'charts' },
-    chart('Tasks done', sum(series.done).toLocaleString(), series.done, { tone: 'good', bars: true }),
+    chart('Tasks done', sum(done).toLocaleString(), done, { tone: 'good', bars: true }),
     chart('Open tasks', series.open.at(-1).toLocaleString(), series.open, { tone: 'accent' }),
     chart('Failed attempts', sum(series.failures).toLocaleString(), series.failures, { tone: 'bad', bars: true }),
     chart('Spend', costOf(usage) ?? 'Not reported',

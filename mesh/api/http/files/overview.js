@@ -14,7 +14,7 @@ import { excerpt, markdown } from './markdown.js';
 import { budget } from './mesh.js';
 import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.js';
 import { composer, count, figure, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
-import { costliest, models, progress } from './progress.js';
+import { allowances, costliest, models, progress } from './progress.js';
 import { stacked } from './pulls.js';
 import { pullRow } from './queue.js';
 import { may } from './rights.js';
@@ -98,15 +98,16 @@ export async function overview({ under, since }) {
           report && batches(report),
           notes('Goals', [...summary.goals, ...summary.open_goals], goalState),
           report?.hard_budgets.length > 0 && panel('Spending', null, h('ul.rows.budgets', {}, report.hard_budgets.map(budget))),
-          finishedWork(summary),
           notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
+          finishedWork(summary),
           notes('Returned', summary.returned, returns),
           summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
+          notes('Cancelled', summary.cancelled_tasks, () => null),
           summary.duplicated.count > 0 && ranTwice(summary),
         ]),
         h('div.stack.aside', {},
           panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, summary && !summary.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.')),
-          report && [costliest(report), models(report)])),
+          report && [allowances(report), costliest(report), models(report)])),
       metrics(summary)),
   ];
 }

@@ -2,7 +2,7 @@
 
 import { h } from './dom.js';
 import { hasRepositories } from './features.js';
-import { costOf, money, plural } from './format.js';
+import { costOf, money, plural, time } from './format.js';
 import { panel, taskLink } from './parts.js';
 
 const SHARES = [['done', 'done', 'good'], ['awaiting_person', 'finished, waiting for a person', 'accent'], ['unfinished', 'unfinished', 'plain']];
@@ -34,6 +34,12 @@ const COLUMNS = {
 export const costliest = (report) => report.costliest.length > 0 && panel('Costliest tasks', null, h('ul.rows', {},
   report.costliest.map((task) => h('li', { 'data-key': task.id }, taskLink(task),
     h('span.meta', {}, `${money(task.estimated_cost_usd)} in ${plural(task.runs, 'run')}`)))));
+
+/** What the agents have last reported of their subscriptions, and the usage limits that they have met. */
+export const allowances = ({ allowances: windows, usage_limits: limits }) => windows.length + limits.length > 0 && panel('Allowances', null, h('ul.rows', {},
+  windows.map(({ agent, machine, name, used_percent: used }) => h('li', {},
+    h('div.body', {}, `${agent} on ${machine} (${name})`), h('span.meta', {}, `${Math.round(used)}% used`))),
+  limits.map(({ agent, machine, at }) => h('li', {}, h('div.body', {}, `${agent} on ${machine} reached a usage limit`), time(at)))));
 
 const modelColumns = () => Object.entries(COLUMNS).filter(([name]) => name !== 'Landed' || hasRepositories());
 
