@@ -50,10 +50,13 @@ pytestmark = pytest.mark.full
 
 #: The released wordings, and today's.
 PAUSED_WORKER_HINTS = (
-    r"its command, login or quota(; it resumes by itself|, and it resumes .*? program again)",
     (
-        "what that error names, and the worker resumes by itself; after a fix to a Python handler, "
-        "start its program again"
+        r"its command, login or quota(; it resumes by itself|, and it resumes .*? program again)"
+        r"|what that error names, and the worker resumes .*? program again"
+    ),
+    (
+        "what that error names, and the worker resumes by itself; if you change the worker's own "
+        "program, start it again"
     ),
 )
 HELD_DIGEST = (

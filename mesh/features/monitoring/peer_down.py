@@ -140,8 +140,13 @@ def _silence_of(node: Node, member: NodeKey, name: str) -> Problem:
     if broken := route_problems(node):
         found = f"the node {label} is out of reach, and may be working: {broken[0].cause}"
         return Problem(member.hex(), found, broken[0].remedy)
+    if not node.beats.links:
+        # Other machines will read this alert too, so it names this one.
+        own = node.name or node.node_key.hex()[:8]
+        found = f"{own} reaches no other machine: it is offline, or the node {label} is down"
+        return Problem(member.hex(), found, f"check the network of {own}; then see: mesh peers")
     remedy = f"check that machine; if it is gone: mesh forget {short} [--everywhere]"
-    return Problem(member.hex(), f"the node {label} is down: no heartbeat for a minute", remedy)
+    return Problem(member.hex(), f"the node {label} is down: its heartbeats have stopped", remedy)
 
 
 def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:

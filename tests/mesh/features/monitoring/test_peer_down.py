@@ -73,7 +73,11 @@ async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> N
 async def test_no_member_is_called_down_while_the_relay_is(tmp_path: Path, monkeypatch) -> None:
     row = {"host": "http://relay", "problem": "refused", "remedy": "fix it", "needs_restart": True}
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
-        assert "mesh forget" in peer_down._silence_of(node, node.node_key, "ben").remedy
+        alone = peer_down._silence_of(node, node.node_key, "ben")
+        assert "it is offline, or" in alone.found and "mesh forget" not in alone.remedy
+        with monkeypatch.context() as linked:
+            linked.setitem(node.beats.links, 1, node.node_key)
+            assert "mesh forget" in peer_down._silence_of(node, node.node_key, "ben").remedy
         monkeypatch.setattr(Node, "tunnel_rows", lambda _: [row])
         problem = peer_down._silence_of(node, node.node_key, "ben")
         assert "may be working: cannot use the relay http://relay: refused" in problem.found
