@@ -224,6 +224,8 @@ def _wait_cells(wait: Wait | None) -> tuple[str, str, str]:
 def _queue(queue: Queue) -> Iterator[str]:
     repository = f" of repository {queue['repository'][:8]}" if queue["repository"] else ""
     state = "fails its check" if queue["failing"] else "no failure is known"
+    if queue["failing"] and queue["failing"].get("is_setup"):
+        state = "cannot be set up"
     yield f"{one_line(queue['branch'])}{repository}: {queue['count']} waiting; {state}"
     waits = [task["wait"] for task in queue["tasks"] if task["wait"] and task["wait"]["hint"]]
     # The table has little room, so each obstacle is given in full once.

@@ -88,11 +88,14 @@ class Circumstance(StrEnum):
     PASSED_HERE = "passed_here"
     #: It was confined, with no port of the machine allowed.
     SEALED = "sealed"
+    #: The set-up command has failed, so the check has not run.
+    SETUP_FAILED = "setup_failed"
 
 
-def environment_hint(branch: str) -> str:
-    """Return the next step for a target that fails where it has passed."""
-    return (
-        "look for what has changed on that machine, such as a database: mesh sandbox --as-check; "
-        f"if the code is at fault: mesh create 'Repair {branch}' --set repairs={branch}"
-    )
+def environment_hint(branch: str, *, is_setup: bool = False) -> str:
+    """Return the next step for a target whose check, or set-up, fails where it has passed."""
+    step = "look for what has changed on that machine, such as a database: mesh sandbox --as-check"
+    if is_setup:
+        step = "if a registry is out of reach, the lander goes on by itself once it is back"
+    repair = f"mesh create 'Repair {branch}' --set repairs={branch}"
+    return f"{step}; if the code is at fault: {repair}"

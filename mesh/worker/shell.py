@@ -47,10 +47,18 @@ class ShellResult:
     command: str
     code: int | None
     output: str
+    #: Whether it prepared a worktree for a check, which has therefore not run.
+    is_setup: bool = field(default=False, kw_only=True)
 
     @property
     def has_failed(self) -> bool:
         return self.code != 0
+
+    @property
+    def name(self) -> str:
+        """The command as a message names it."""
+        name = f"`{command_of(self.command)}`"
+        return f"the set-up {name}" if self.is_setup else name
 
     @property
     def ending(self) -> str:

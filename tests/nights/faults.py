@@ -149,6 +149,7 @@ def _has_model(options):
 _ILLNESSES = {
     **dict.fromkeys(("lost_reply", "full_disk", "flaky", "no_tool", "hung_check"), _any),
     "hung_agent": _any,
+    "no_registry": lambda options: options.setup,
     "hung_signer": lambda options: options.signs,
     **dict.fromkeys(("no_model", "quota", "agent_login"), _has_model),
     **dict.fromkeys(("offline", "login", "hung_server", "lost_push"), _has_server),
@@ -164,6 +165,11 @@ _EVENTS = {
 FAULTS = {
     **{name: (partial(_illness, name), applies) for name, applies in _ILLNESSES.items()},
     **{fault.__name__: (fault, applies) for fault, applies in _EVENTS.items()},
+}
+#: These faults take the place of half of some others, by a draw of their own.
+_STAND_INS = {
+    **dict.fromkeys(("no_model", "quota"), "agent_login"),
+    **dict.fromkeys(("no_tool", "flaky", "offline"), "no_registry"),
 }
 
 
@@ -182,17 +188,17 @@ def draw_times(random, kinds):
 def draw_faults(random, options, kinds=None):
     """Return a night's faults as (start, kind, duration). Few kinds at once meet more often."""
     possible = [name for name, (_, applies) in FAULTS.items() if applies(options)]
-    possible = [name for name in possible if name != "agent_login"]
+    possible = [name for name in possible if name not in _STAND_INS.values()]
     # Kills have the most places to strike, and the forge's faults the fewest nights.
     weights = [3 if name == "kill" or FAULTS[name][1] is _has_forge else 1 for name in possible]
     drawn = random.choices(possible, weights, k=3)
     faults = draw_times(random, drawn if kinds is None else kinds)
-    # The agent's login fails instead of half of its provider's faults, by a draw of its own.
-    return [
-        (at_s, "agent_login", span_s)
-        if kinds is None
-        and kind in {"no_model", "quota"}
-        and Random(f"{at_s} login").random() < 0.5
-        else (at_s, kind, span_s)
-        for at_s, kind, span_s in faults
-    ]
+    if kinds is not None:
+        return faults
+    return [(at_s, _or_stand_in(kind, at_s, options), span_s) for at_s, kind, span_s in faults]
+
+
+def _or_stand_in(kind, at_s, options):
+    other = _STAND_INS.get(kind)
+    is_replaced = other and FAULTS[other][1](options) and Random(f"{at_s} login").random() < 0.5
+    return other if is_replaced else kind

@@ -96,6 +96,10 @@ class CheckRun:
 
 
 async def setup(program):
+    if program.machine.ills["no_registry"]:
+        await program.machine.be_busy(1)
+        program.print("503 Service Unavailable")
+        return 1
     program.night.generated.install(program.folder)
     await program.machine.be_busy(1)
     return 0
@@ -192,6 +196,12 @@ class Agent:
         self.night.models.answer(program, text)
 
     async def _repair(self, program):
+        is_repair = program.environment["MESH_TASK_TITLE"].startswith("Fix the check")
+        has_cause = any(kind == "broken_target" for _, kind, _ in self.night.faults) or any(
+            run.cause not in {None, "code"} for run in self.night.checks
+        )
+        if is_repair and not has_cause:
+            self.night.violate("no agent repairs a target for an outage", program.folder.name)
         await self.night.pause(2, 10)
         for path in program.folder.glob(f"{BREAKS_CHECK}main*"):
             path.unlink()

@@ -11,6 +11,7 @@ from typing import Final
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
+from mesh.core.workers import Circumstance
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery, writer_for
 from mesh.features.landing.marked_tasks import MarkedTasks
@@ -39,6 +40,13 @@ files that define the check waits for a person's review.
 The end of its output:
 
 {output}"""
+_SETUP_DESCRIPTION: Final = """\
+The set-up command fails on `{branch}` itself, at commit {commit}, so `{command}` cannot run and \
+other finished tasks cannot land. No test has failed. Find the cause and fix it.
+
+The end of its output:
+
+{output}"""
 _WAITING: Final = (
     "\n\nThese deliveries are waiting. If one has the fix, you may merge its commit:\n"
 )
@@ -46,6 +54,11 @@ _WAITING: Final = (
 
 def is_repair(replica: Replica, task_id: WorknodeId, branch: str) -> bool:
     return _repaired_branch(replica, task_id) == branch
+
+
+def is_automatic(replica: Replica, task_id: WorknodeId) -> bool:
+    """Whether a lander has created the repair task."""
+    return bool(read_fields(replica, task_id).register(NS_PLAIN, REPAIR))
 
 
 def _repaired_branch(replica: Replica, task_id: WorknodeId) -> object:
@@ -94,7 +107,10 @@ def create_writes(context: Context, args: LandingTargetRecordArgs, *, is_new: bo
     if replica.store.exists(task):
         return writer_for(context, task).queued()
     output = "\n".join(f"    {line}" for line in (args["output"] or "(none)").splitlines())
-    description = _DESCRIPTION.format_map({**args, "output": output})
+    is_setup = Circumstance.SETUP_FAILED in args["circumstances"]
+    description = (_SETUP_DESCRIPTION if is_setup else _DESCRIPTION).format_map(
+        {**args, "output": output}
+    )
     if waiting := _waiting(context, repository, branch):
         description += _WAITING + "\n".join(waiting[:_LISTED_MAX])
     fields: dict[str, str | int | bool] = {
@@ -135,6 +151,6 @@ def cancel_writes(context: Context, repository: str, branch: str) -> list[Write]
     return [
         write
         for task in _open_repairs(context, repository, branch)
-        if read_fields(context.node.replica, task).register(NS_PLAIN, REPAIR)
+        if is_automatic(context.node.replica, task)
         for write in writer_for(context, task).dropped()
     ]

@@ -6,7 +6,8 @@ machine's pass of the same tree and command contradicts is that machine's fault.
 target fails, until a later finding says that it passes.
 
 A tree that fails where it has passed points to that machine's environment. It gets no repair task,
-unless the check was sealed off from the machine, or fails on another one too.
+unless the check was sealed off from the machine, or fails on another one too. A failed set-up
+never gets one there, since a registry's outage reaches every machine.
 """
 
 from __future__ import annotations
@@ -43,7 +44,8 @@ class Finding(TypedDict):
     One machine's latest run of the check on the target alone.
 
     `blame` is None after a pass, and otherwise `target`, or `machine` if it passes on `passes_on`.
-    `has_services` is None from a lander that does not read `start` and `[env]`.
+    `has_services` is None from a lander that does not read `start` and `[env]`. With
+    `is_setup`, the set-up command has failed, and `command` has not run.
     """
 
     repository: str
@@ -54,6 +56,7 @@ class Finding(TypedDict):
     blame: str | None
     passes_on: str | None
     is_environment: bool
+    is_setup: bool
     has_services: bool | None
     output: str
     by: str
@@ -63,9 +66,10 @@ class Finding(TypedDict):
 
 
 class Repair(WorknodeRef):
-    """The task that is to make a target pass."""
+    """The task that is to make a target pass. It `is_automatic` if a lander has created it."""
 
     stage: Stage | None
+    is_automatic: bool
 
 
 class TargetState(TypedDict):
@@ -109,6 +113,7 @@ def _findings(context: Context) -> Iterator[Finding]:
                 "blame": text_in(stored.get("blame")),
                 "passes_on": text_in(stored.get("passes_on")),
                 "is_environment": stored.get("is_environment") is True,
+                "is_setup": stored.get("is_setup") is True,
                 "has_services": services if isinstance(services, bool) else None,
                 "output": text_in(stored.get("output")) or "",
                 "by": str(stored.get("by")),
@@ -149,7 +154,11 @@ def target_state(context: Context, repository: str, branch: str) -> TargetState:
         "passed_at": last["at"] if last and not failing else None,
         "repair": None
         if task is None
-        else {**reference(node.replica, task), "stage": node.tasks.stage(task, now_ms)},
+        else {
+            **reference(node.replica, task),
+            "stage": node.tasks.stage(task, now_ms),
+            "is_automatic": repair.is_automatic(node.replica, task),
+        },
         "paused": [
             f for f in findings if f["blame"] == "machine" and now_ms - f["at_ms"] < PAUSED_MS_MAX
         ],
@@ -173,9 +182,7 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
     branch = args["branch"]
     facts = args["circumstances"]
     has_changed = not args["passed"] and Circumstance.PASSED_HERE in facts
-    is_environment = has_changed and not (
-        Circumstance.SEALED in facts or any(f["blame"] for f in _others(context, args).values())
-    )
+    is_environment = has_changed and not _is_confirmed(context, args)
     passes_on = None if args["passed"] or has_changed else _passes_on(context, args)
     blame = None if args["passed"] else "machine" if passes_on else "target"
     before = target_state(context, repository, branch)
@@ -187,7 +194,10 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
             "blame": blame,
             "passes_on": passes_on,
             "is_environment": is_environment,
-            "has_services": Circumstance.SERVICES in facts if facts else None,
+            "is_setup": Circumstance.SETUP_FAILED in facts,
+            "has_services": Circumstance.SERVICES in facts
+            if Circumstance.SET_UP in facts
+            else None,
             "by": node.name,
             # Later than every finding that this node has seen, whatever their clocks said.
             "at_ms": max(
@@ -213,6 +223,15 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
     return {"blame": blame, "passes_on": passes_on, "is_environment": is_environment}
 
 
+def _is_confirmed(context: Context, args: LandingTargetRecordArgs) -> bool:
+    """Whether the failure of a tree that has passed here is the tree's fault all the same."""
+    facts = args["circumstances"]
+    if Circumstance.SETUP_FAILED in facts:
+        return False
+    others = _others(context, args).values()
+    return Circumstance.SEALED in facts or any(f["blame"] and not f["is_setup"] for f in others)
+
+
 def _others(context: Context, args: LandingTargetRecordArgs) -> dict[str, Finding]:
     """Return other machines' findings on the same tree and command, by node."""
     needs_services = Circumstance.SERVICES in args["circumstances"]
@@ -232,7 +251,7 @@ def _passes_on(context: Context, args: LandingTargetRecordArgs) -> str | None:
     run = (args["tree"], args["command"])
     findings = _others(context, args)
     served = _served_on(_findings_on(context, args["repository"], args["branch"]))
-    if served and not args["circumstances"]:
+    if served and Circumstance.SET_UP not in args["circumstances"]:
         return served
     passes = [finding["by"] for finding in findings.values() if finding["blame"] is None]
     with suppress(NotFound):

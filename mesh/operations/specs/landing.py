@@ -363,7 +363,7 @@ _STEPS: Final = (
             "texts",
             default=(),
             bytes_max=32,
-            help="Which of set_up, services, passed_here and sealed hold for this run.",
+            help="Which of set_up, services, passed_here, sealed and setup_failed hold.",
         ),
         answer="`blame, passes_on, is_environment`",
     ),

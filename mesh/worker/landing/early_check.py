@@ -24,6 +24,7 @@ from mesh.worker.git.worktrees.preparation import throwaway
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
 from mesh.worker.landing.old_tests import Edits, Findings, run_old_tests
+from mesh.worker.landing.repair_check import require_broken
 from mesh.worker.landing.target import TargetJudge, quoted
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.outcome_sender import note_call
@@ -111,6 +112,16 @@ class EarlyCheck:
         finally:
             self.on_end()
 
+    def confirm_repair(self, client: Client) -> None:
+        """Raise Unavailable unless the target still needs its repair; see `repair_check`."""
+        if self.lander.check is None:
+            return
+        try:
+            with self._merger() as merger:
+                require_broken(TargetJudge(self.lander.target, merger, client))
+        finally:
+            self.on_end()
+
     @contextmanager
     def _merger(self) -> Iterator[Merger]:
         """Yield a check worktree. Checks run side by side only if `--check-jobs` allows it."""
@@ -159,7 +170,7 @@ class EarlyCheck:
         while isinstance(action := judge.step(turn, event), steps.Check):
             result = merger.run_check(without if action.on_target else merge)
             run = run if action.on_target else result
-            event = steps.Checked(result.code)
+            event = steps.Checked(result.code, result.is_setup)
         if run is not None:
             task = assignment.task["id"]
             uploads = evidence.check_uploads(change.repository, client, task, change.commit, run)
@@ -168,7 +179,7 @@ class EarlyCheck:
             flake = ", at the second try" if action.is_flaky else ""
             return f"{has_passed_text(command_of(merger.check))} {place}{flake}", False
         assert run is not None
-        ending = f"`{command_of(run.command)}` {run.ending} {place}"
+        ending = f"{run.name} {run.ending} {place}"
         if isinstance(action, steps.Return):
             return f"{ending}:\n{quoted(run)}", True
         return f"{ending}, but does not pass without this change either", False

@@ -152,7 +152,8 @@ class Merger:
             self.worktree.remove()
         self._switch(commit, is_clean=True)
         self._prepared = self.tree_of(commit)
-        return prepare(self.worktree, self.shell, self.setup, use)
+        failed = prepare(self.worktree, self.shell, self.setup, use)
+        return failed and evolve(failed, is_setup=True)
 
     def _switch(self, commit: str, *, is_clean: bool = False) -> None:
         """Check out *commit* without untracked files; if *is_clean*, without ignored ones too."""

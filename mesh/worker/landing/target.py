@@ -74,10 +74,11 @@ class TargetBranch:
         trouble = self.schedule.trouble
         if trouble is None:
             return None
+        name = trouble.setup or f"`{command}`"
         if trouble.blame is Blame.ENVIRONMENT:
             return TargetFails(
-                f"`{command}` now fails on {branch}{_where()}, though that commit has passed here",
-                hint=environment_hint(branch),
+                f"{name} now fails on {branch}{_where()}, though that commit has passed here",
+                hint=environment_hint(branch, is_setup=trouble.setup is not None),
             )
         if trouble.blame is Blame.TARGET:
             hint = (
@@ -87,10 +88,10 @@ class TargetBranch:
             if confinement.is_confined():
                 hint = f"if it passes outside, see what it lacks with `mesh sandbox`; else {hint}"
             return TargetFails(
-                f"`{command}` fails on {branch} itself{_where()}, also without this task", hint=hint
+                f"{name} fails on {branch} itself{_where()}, also without this task", hint=hint
             )
         return LanderPaused(
-            f"`{command}` fails on {branch} on this lander's machine, but passes on another",
+            f"{name} fails on {branch} on this lander's machine, but passes on another",
             hint="see its output: mesh health; then fix that machine, or land from another",
         )
 
@@ -110,7 +111,7 @@ class TargetJudge:
         result = None
         while isinstance(action := self.step(turn, event), steps.Check):
             result = self.merger.run_check(commit)
-            event = steps.Checked(result.code)
+            event = steps.Checked(result.code, result.is_setup)
         assert result is not None
         if isinstance(action, steps.CannotRun):
             raise CheckCannotRun.of(result)
@@ -124,6 +125,7 @@ class TargetJudge:
         """Record that *tip* has passed, or failed with *failure* while a task is *waiting*."""
         target = self.target
         tree = self.merger.tree_of(tip)
+        setup = failure.name if failure and failure.is_setup else None
         arguments = {
             **target.identity,
             "commit": tip,
@@ -135,23 +137,25 @@ class TargetJudge:
             "under": target.selection.get("under"),
             "node": waiting,
             "landed": failure and trailers.landed_task(target.remote.repository, tip),
-            "circumstances": self._circumstances(tip),
+            "circumstances": self._circumstances(tip, is_setup=setup is not None),
         }
         answer = self.client.call("landing_target_record", arguments)
         blame = Blame.ENVIRONMENT.value if answer.get("is_environment") else answer["blame"]
         with target.lock:
             target.schedule.judge_target(
-                tree, Blame(blame) if blame else None, self.client.clock.now()
+                tree, Blame(blame) if blame else None, self.client.clock.now(), setup=setup
             )
 
-    def _circumstances(self, tip: str) -> list[Circumstance] | None:
+    def _circumstances(self, tip: str, *, is_setup: bool) -> list[Circumstance] | None:
         if not self.target.remote.repository.is_set_up:
-            return None
+            return [Circumstance.SETUP_FAILED] if is_setup else None
         facts = {
             Circumstance.SET_UP: True,
             Circumstance.SERVICES: bool(self.merger.shell.services),
             Circumstance.PASSED_HERE: self.merger.outcomes(tip).has_passed,
-            Circumstance.SEALED: confinement.current().is_sealed,
+            # A set-up downloads, so even a confined one depends on more than the tree.
+            Circumstance.SEALED: confinement.current().is_sealed and not is_setup,
+            Circumstance.SETUP_FAILED: is_setup,
         }
         return [fact for fact, holds in facts.items() if holds]
 

@@ -31,7 +31,7 @@ from mesh.worker.landing.watch import HEAD, QueueWatch
 from mesh.worker.obstacles import LandingError
 from mesh.worker.protocols import Client
 from mesh.worker.queue import turn as steps
-from mesh.worker.shell import ShellResult, command_of, mask
+from mesh.worker.shell import ShellResult, command_of
 
 if TYPE_CHECKING:
     from mesh.features.landing.credits import Credits
@@ -306,7 +306,7 @@ class TurnRunner:
             self._target_run = result
         else:
             self._runs[merger.tree_of(self._merge)] = result
-        return steps.Checked(result.code)
+        return steps.Checked(result.code, result.is_setup)
 
     def _await(self, until_s: float) -> steps.Woken:
         """Wait until this turn is the first, or its prediction is no longer valid."""
@@ -440,7 +440,8 @@ class TurnRunner:
             with suppress(CheckCannotRun):
                 run = self.judge.judge(commit)
                 self._attach(run)
-                outcome = "failed" if run.has_failed else "passed"
+                if not run.is_setup:
+                    outcome = "failed" if run.has_failed else "passed"
                 if commit == self._tip:
                     self.judge.record(commit, run if run.has_failed else None, self.delivery["id"])
         # The lander that pushed it may have died before anyone got its receipt.
@@ -461,7 +462,7 @@ class TurnRunner:
         if not run.has_failed:
             return Landed(self._tip, None, has_passed=True)
         self._attach(run)
-        ending = f"nothing was changed, and `{mask(run.command)}` still {run.ending}"
+        ending = f"nothing was changed, and {run.name} still {run.ending}"
         return Rejected(f"{ending} on {self._remote.branch}:\n{quoted(run)}")
 
     def _return(self, action: steps.Return) -> Rejected:
@@ -475,8 +476,8 @@ class TurnRunner:
             self.judge.record(self._tip, None)
         run = self._attach_run()
         assert run is not None
-        ending = f"`{mask(run.command)}` {run.ending} after the merge with {branch}"
-        return Rejected(f"{ending}:\n{quoted(run)}", failed_check=True)
+        ending = f"{run.name} {run.ending} after the merge with {branch}"
+        return Rejected(f"{ending}:\n{quoted(run)}", failed_check=not run.is_setup)
 
     def _settle(self, ending: Ending) -> str:
         """Tell the node how the turn has ended. No other step accepts or rejects a delivery."""

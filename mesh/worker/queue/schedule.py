@@ -82,6 +82,8 @@ class Trouble:
     tree: str
     blame: Blame
     recheck: Backoff = field(factory=Backoff)
+    #: The name of the set-up command, if that is what has failed.
+    setup: str | None = None
 
 
 @frozen
@@ -216,12 +218,14 @@ class Schedule:
     def is_known_to_fail(self, tree: str, now_s: float) -> bool:
         return self.trouble is not None and not self.must_recheck(tree, now_s)
 
-    def judge_target(self, tree: str, blame: Blame | None, now_s: float) -> None:
+    def judge_target(
+        self, tree: str, blame: Blame | None, now_s: float, *, setup: str | None = None
+    ) -> None:
         """Record a fresh check of the target; *blame* is None if it passed."""
         last = self.trouble
-        is_same = last is not None and (last.tree, last.blame) == (tree, blame)
+        is_same = last is not None and (last.tree, last.blame, last.setup) == (tree, blame, setup)
         if not is_same:
-            self.trouble = None if blame is None else Trouble(tree, blame)
+            self.trouble = None if blame is None else Trouble(tree, blame, setup=setup)
             self._blocked = {
                 task: blocked
                 for task, blocked in self._blocked.items()

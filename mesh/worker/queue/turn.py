@@ -12,6 +12,8 @@ One turn at a delivery, and whose fault a failed check is.
 
 A remembered pass only authorizes a push: the task is blamed only after a fresh run on the target.
 A failure or conflict on a predicted tree blames nobody until the prediction has come true.
+A set-up fails within seconds while a registry is away, and the outage may end before the target's
+run. So a merge whose set-up has failed gets a last run after the target has passed.
 While the target stays red, a second run would only repeat its failure, so each tree gets one.
 """
 
@@ -53,6 +55,8 @@ class Checked:
     """Event: the check has ended with this exit *code*, or None after its time limit."""
 
     code: int | None
+    #: Whether the set-up has failed, so that the check has not run.
+    is_setup: bool = False
 
 
 @frozen
@@ -147,6 +151,11 @@ class Turn:
     _failures: Counter[str] = field(factory=Counter)
     #: The trees on which the last run could not start.
     _unstarted: set[str] = field(factory=set)
+    #: The trees whose last run failed in its set-up, and those that the check itself has failed.
+    _unprepared: set[str] = field(factory=set)
+    _failed: set[str] = field(factory=set)
+    #: The merge that has had its last run.
+    _retried: str | None = None
     _until_s: float | None = None
     _races: int = 0
 
@@ -158,8 +167,9 @@ class Turn:
             case OnlyTarget(tree):
                 self._merged = None
                 return self._check(tree, on_target=True)
-            case Checked(code):
-                return self._on_check(code, now_s)
+            case Checked():
+                self._note(event)
+                return self._on_check(passed=event.code == 0, now_s=now_s)
             case Woken():
                 return self._merge(now_s)
             case Raced():
@@ -198,12 +208,18 @@ class Turn:
             return TargetJudged(passed=False, is_fresh=False)
         return self._check(merged.target, on_target=True)
 
-    def _on_check(self, code: int | None, now_s: float) -> Action:
+    def _note(self, run: Checked) -> None:
         tree = self._tree
-        passed = code == 0
-        (self._unstarted.add if code in _CANNOT_RUN else self._unstarted.discard)(tree)
-        self.schedule.checked(tree, passed=passed, is_flaky=self._failures[tree] > 0)
+        passed = run.code == 0
+        (self._unstarted.add if run.code in _CANNOT_RUN else self._unstarted.discard)(tree)
+        (self._unprepared.add if run.is_setup else self._unprepared.discard)(tree)
+        self.schedule.checked(tree, passed=passed, is_flaky=tree in self._failed)
         self._failures[tree] += not passed
+        if not (passed or run.is_setup):
+            self._failed.add(tree)
+
+    def _on_check(self, *, passed: bool, now_s: float) -> Action:
+        tree = self._tree
         if not self._is_on_target:
             assert self._merged is not None
             return self._on_merge(self._merged, now_s)
@@ -215,8 +231,15 @@ class Turn:
             self.schedule.red = tree
         if self._merged is None or not (passed or self.is_repair):
             return TargetJudged(passed)
-        if self._failures[self._merged.tree or ""] < RUNS_MAX:
+        return self._after_target(self._merged, passed=passed, now_s=now_s)
+
+    def _after_target(self, merged: Merged, *, passed: bool, now_s: float) -> Action:
+        tree = merged.tree or ""
+        if self._failures[tree] < RUNS_MAX:
             # The target has recovered, perhaps only after the merge's one run.
-            return self._on_merge(self._merged, now_s)
+            return self._on_merge(merged, now_s)
+        if passed and tree in self._unprepared and tree != self._retried:
+            self._retried = tree
+            return self._check(tree, on_target=False)
         self.schedule.narrow()
         return Return(is_conflict=False, target_passed=passed)

@@ -20,13 +20,12 @@ from mesh.worker.git.attempts.checkout import WORKED, GitCheckout, target_refere
 from mesh.worker.git.attempts.start import Start, plan_start
 from mesh.worker.git.branches import completeness, conflicts, leftovers, trailers
 from mesh.worker.git.branches.change import Change
-from mesh.worker.git.branches.task_branch import TaskBranch
 from mesh.worker.git.clones.process import GitError
 from mesh.worker.git.clones.repository import Repository, SigningFailed
 from mesh.worker.git.remotes.remote import Remote
 from mesh.worker.git.worktrees import local_files
 from mesh.worker.git.worktrees.environments import Use
-from mesh.worker.git.worktrees.preparation import prepare, try_start
+from mesh.worker.git.worktrees.preparation import prepare, throwaway, try_start
 from mesh.worker.git.worktrees.worktree import Worktree, name_files
 from mesh.worker.protocols import Abort, Assignment, Client
 from mesh.worker.shell import Shell, command_of, mask
@@ -136,6 +135,7 @@ class GitWorkspace:
                 "a person has taken over the agent's conversation in its worktree",
                 hint=f"if that is over: git worktree unlock {worktree.folder}",
             )
+        self._confirm_repair(assignment)
         start = plan_start(worktree, self.remote, assignment, starting_point)
         self.on_fetched(client)
         self._end_if_landed(task["id"], starting_point)
@@ -158,7 +158,7 @@ class GitWorkspace:
             is_bare = start.earlier is None and change.commit == start.commit
             is_new = not is_reused and all(addition.is_committed for addition in start.additions)
             may_fail = bool(unresolved or moved)
-            failure = self._set_up(branch, may_fail=may_fail, is_bare=is_bare, is_new=is_new)
+            failure = self._set_up(start, may_fail=may_fail, is_bare=is_bare, is_new=is_new)
             if not is_bare or _is_repair(task):
                 failure = failure or self._start_failure(worktree)
             modified = [] if is_reused else completeness.modified_submodules(worktree)
@@ -186,6 +186,16 @@ class GitWorkspace:
         checkout.services = evolve(self.shell.services, may_fail=failure is not None)
         checkout.tests = self.tests
         return checkout
+
+    def _confirm_repair(self, assignment: Assignment) -> None:
+        """Raise Unavailable if the task is a lander's repair of a target that may be sound."""
+        remote = self.remote
+        if not (remote and self.early_check and assignment.repaired_branch == remote.branch):
+            return
+        client = assignment.client
+        repair = client.call("landing_target", self.early_check.lander.target.identity)["repair"]
+        if repair and repair["id"] == assignment.task["id"] and repair.get("is_automatic"):
+            self.early_check.confirm_repair(client)
 
     def _end_if_landed(self, task: str, start: StartingPoint) -> None:
         """
@@ -260,9 +270,7 @@ class GitWorkspace:
         change = Change.measure(self.repository, commit, start.foreign)
         return change or Change(self.repository, commit, (commit,), commit)
 
-    def _set_up(
-        self, branch: TaskBranch, *, may_fail: bool, is_bare: bool, is_new: bool
-    ) -> str | None:
+    def _set_up(self, start: Start, *, may_fail: bool, is_bare: bool, is_new: bool) -> str | None:
         """
         Prepare a task's worktree: copy agent settings, update submodules and run --setup.
 
@@ -270,6 +278,7 @@ class GitWorkspace:
         and the agent must still run to correct that. A worktree that *is_bare* has nothing of
         this task or its prerequisites, so a failure in it cannot be the task's.
         """
+        branch = start.branch
         local_files.copy_in(branch.worktree)
         may_reuse = is_new and not may_fail
         failed = prepare(branch.worktree, self.shell, self.setup, Use.TASK, may_reuse=may_reuse)
@@ -279,9 +288,16 @@ class GitWorkspace:
         failure = f"{step} {failed.ending}: {last_lines(failed.output, 900)}"
         if is_bare or machine.ran_out_of_space(failed.output, branch.worktree.folder):
             raise machine.MachineTrouble(failure)
-        if not may_fail:
-            raise GitError(failure)
-        return mask(failure)
+        if may_fail:
+            return mask(failure)
+        if self._fails_to_set_up(start.foreign[0]):
+            raise machine.MachineTrouble(failure)
+        raise GitError(failure)
+
+    def _fails_to_set_up(self, commit: str) -> bool:
+        """Whether the set-up fails without the task's work too, as while a registry is away."""
+        with throwaway(self.repository, commit) as worktree:
+            return prepare(worktree, self.shell, self.setup, may_reuse=False) is not None
 
 
 def _is_repair(task: Mapping[str, Any]) -> bool:
