@@ -48,6 +48,8 @@ class OutcomeSender:
     next: WorkerClaim | None = None
     #: Whether the result awaits review or landing.
     is_pending: bool = False
+    #: Whether the run has finished after another had taken its task over, or had completed it.
+    is_duplicate: bool = False
     _file: Path | None = None
     _records_sent: int = 0
     _is_stepwise: bool = False
@@ -186,6 +188,7 @@ class OutcomeSender:
                 return None
             if (refusal := self._send(final)) is not None or final.operation != "done":
                 return refusal
+            self.is_duplicate = state is ClaimState.SUPERSEDED
             self._note_done(self._state())
             return None
         if state.is_lost:
@@ -218,6 +221,8 @@ class OutcomeSender:
                 raise
             if call.operation == "file_upload" and spool.may_pass(error):
                 self.connection.upload_later(call.arguments)
-            self.connection.echo(f"{self.assignment.task['short']}: {error.message}")
+            # The run's own line says that another has taken its place.
+            if (call.operation, error.code) != ("change_record", Conflict.code):
+                self.connection.echo(f"{self.assignment.task['short']}: {error.message}")
             return error
         return None

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from mesh.features.landing.role import Advanced, EarlierLanding, RoleView
     from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
+    from mesh.features.runs.apart import Apart
     from mesh.features.runs.attempt_end import Finished
     from mesh.features.runs.claim_status import WorkerStatus
     from mesh.features.runs.metering import Allowance
@@ -39,6 +40,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["worker_claim"], args: Args, /, *, timeout_s: float = ...
     ) -> WorkerClaim: ...
+    @overload
+    def __call__(
+        self, op: Literal["worker_apart"], args: Args, /, *, timeout_s: float = ...
+    ) -> Apart: ...
     @overload
     def __call__(
         self, op: Literal["worker_status"], args: Args, /, *, timeout_s: float = ...

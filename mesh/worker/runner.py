@@ -28,6 +28,7 @@ from mesh.core.transient import is_transient
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.limits import raise_open_files_limit
 from mesh.observe.process_tree import WORKER_MARKER
+from mesh.operations.arguments import ITEMS_MAX
 from mesh.runs.breaker import Breaker
 from mesh.runs.outcomes import Fault, Outcome, Report, as_pairs
 from mesh.storage.worker_registry import Registration, clear_stop, record_stop, timed_reason
@@ -35,6 +36,8 @@ from mesh.storage.worker_status import StatusWriter, WorkerStatus, own_version
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
+from mesh.worker.git.remotes.rival_branches import is_apart, tasks_of_rivals
+from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing.job import Host, LandingJob
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.protocols import Assignment
@@ -296,7 +299,7 @@ class Worker:
 
     def _wanted_next(self) -> Mapping[str, Any]:
         """Return the arguments with which a job claims a task as it finishes one, if it may."""
-        if self.toolkit.driver.pause(self._clock.wall()) is not None:
+        if self.toolkit.driver.pause(self._clock.wall()) or self._shared_server():
             return {}
         with self._lock:
             if self._is_stopping() or self.breaker.cause is not None:
@@ -304,6 +307,11 @@ class Worker:
             wanted = {**self.task_filter, "skip": self._passed_over(self._clock.now())}
         begin = self.toolkit.workspace.begin_arguments
         return {"next": as_pairs(wanted), "begin": as_pairs(begin)}
+
+    def _shared_server(self) -> ServerRemote | None:
+        """Return the git server while machines are apart, since it shows what the others do."""
+        remote = self.landing.lander.remote if self.landing else None
+        return remote if isinstance(remote, ServerRemote) and is_apart(self.connection) else None
 
     def _passed_over(self, now_s: float) -> list[str]:
         self._skipped = {task: end_s for task, end_s in self._skipped.items() if end_s > now_s}
@@ -327,7 +335,10 @@ class Worker:
         if not is_admitted:
             self._closing.wait(1.0)
             return {"task": None, "empty": self.until_empty and self.is_empty(job)}
-        if suspects and (claim := self._claim(job, [*skipped, *suspects], 0))["task"]:
+        server = self._shared_server()
+        left_for_last = [*suspects, *(tasks_of_rivals(server, job) if server else ())]
+        skip = [*skipped, *left_for_last][:ITEMS_MAX]
+        if left_for_last and (claim := self._claim(job, skip, 0))["task"]:
             return claim
         if suspects:
             with self._lock:
@@ -423,7 +434,7 @@ class Worker:
             name = "spooled"
         with self._lock:
             self.counts[name] = self.counts.get(name, 0) + 1
-        label = "✓ done" if name == "done" else name
+        label = _label(sender, name)
         # `mesh show` and `mesh report` prefer the running time that was recorded, too.
         usages = (call.arguments for call in report.records if call.operation == "usage_record")
         seconds = next((usage["seconds"] for usage in usages), self._clock.now() - began_s)
@@ -508,6 +519,18 @@ class Worker:
             # With `--via mesh`, the node knows by this name who lands.
             connection = evolve(connection, session=of_process("lander", connection.process))
         landing.run(connection, watch=True, host=host)
+
+
+def _label(sender: OutcomeSender, counted_as: str) -> str:
+    """Return the word for the end of a run, which may say more than the name of its count."""
+    if sender.is_duplicate:
+        return "duplicate"
+    if counted_as == "lost":
+        with suppress(MeshError):
+            arguments = {"node": sender.assignment.task["id"]}
+            shown: Any = sender.connection.call_once("show", arguments, timeout_s=1.0)
+            return "cancelled" if shown.get("stage") == "cancelled" else counted_as
+    return "✓ done" if counted_as == "done" else counted_as
 
 
 def _last_line(text: str, size: int = 200) -> str:

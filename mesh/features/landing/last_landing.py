@@ -1,4 +1,4 @@
-"""The latest landing on a target, by which a new clone knows that the branch has existed."""
+"""The latest landing on a target, by which a clone knows what it lacks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class LastLanding(TypedDict):
 
 
 async def show(context: Context, args: LandingLastArgs) -> LastLanding:
-    """Cost: O(tasks). It is needed only while the branch is missing."""
+    """Cost: O(tasks). It is needed only while the branch is missing or cannot be fetched."""
     replica = context.node.replica
     slices = TimeSlices(context.node)
     landings: list[tuple[int, str]] = []

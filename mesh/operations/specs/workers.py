@@ -72,6 +72,14 @@ FAMILY: Final = Family(
             answer="`recalled`, their number",
         ),
         Operation(
+            "worker_apart",
+            "mesh.features.runs.apart:show",
+            (),
+            is_command=False,
+            help="Tell whether another member is out of reach, so that its claims may be missing.",
+            answer="`is_apart`",
+        ),
+        Operation(
             "worker_status",
             "mesh.features.runs.claim_status:status",
             (

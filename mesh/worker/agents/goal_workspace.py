@@ -24,6 +24,7 @@ from mesh.worker.agents.reading import (
 from mesh.worker.git.attempts.workspace import GitWorkspace
 from mesh.worker.git.clones.process import GitError
 from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.latest_tip import fetch_for_agent
 from mesh.worker.git.remotes.remote import VIA_MESH, Remote
 from mesh.worker.git.worktrees.environments import Use
 from mesh.worker.git.worktrees.preparation import prepare, throwaway
@@ -138,7 +139,7 @@ class GoalWorkspace:
         if repository is None or self._remote is None:
             return repository.resolve("HEAD") if repository else None, False
         try:
-            return self._remote.fetch(client), self._remote.via != VIA_MESH
+            return fetch_for_agent(self._remote, client), self._remote.via != VIA_MESH
         except Unavailable:
             return self._remote.known_tip(), False
 

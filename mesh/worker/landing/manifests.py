@@ -1,4 +1,4 @@
-"""Telling a package manifest's version and dependencies from its settings for the check."""
+"""Telling a package manifest's metadata and dependencies from its settings for the check."""
 
 from __future__ import annotations
 
@@ -14,6 +14,12 @@ _DEPENDENCIES: Final = re.compile(
     r"|(?:(?:project|workspace|tool\.(?:uv|pdm|poetry(?:\.group\.[^.]+)?)|target\..+)\.)?"
     r"(?:(?:dev|build|optional)-)?dependencies"
     r"|(?:(?:project|package|tool\.poetry)\.)?version"
+)
+#: The keys that only describe a package to people, and what is below them.
+_DESCRIPTIVE: Final = re.compile(
+    r"(?:(?:project|package|workspace\.package|tool\.poetry)\.)?"
+    r"(?:urls|homepage|repository|documentation|bugs|funding|description|readme|keywords"
+    r"|classifiers|categories|authors?|maintainers|contributors|license(?:-files?)?)(?:\..*)?"
 )
 #: A path, an address or an alias, with which a task could put its own code in place of a tool.
 _SOURCE: Final = re.compile(r"[:/]|^\.")
@@ -117,6 +123,8 @@ def _rest(name: str, text: str) -> object:
 
 def _settings(value: object, path: tuple[str, ...]) -> dict[tuple[str, ...], object]:
     """Flatten a document. Of its dependencies, keep those that come from no registry."""
+    if _DESCRIPTIVE.fullmatch(".".join(path)):
+        return {}
     is_listed = any(_DEPENDENCIES.fullmatch(".".join(path[: n + 1])) for n in range(len(path)))
     if isinstance(value, dict) and (value or is_listed or not path):
         return {k: v for key, it in value.items() for k, v in _settings(it, (*path, key)).items()}

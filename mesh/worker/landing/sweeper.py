@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -42,6 +43,10 @@ class BranchSweeper:
     _landed: object = None
     #: The commits of the server's branches at the last sweep.
     _looked_at: frozenset[str] = frozenset()
+    #: This clone's branches that the last sweep has found on the server, and of those the ones that
+    #: it has named.
+    _published: frozenset[str] = frozenset()
+    _named: frozenset[str] = frozenset()
 
     def step(self, client: Client, lander: Lander) -> None:
         repository = lander.repository
@@ -65,6 +70,7 @@ class BranchSweeper:
                 lander.remote.finish_deletions(found)
                 _delete_late_checkpoints(client, lander.remote, lander.target.selection)
                 self._report_late_commits(client, lander.remote, lander.target.selection)
+                self._name_kept_branches(client, lander.remote, found)
         if not is_due:
             branches = {name: it for name, it in branches.items() if _task_of(name) in left}
             # After a landing by this lander, the clone has all that it needs.
@@ -74,14 +80,38 @@ class BranchSweeper:
             with suppress(MeshError):
                 _sweep(lander, lander.remote.fetch(client), branches)
 
+    def _name_kept_branches(
+        self, client: Client, server: ServerRemote, found: Mapping[str, str]
+    ) -> None:
+        """
+        Tell the user of this clone's branches that stay on the server although their tasks ended.
+
+        They have work that has not landed: that of a duplicate, or of a task that may be reopened.
+        """
+        folder = server.link.tracking("")
+        names = (it.removeprefix(folder) for it in server.repository.references(f"{folder}mesh/"))
+        published = frozenset(it for it in names if f"{WORKED}/{_task_of(it)}" in found)
+        # One that is new may yet be deleted with its landing.
+        lasting = sorted((published & self._published) - self._named)[:ITEMS_MAX]
+        self._published = published
+        self._named &= published
+        asked = {"repository": server.repository.identity(), "named": list(map(_task_of, lasting))}
+        for task in client.call("pull_request_tasks", asked) if lasting else ():
+            kept = [name for name in lasting if _task_of(name) == task["id"][:ID_CHARACTERS]]
+            if kept and task["stage"] in {"done", "cancelled"} and not task["pull_request"]:
+                self._named = self._named.union(kept)
+                client.echo(
+                    f"{task['short']} is {task['stage']}, and its work that has not landed stays "
+                    f"on the server; to delete it: "
+                    f"{shlex.join(['git', 'push', server.via, '--delete', *kept])}"
+                )
+
     def _report_late_commits(
         self, client: Client, server: ServerRemote, selection: Mapping[str, Any]
     ) -> None:
         """Flag the landed tasks to whose branches someone has pushed since."""
         branches = task_branches(server)
-        moved = [
-            _task_of(f"refs/heads/{n}") for n, it in branches.items() if it not in self._looked_at
-        ]
+        moved = [_task_of(n) for n, it in branches.items() if it not in self._looked_at]
         asked = {"repository": selection.get("repository"), "named": moved[:ITEMS_MAX]}
         for task in client.call("pull_request_tasks", asked) if moved else ():
             landing = task.get("landing")
@@ -110,7 +140,7 @@ def _delete_late_checkpoints(
 
 
 def _task_of(reference: str) -> str:
-    return reference.removeprefix(_BRANCHES)[:ID_CHARACTERS]
+    return reference.removeprefix("refs/heads/").removeprefix("mesh/")[:ID_CHARACTERS]
 
 
 def _worked_branches(found: dict[str, str]) -> dict[str, str]:

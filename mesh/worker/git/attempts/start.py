@@ -16,6 +16,7 @@ from mesh.worker.git.attempts.pull_branch import since_replaced
 from mesh.worker.git.branches.change import Change, bases_of, tips_of
 from mesh.worker.git.branches.task_branch import CONTINUED, Addition, TaskBranch, one_line
 from mesh.worker.git.clones.repository import Repository
+from mesh.worker.git.remotes.latest_tip import fetch_for_agent
 from mesh.worker.git.remotes.remote import VIA_MESH, Remote
 from mesh.worker.git.worktrees.worktree import Worktree
 from mesh.worker.protocols import Abort, Assignment
@@ -62,7 +63,7 @@ def plan_start(
         origin = repository.head()
     else:
         try:
-            origin = remote.fetch(client)
+            origin = fetch_for_agent(remote, client)
             fetched = remote
         except Unavailable:
             origin = remote.known_tip()

@@ -28,7 +28,7 @@ from mesh.worker.protocols import Client
 UNDELETED: Final = "refs/mesh/undeleted"
 #: Suffixes of the branches that are always overwritten: for a checkpoint, and for finding out what
 #: a server refuses.
-_CHECKPOINT: Final = ".checkpoint"
+CHECKPOINT: Final = ".checkpoint"
 _PROBE: Final = ".probe"
 #: GitHub, GitLab, Gitea, Bitbucket and Azure start no CI for a push whose head says this.
 _SKIP_CI: Final = "[skip ci]"
@@ -120,7 +120,7 @@ class ServerRemote:
 
     def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:  # noqa: ARG002
         # Released workers fetch only branches, so a checkpoint cannot hide outside refs/heads.
-        name = f"{branch}{_CHECKPOINT}"
+        name = f"{branch}{CHECKPOINT}"
         head = self._without_ci(commit)
         link = self.link
         if (refusal := self.hook.for_checkpoints().refusal(head, name, link.known(name))) is None:
@@ -148,7 +148,7 @@ class ServerRemote:
         holders = [holder for holder in (delivered, tip) if holder and repository.has(holder)]
         obsolete: dict[str, str | None] = {}
         for reference, commit in repository.references(f"{folder}{prefix_of(task)}*").items():
-            if reference.endswith((_CHECKPOINT, _PROBE)):
+            if reference.endswith((CHECKPOINT, _PROBE)):
                 obsolete[reference.removeprefix(folder)] = None
             elif any(repository.contains(holder, commit) for holder in holders):
                 obsolete[reference.removeprefix(folder)] = commit
@@ -184,7 +184,7 @@ class ServerRemote:
 
     def checkpoints(self) -> dict[str, str]:
         """Return the commit of each checkpoint's branch, as of the last fetch or push."""
-        found = self.repository.references(self.link.tracking(f"mesh/*{_CHECKPOINT}"))
+        found = self.repository.references(self.link.tracking(f"mesh/*{CHECKPOINT}"))
         return {name.removeprefix(self.link.tracking("")): it for name, it in found.items()}
 
     def _without_ci(self, commit: str) -> str:
@@ -274,7 +274,7 @@ class ServerRemote:
         prefix = prefix_of(task)
         pushed = references(f"{self.link.tracking(prefix)}*")
         is_pending = references(f"{UNPUBLISHED}/{self.via}/{prefix}*")
-        return not is_pending and not all(name.endswith((_CHECKPOINT, _PROBE)) for name in pushed)
+        return not is_pending and not all(name.endswith((CHECKPOINT, _PROBE)) for name in pushed)
 
     def _raise_if_refused_without_change(self, branch: str, old: str | None) -> None:
         tip = self.known_tip()

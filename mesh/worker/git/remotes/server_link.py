@@ -176,6 +176,10 @@ class ServerLink:
         with self.repository.lock("remote"):
             return self.run_locked(arguments, stdin, timeout_s)
 
+    def end_rest(self) -> None:
+        """Let the next command try the server, whatever the last failure was."""
+        self._retry_at_s = 0.0
+
     def require_rested(self) -> None:
         """Raise the last failure again, while the server is left alone because of it."""
         failure = self._failure
