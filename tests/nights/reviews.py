@@ -89,7 +89,8 @@ class Reviews:
 
     def _judge_prompt(self, title, folder, commit, prompt):
         night, options = self.night, self.night.options
-        if options.setup and folder.exists() and not (folder / "installed.cache").exists():
+        is_set_up = (folder / "installed.cache").exists() or "503 Service Unavailable" in prompt
+        if options.setup and folder.exists() and not is_set_up:
             night.violate("a reviewer's checkout has been set up", title)
         # A lander makes a revert without a run.
         if (options.agent or options.stack) and not title.startswith("Revert"):

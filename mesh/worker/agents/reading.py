@@ -85,6 +85,7 @@ class ReadingCheckout:
                 step = mask(failed.command)
                 output = failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()
                 note = f"It is not fully set up, because `{step}` {failed.ending}: {output}"
+                note += "\nIf the cause is an outage, as of a registry, it is no fault of the work."
             services = evolve(settings.services, may_fail=True)
             note = f"{note} {mask(services.briefing)}".strip()
             return cls(worktree.folder, job(note), purpose, resources.pop_all(), services=services)

@@ -282,17 +282,21 @@ class GitWorkspace:
         local_files.copy_in(branch.worktree)
         may_reuse = is_new and not may_fail
         failed = prepare(branch.worktree, self.shell, self.setup, Use.TASK, may_reuse=may_reuse)
+        is_machines = is_bare
+        if failed is not None and not (is_bare or may_fail):
+            is_machines = self._fails_to_set_up(start.foreign[0])
+            if not is_machines:
+                # An outage may have ended between the two.
+                failed = prepare(branch.worktree, self.shell, self.setup, Use.TASK, may_reuse=False)
         if failed is None:
             return None
         step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"
         failure = f"{step} {failed.ending}: {last_lines(failed.output, 900)}"
-        if is_bare or machine.ran_out_of_space(failed.output, branch.worktree.folder):
+        if is_machines or machine.ran_out_of_space(failed.output, branch.worktree.folder):
             raise machine.MachineTrouble(failure)
-        if may_fail:
-            return mask(failure)
-        if self._fails_to_set_up(start.foreign[0]):
-            raise machine.MachineTrouble(failure)
-        raise GitError(failure)
+        if not may_fail:
+            raise GitError(failure)
+        return mask(failure)
 
     def _fails_to_set_up(self, commit: str) -> bool:
         """Whether the set-up fails without the task's work too, as while a registry is away."""
