@@ -36,7 +36,7 @@ from mesh.storage.worker_status import StatusWriter, WorkerStatus, own_version
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
-from mesh.worker.git.remotes.rival_branches import is_apart, tasks_of_rivals
+from mesh.worker.git.attempts.rival_branches import is_apart, tasks_of_rivals
 from mesh.worker.git.remotes.server import ServerRemote
 from mesh.worker.landing.job import Host, LandingJob
 from mesh.worker.outcome_sender import OutcomeSender

@@ -3,8 +3,9 @@
 import pytest
 
 from mesh.runs.outcomes import Fault, Outcome
-from mesh.worker.git.remotes import rival_branches, server_link
-from mesh.worker.git.remotes.rival_branches import is_apart, tasks_of_rivals
+from mesh.worker.git.attempts import rival_branches
+from mesh.worker.git.attempts.rival_branches import is_apart, tasks_of_rivals
+from mesh.worker.git.remotes import server_link
 from mesh.worker.landing import sweeper
 from mesh.worker.project import acceptance
 from mesh.worker.protocols import Abort
