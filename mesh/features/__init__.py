@@ -15,6 +15,7 @@ Items and tasks:
 - `policy` has plans, gates, budgets, rates and quotas.
 - `voting` obtains a majority for exclusive tasks and for certain field writes.
 - `runs` gives tasks to workers, and tells a worker when a run must stop.
+- `streams` reads what the runs of a task emit.
 - `landing` has the merge queue, and the records of pull requests and reverts.
 - `automation` has triggers, escalations and questions to people.
 

@@ -2,7 +2,7 @@
 Subjects of file transfer: how a peer names what it wants to read, and what this node serves.
 
 A subject is one byte for its kind and then a key. It never contains a path, and an unknown kind is
-answered like a missing file.
+answered like a missing file. The kinds 4 and 5 are those of `output_server`.
 """
 
 from __future__ import annotations

@@ -116,6 +116,7 @@ class Operation(NamedTuple):
         is_stream: Whether it runs until the caller disconnects. Streams do not count against the
             limit on ordinary calls.
         is_long_poll: Whether it may wait for minutes. Such calls have their own limit.
+        is_reader: Whether it is a long poll for an application's users, with a limit of its own.
         bytes_max: The maximum size of the arguments as JSON.
         sent_as: The operation that the command requests instead, which older nodes also know.
         is_command: Whether it has a command of this name.
@@ -152,6 +153,7 @@ class Operation(NamedTuple):
     may: Literal["read", "work", "all"] = "all"
     subtree: tuple[str, ...] | None = None
     after_restart: Literal["named", "address", "part"] = "named"
+    is_reader: bool = False
 
     @property
     def words(self) -> list[str]:

@@ -30,7 +30,9 @@ from mesh.api.http.request import (
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure
 
-_TYPE: Final = "text/event-stream"
+EVENT_STREAM_TYPE: Final = "text/event-stream"
+#: The last header keeps nginx from gathering the events.
+STREAM_HEADERS: Final = {**HEADERS, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 
 
 class Streamed(StreamingResponse):
@@ -85,28 +87,47 @@ class Events:
         after = request.headers.get("last-event-id") or query.get("after")
         if after:
             args["cursor"] = cursor_of(after)
-        operation = operation_of("watch")
-        arguments = authorized_arguments(request, operation, args)
-        with self.calls.slot(operation):
-            pass  # So that hitting a limit also gets an error status.
-        send, receive = trio.open_memory_channel[bytes](0)
+        return event_stream(self.calls, request, "watch", args, _encode_event)
 
-        async def send_event(event: dict[str, Any]) -> None:
-            await send.send(_encode_event(event))
 
-        async def run() -> None:
-            async with send:
-                try:
-                    with self.calls.slot(operation):
-                        response = await self.calls.stream(
-                            operation, arguments, send_event, token_of(request)
-                        )
-                except MeshError as error:
-                    response = failure(error), 0
-                if response is not None and "error" in response[0]:
-                    await send.send(b"event: error\ndata: " + dump(response[0]) + b"\n")
+def event_stream(
+    calls: Calls,
+    request: Request,
+    name: str,
+    args: dict[str, Any],
+    encode: Callable[[Any], bytes],
+    *,
+    first: bytes = b"",
+) -> Response:
+    """Respond with the events *first*, and then with what the operation *name* streams."""
+    operation = operation_of(name)
+    arguments = authorized_arguments(request, operation, args)
+    with calls.slot(operation):
+        pass  # So that hitting a limit also gets an error status.
+    send, receive = trio.open_memory_channel[bytes](0)
 
-        return Streamed(receive, run, _TYPE, {**HEADERS, "Cache-Control": "no-store"})
+    async def send_item(item: Any) -> None:
+        await send.send(encode(item))
+
+    async def run() -> None:
+        async with send:
+            if first:
+                await send.send(first)
+            try:
+                with calls.slot(operation):
+                    response = await calls.stream(
+                        operation, arguments, send_item, token_of(request)
+                    )
+            except MeshError as error:
+                response = failure(error), 0
+            if response is None:
+                return
+            if "error" in response[0]:
+                await send.send(b"event: error\ndata: " + dump(response[0]) + b"\n")
+            elif not operation.is_stream:
+                await send_item(response[0]["data"])
+
+    return Streamed(receive, run, EVENT_STREAM_TYPE, STREAM_HEADERS)
 
 
 def cursor_of(text: str) -> int:

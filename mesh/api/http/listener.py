@@ -26,8 +26,9 @@ if TYPE_CHECKING:
 
 #: The web UI's default port, which has no registered use.
 PORT_DEFAULT: Final = 7380
-#: Maximum concurrent connections. An estimate: a browser opens six, and most programs one.
-CONNECTIONS_MAX: Final = 256
+#: Maximum concurrent connections. An estimate: a browser opens six, and most programs one. Up to
+#: 512 of them read the streams of tasks.
+CONNECTIONS_MAX: Final = 768
 _LOOPBACK: Final = "127.0.0.1"
 #: Path prefixes that require a token.
 _PROTECTED_PREFIXES: Final = ("/v1/", "/api/", "/mcp")

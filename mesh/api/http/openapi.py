@@ -100,7 +100,12 @@ def document() -> dict[str, Any]:
         "servers": [{"url": "/"}],
         "security": [{"token": []}],
         "tags": [{"name": tag} for tag in dict.fromkeys(family.tag for family in FAMILIES)],
-        "paths": {**paths, "/v1/events": {"get": _EVENTS}, **_FILES},
+        "paths": {
+            **paths,
+            "/v1/events": {"get": _EVENTS},
+            "/v1/stream/{task}": {"get": _STREAM},
+            **_FILES,
+        },
         "components": {
             "securitySchemes": {
                 "token": {
@@ -220,6 +225,26 @@ _EVENTS: Final = {
             "description": "Server-sent events; `id` is the cursor.",
             "content": {"text/event-stream": {"schema": {"type": "string"}}},
         },
+        "default": {"$ref": "#/components/responses/Error"},
+    },
+}
+
+_STREAM: Final = {
+    "operationId": "stream",
+    "tags": ["Steps"],
+    "summary": "Stream what a task's handler emits, until the task has ended.",
+    "parameters": [
+        {"name": "task", "in": "path", "required": True, "schema": {"type": "string"}},
+        _query("after", "Resume after this cursor, or `latest`.", {"type": "string"}),
+        {"name": "Last-Event-ID", "in": "header", "schema": {"type": "string"}},
+    ],
+    "responses": {
+        "200": {
+            "description": "Server-sent events with `kind, step, name, value`; `id` is the cursor. "
+            "The last event has the type `end`.",
+            "content": {"text/event-stream": {"schema": {"type": "string"}}},
+        },
+        "204": {"description": "The caller has received the last event."},
         "default": {"$ref": "#/components/responses/Error"},
     },
 }

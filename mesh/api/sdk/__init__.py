@@ -48,6 +48,7 @@ One run:
 - `responses` reads the usage in a provider's response, and `spending` adds it up.
   `unread_usage` finds the counts that nothing reads.
 - `trace` writes and reads the run's log.
+- `emitting` has `task.emit`, and `streaming` has `m.stream`.
 - `observer` describes a run to telemetry: `spans` gives OpenTelemetry the creations, runs and
   steps, and `log_fields` names the run in a log record.
 - `handler_context` knows to which handler or block the calling code belongs.

@@ -36,9 +36,9 @@ export const send = (operation, args = {}) => post(`/v1/op/${operation}`, JSON.s
 
 export const call = async (operation, args) => (await send(operation, args)).data;
 
-/** Like `send`, but pass each item that the operation streams to `onItem`. */
-export async function stream(operation, args, onItem) {
-  const response = await request(`/v1/op/${operation}`, { method: 'POST', body: JSON.stringify(args), headers: { Accept: 'application/x-ndjson' } });
+/** Like `send`, but pass each item that the operation streams to `onItem`, until `signal` aborts. */
+export async function stream(operation, args, onItem, signal) {
+  const response = await request(`/v1/op/${operation}`, { method: 'POST', body: JSON.stringify(args), signal, headers: { Accept: 'application/x-ndjson' } });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = '';
   for (;;) {

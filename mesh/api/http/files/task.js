@@ -8,6 +8,7 @@ import { messageBox, revertBox } from './corrections.js';
 import { answerForm, questionText } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
 import { button, draw, h, island, notify, showError } from './dom.js';
+import { emittedSection } from './emitted.js';
 import { openForm } from './form.js';
 import { compact, costOf, duration, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
@@ -199,6 +200,7 @@ function activity(task) {
   return [
     MERGED_FIELDS.filter((name) => fields[name]).map(section),
     inputSection(task),
+    emittedSection(task),
     result && [result, ...alternates].map((item, index) => (item.text || item.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${item.by}, `, time(item.at))),
       item.text ? resultText(item.text) : longResult(item.document))),

@@ -9,6 +9,7 @@ import pytest
 
 from mesh.testing import Cluster, rehearsals
 from tests import manual
+from tests.mesh.api.sdk.streams import Page
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 PAGE = manual.page("reference/python/waiting.md")
@@ -84,10 +85,8 @@ def test_a_chat_streams_each_reply_and_goes_on_after_a_kill(cluster, m, shop):
     cluster.sleep("8d", leap=True)
     with cluster.connect("a") as again:
         assert again.result(task, timeout_s=0) == "22 turns"
-    shown = shop.of("show")
-    assert {chat for chat, _, _ in shown} == {task.id}
-    assert {turn: text for _, turn, text in shown} == {n: f"re: question {n}" for n in range(22)}
-    assert [text for _, turn, text in shown if turn == 20] == ["re: ", "re: ", "re: question 20"]
+        text = Page().read(again, task).text
+    assert text == "".join(f"re: question {turn}" for turn in range(22))
     assert lengths[19:] == [39, 11, 11, 13]
 
 
