@@ -13,6 +13,7 @@ gets the stored replies, and takes the same way.
 | `langgraph` | Another way, for a framework with checkpoints: it stores those instead |
 | `langchain_callbacks` | The meter of LangChain's models, for `langchain` and `langgraph` |
 | `agent_run` | The names of a run's steps, and how they are called |
+| `replies` | The items that the option `emit` makes of a model's reply |
 | `kept_state` | The attributes of `deps` or a context that are stored with the tools' steps |
 | `rejected_calls` | The refusal of a request after a stored tool call that the run has rejected |
 | `objects` | The stored form of the objects that tools and structured outputs return |
