@@ -60,7 +60,10 @@ def unread_messages(history: History) -> Findings:
             continue
         sent = history.decisions(key, "message")
         unread = [it["value"] for it in sent if it["value"] not in got]
-        if bool(unread) != ("unread_message" in final["flags"]):
+        # After a reopening, a task reads all its messages again, unless the earlier result stands.
+        may_be_flagged = unread or "despite_reopening" in final["flags"]
+        is_flagged = "unread_message" in final["flags"]
+        if (unread and not is_flagged) or (is_flagged and not may_be_flagged):
             yield Finding(f"{key} has left {unread} unread, and has the flags {final['flags']}")
         for host in sorted({it["host"] for it in sent}):
             own = [it["value"] for it in sent if it["host"] == host]

@@ -32,6 +32,7 @@ from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.steps import fresh_start_write
+from mesh.worknode.task_state import FREE
 from mesh.worknode.text import instant_value, parse_duration, to_json
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -116,7 +117,9 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
         row = backlog.row(task_id)
         assert row is not None, "it is open"
         current = backlog.row(current_part(replica.store, task_id)) or row
-        has_expired = backlog.has_expired(task_id, now_ms) and current.holder is None
+        # A lifetime bounds the wait for a claim, and not that for a review or an answer.
+        awaits_claim = current.holder is None and current.status in FREE
+        has_expired = awaits_claim and backlog.has_expired(task_id, now_ms)
         is_below = task_id == root or root in ancestors_of(replica.store, task_id)
         if is_below and (has_expired or current.status in {"failed", "expired"}):
             requeued.append((task_id, has_expired, row.since_ms))

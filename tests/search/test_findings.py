@@ -1,0 +1,29 @@
+"""The faults that the search has found, each as its smallest scenario."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.search.running import play
+
+
+def scenario(program, events, **features):
+    return {
+        "seed": 1,
+        "hosts": {"a": "eu", "b": "us"},
+        "is_threaded": False,
+        "tasks": [{"key": "T0", "program": program}],
+        "events": [{"at": at, "act": act, "host": host, "key": "T0"} for at, act, host in events],
+        "features": features,
+    }
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("beginning", [[], [["restart"]]], ids=["plain", "restarted"])
+def test_a_redrive_keeps_a_delivery_whose_lifetime_has_passed(beginning):
+    features = {"Expiry": {"T0": 5}, "Review": ["T0"]}
+    outcome = play(scenario([*beginning, ["step", 0]], [(8, "redrive", "a")], **features))
+    assert outcome.violations == []
+    [refusal] = outcome.history["error"]
+    assert "neither failed nor expired" in refusal["message"]
+    assert len(outcome.history["effect"]) == 1
