@@ -21,8 +21,13 @@ def ui(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if not app.session and is_person(found := find_session()[0]):
         app.session = found
     data = app.call(operation.name, args)
-    _save_address(app, urlsplit(data["url"]).netloc)
-    is_opened = not app.is_json and sys.stdout.isatty() and _open(data["url"])
+    local_url = data.get("local_url")
+    _save_address(app, urlsplit(local_url or data["url"]).netloc)
+    if local_url:
+        app.note(f"the proxy of ui_url must forward to {local_url}")
+    # A link for a proxy is meant for another device, and opening it here would use it up.
+    may_open = not (app.is_json or local_url) and sys.stdout.isatty()
+    is_opened = may_open and _open(data["url"])
     where = "✓ opened in your browser; if it does not show:" if is_opened else "open, once:"
     app.done(data, data["url"] if not sys.stdout.isatty() else f"{where} {data['url']}")
     return 0

@@ -39,6 +39,7 @@ from mesh.core.addresses import text_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, FILES_QUOTA_MB
 from mesh.core.relays import read_relays
+from mesh.core.ui_url import parse_ui_url
 from mesh.storage import options_file
 from mesh.storage.home import OPTIONS_FILE
 from mesh.storage.replacing import replace_file
@@ -197,6 +198,13 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     ),
     "http": Setting(
         _addresses(LOOPBACK), [], "Addresses of the web UI and HTTP API.", is_list=True
+    ),
+    "ui_url": Setting(
+        parse_ui_url,
+        "",
+        "The https address of a proxy in front of the web UI. Notices link to it.",
+        is_up_option=False,
+        is_live=True,
     ),
     "programs": Setting(
         _programs,

@@ -2,7 +2,8 @@
 Authentication of TCP requests, and the security headers for browsers.
 
 A foreign web page can send requests to this machine, including through DNS rebinding, so both
-`Host` and `Origin` must be this node's. Tokens are sent in a header that such a page cannot set.
+`Host` and `Origin` must be this node's, or those of its setting `ui_url`. Tokens are sent in a
+header that such a page cannot set.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from crdt.classes import frozen
 from mesh.core.errors import Denied
+from mesh.core.ui_url import hosts_of
 from mesh.operations.envelope import dump, failure
 from mesh.operations.tokens import Token, Tokens
 from mesh.operations.version import JSON_TYPE
@@ -32,6 +34,8 @@ _HEADERS: Final = {
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "no-referrer",
     "Cross-Origin-Resource-Policy": "same-origin",
+    # By default nginx would hold a stream's events back until its buffer is full.
+    "X-Accel-Buffering": "no",
 }
 
 
@@ -43,6 +47,7 @@ class Guard:
     Attributes:
         hosts: Returns the currently accepted values of `Host`.
         is_public: Whether a path needs no token, like the web UI's files, which contain no data.
+        ui_url: Returns the origin of a proxy, or an empty text. It reads a file.
     """
 
     app: ASGIApp
@@ -50,6 +55,7 @@ class Guard:
     now_ms: Callable[[], int]
     hosts: Callable[[], frozenset[str]]
     is_public: Callable[[str], bool]
+    ui_url: Callable[[], str] = str
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -71,19 +77,30 @@ class Guard:
         else:
             await self.app({**scope, TOKEN: outcome}, receive, send_with_headers)
 
-    def _authenticate(self, headers: Headers, path: str) -> Token | Response | None:
-        host = headers.get("host", "").lower()
-        origin = headers.get("origin")
-        if host not in self.hosts():
+    def _refuse_foreign(self, host: str, origin: str | None) -> Response | None:
+        is_local = host in self.hosts()
+        if is_local and (origin is None or origin.lower() == f"http://{host}"):
+            return None
+        # A proxy passes the browser's `Host` on, or puts this listener's in its place.
+        ui_url = self.ui_url()
+        if not (is_local or host in hosts_of(ui_url)):
             return _error_response(
                 403,
                 f"the Host header {host!r:.80} is not this node's host",
-                "use the address from `mesh ui`",
+                "use the address from `mesh ui`; behind a proxy: mesh config set ui_url URL",
             )
-        if origin is not None and origin.lower() != f"http://{host}":
+        if origin is not None and not (ui_url and origin.lower() == ui_url):
             return _error_response(
-                403, "cross-origin requests are not allowed", "call the API from a program"
+                403,
+                "cross-origin requests are not allowed",
+                "call the API from a program; behind a proxy: mesh config set ui_url URL",
             )
+        return None
+
+    def _authenticate(self, headers: Headers, path: str) -> Token | Response | None:
+        refusal = self._refuse_foreign(headers.get("host", "").lower(), headers.get("origin"))
+        if refusal is not None:
+            return refusal
         if self.is_public(path):
             return None
         scheme, _, secret = headers.get("authorization", "").partition(" ")

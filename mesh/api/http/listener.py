@@ -14,6 +14,7 @@ from mesh.api.calls import Calls
 from mesh.api.http.proxy import Relay
 from mesh.core.effects import Log
 from mesh.core.inputs import Address
+from mesh.core.ui_url import UiUrl
 from mesh.node.node import Node
 from mesh.operations.tokens import Tokens
 from mesh.transport import tcp
@@ -76,6 +77,7 @@ class TcpForwarder:
             Tokens.of(node.home.path),
             now_ms=lambda: node.now().wall_ms,
             hosts=self._hosts,
+            ui_url=lambda: node.services.get(UiUrl).current(),
             is_public=lambda path: (
                 path in {openapi.PATH, openapi.TYPED_PATH}
                 or not path.startswith(_PROTECTED_PREFIXES)

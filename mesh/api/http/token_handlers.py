@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import secrets
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from capability.bodies import CAVEAT_SESSION, SESSION
 from capability.ids import WorknodeId, session_id
 from capability.limits import CHAIN_DEPTH_MAX
 from capability.permissions import ALL, DELEGATE, READ
 from mesh.core.errors import Conflict, MeshError, Precondition, UsageError
+from mesh.core.ui_url import UiUrl
 from mesh.features.automation.expiry import clean_up
 from mesh.node.node import Node
 from mesh.operations.args import TokenCreateArgs, TokenListArgs, TokenRevokeArgs, UiArgs
@@ -54,6 +55,8 @@ class UiResult(TypedDict):
 
     url: str
     expires_at: str
+    #: Where the proxy must forward to, if `url` is that of the setting `ui_url`.
+    local_url: NotRequired[str]
 
 
 async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
@@ -155,7 +158,10 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
         now_ms=now_ms,
         expires_ms=now_ms + CODE_MS,
     )
-    return {"url": f"{url}/#{code}", "expires_at": iso(token.expires_ms)}
+    expires_at = iso(token.expires_ms)
+    if ui_url := context.services.get(UiUrl).current():
+        return {"url": f"{ui_url}/#{code}", "expires_at": expires_at, "local_url": url}
+    return {"url": f"{url}/#{code}", "expires_at": expires_at}
 
 
 def exchange_code(tokens: Tokens, code: Token, now_ms: int) -> str:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlsplit
 
 from mesh.core.effects import Log
+from mesh.core.ui_url import UiUrl, link_to
 from mesh.core.visible_text import with_visible_direction
 from mesh.operations.version import VERSION
 from mesh.storage import setup_notices
@@ -62,9 +63,19 @@ def is_remote(channel: str) -> bool:
     return channel.startswith((MAIL, *WEB))
 
 
-def payload_of(node: Node, check: str, severity: str, found: str, remedy: str) -> dict[str, Any]:
-    """Return what `deliver` sends."""
+def link_of(node: Node, task: str | None = None) -> str | None:
+    """Return where the web UI shows *task*, or else the overview; None without a `ui_url`."""
+    ui_url = node.services.get(UiUrl).current()
+    return link_to(ui_url, task) if ui_url else None
+
+
+def payload_of(
+    node: Node, check: str, severity: str, found: str, remedy: str, *, task: str | None = None
+) -> dict[str, Any]:
+    """Return what `deliver` sends. *task* is the id of the one task that it is about."""
+    link = link_of(node, task)
     return {
+        **({"url": link} if link else {}),
         "at": iso(node.now().wall_ms),
         "mesh": node.replica.name,
         "node": node.name or node.node_key.hex()[:8],
@@ -151,9 +162,11 @@ def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
 def _summary(alert: dict[str, Any]) -> str:
     if alert["state"] == "over":
         return f"over: {alert['found']}"
+    link = f"\n{alert['url']}" if "url" in alert else ""
     if "details" in alert:
-        return f"{alert['found']}\n{alert['details']}\n→ {alert['remedy']}"
-    return f"{alert['severity'].upper()}: {alert['found']} — {alert['remedy']}"
+        # The link comes first, since some channels cut a message off.
+        return f"{alert['found']}{link}\n{alert['details']}\n→ {alert['remedy']}"
+    return f"{alert['severity'].upper()}: {alert['found']} — {alert['remedy']}{link}"
 
 
 def webhook_body(url: str, alert: dict[str, Any]) -> tuple[str, bytes]:

@@ -22,6 +22,7 @@ from mesh.features.agents.usage import Usage
 from mesh.features.index.items import is_by_agent
 from mesh.features.index.service import lagging_index
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST
+from mesh.features.monitoring.channels import link_of
 from mesh.features.reporting.causes import (
     SEPARATE,
     Cause,
@@ -40,7 +41,7 @@ from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.redaction import redacted
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import id_bytes, iso
+from mesh.worknode.text import id_bytes, id_text, iso
 
 if TYPE_CHECKING:
     from mesh.features.reporting.handlers import Report
@@ -68,6 +69,8 @@ class Notice(NamedTuple):
     key: str
     headline: str
     details: str
+    #: The id of its task, if it is about just one.
+    task: str | None = None
 
 
 class Need(NamedTuple):
@@ -155,12 +158,17 @@ def needs_notice(context: Context, survey: Survey, new: Sequence[Need], total: i
             task = reference(replica, need.task)
             note = holds_up(held[need.key])
             lines = [f"{_named(task)}{note and f' ({note})'}", f"  {what}"]
-        entries.append([*lines, *([f"  → {wait['hint']}"] if wait["hint"] else [])])
+        lines += [f"  → {wait['hint']}"] if wait["hint"] else []
+        if need.task and len(new) > 1 and (link := link_of(context.node, id_text(need.task))):
+            lines.append(f"  {link}")
+        entries.append(lines)
     text = f"{len(new):,} things need a person"
     if len(new) == 1:
         text = f"needs a person: {_line(entries[0].pop(0))}"
     text += f", besides {total - len(new):,} from before" if total > len(new) else ""
-    return Notice(key_of(*sorted(need.key for need in new)), text, _details(entries, len(new)))
+    only = id_text(new[0].task) if len(new) == 1 and new[0].task else None
+    key = key_of(*sorted(need.key for need in new))
+    return Notice(key, text, _details(entries, len(new)), only)
 
 
 async def activity(context: Context, survey: Survey) -> Activity:

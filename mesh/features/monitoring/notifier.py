@@ -226,7 +226,9 @@ class Notifier:
         """Try once. A later look tries again, with what is then still untold."""
         node = self.node
         severity = _SEVERITIES[route.topic]
-        payload = payload_of(node, route.topic, severity, notice.headline, "mesh report")
+        payload = payload_of(
+            node, route.topic, severity, notice.headline, "mesh report", task=notice.task
+        )
         payload |= {"id": notice.key, "details": notice.details}
         server = self.settings().get("mail_server", "localhost")
         try:

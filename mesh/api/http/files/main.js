@@ -106,6 +106,8 @@ document.addEventListener('submit', (event) => {
   run(event.target.dataset.submit, event.target);
 });
 
+// A sign-in link that is pasted into an open page changes only the fragment, which loads nothing.
+addEventListener('hashchange', () => location.hash.startsWith('#mesh_') && location.reload());
 // A used code fails, for example after going back. The token from its first use is then still valid.
 await signIn().catch(() => {});
 followRights(refresh);
