@@ -69,8 +69,6 @@ class Series(TypedDict):
 
     step_s: float
     done: list[int]
-    #: How many of `done` are checks of gates.
-    checks_done: list[int]
     failures: list[int]
     open: list[int]
     cost_usd: list[float]
@@ -86,6 +84,8 @@ class PeriodSummary(TypedDict):
     done: TaskEvents
     #: How many of `done` are checks of gates.
     checks_done: int
+    #: The same for each value of the series `done`.
+    checks_by_step: list[int]
     failed: TaskEvents
     duplicated: TaskEvents
     usage: Usage
@@ -252,6 +252,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         "until": iso(now_ms),
         "done": _outcome(context, summary.ended[Stage.DONE]),
         "checks_done": sum(summary.series("checks_done")),
+        "checks_by_step": summary.series("checks_done"),
         "failed": _outcome(context, summary.ended[Stage.FAILED]),
         "duplicated": _outcome(context, summary.duplicated),
         "usage": summary.usage.total(),
@@ -260,7 +261,6 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         "series": {
             "step_s": period.length_ms / period.steps / 1_000,
             "done": summary.series("done"),
-            "checks_done": summary.series("checks_done"),
             "failures": summary.series("failures"),
             "open": list(accumulate(summary.series("open"))),
             "cost_usd": [micros / MICROS_PER_USD for micros in summary.series("cost")],

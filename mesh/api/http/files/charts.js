@@ -15,12 +15,12 @@ const loadLibrary = () => (loading ??= Promise.all([
 ].map((element) => new Promise((onload, onerror) => document.head.append(Object.assign(element, { onload, onerror }))))));
 
 /** The charts of a result of `period_summary`. */
-export function charts({ since, series, usage }) {
+export function charts({ since, series, usage, checks_by_step: checks }) {
   const start = new Date(since) / 1000;
   const times = series.done.map((_, index) => start + (index + 0.5) * series.step_s);
   const sum = (values) => values.reduce((total, value) => total + value, 0);
   // As in the overview, the checks of gates are no tasks.
-  const done = series.done.map((number, index) => number - series.checks_done[index]);
+  const done = series.done.map((number, index) => number - checks[index]);
   let spent = 0;
   const chart = (title, total, values, options) => h('figure.panel.chart', { 'data-tone': options.tone },
     h('figcaption', {}, title, h('b', {}, total)),

@@ -130,11 +130,7 @@ class GitWorkspace:
             "change_begin", {"node": task["id"], **self.begin_arguments}
         )
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
-        if worktree.is_taken_over():
-            raise Unavailable(
-                "a person has taken over the agent's conversation in its worktree",
-                hint=f"if that is over: git worktree unlock {worktree.folder}",
-            )
+        _require_not_taken_over(worktree)
         self._confirm_repair(assignment)
         start = plan_start(worktree, self.remote, assignment, starting_point)
         self.on_fetched(client)
@@ -302,6 +298,14 @@ class GitWorkspace:
         """Whether the set-up fails without the task's work too, as while a registry is away."""
         with throwaway(self.repository, commit) as worktree:
             return prepare(worktree, self.shell, self.setup, may_reuse=False) is not None
+
+
+def _require_not_taken_over(worktree: Worktree) -> None:
+    if worktree.is_taken_over():
+        raise Unavailable(
+            "a person has taken over the agent's conversation in its worktree",
+            hint=f"if that is over: git worktree unlock {worktree.folder}",
+        )
 
 
 def _is_repair(task: Mapping[str, Any]) -> bool:

@@ -10,6 +10,7 @@ import pytest
 import trio
 from attrs import define
 
+from mesh.core.ui_url import UiUrl
 from mesh.features.monitoring import monitor, notifier
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.notifier import FINISHED, NEEDS_PERSON
@@ -96,6 +97,21 @@ async def test_three_nodes_send_one_message_for_one_event(tmp_path, clock):
     assert mail["Subject"] == f"[acme] needs a person: {task[:8]} Port the login (holds up 1 task)"
     for text in (post["text"], post["content"], mail.get_content()):
         assert "Which port?" in text and f"mesh answer {task[:8]}" in text
+
+
+async def test_each_task_of_a_notice_has_its_link(tmp_path, clock):
+    url = "https://desk.example.test"
+    async with team_of(tmp_path, "a", NEEDS_PERSON) as team:
+        team.member.node.services.add(UiUrl(lambda: url))
+        first = await team.fail("First")
+        (single,) = await team.after(SOON_S)
+        others = [await team.fail(title) for title in ("Second", "Third")]
+        (several,) = await team.after(SOON_S + notifier.PAUSE_S_MIN)
+    assert single["url"] == f"{url}/#/overview?task={first}"
+    for text in (single["text"], single["content"], team.got.mails[0].get_content()):
+        assert text.count(url) == 1 and single["url"] in text.splitlines()
+    assert several["url"] == f"{url}/#/overview"
+    assert all(f"{url}/#/overview?task={task}" in several["text"].split() for task in others)
 
 
 async def test_a_burst_is_one_message_and_a_stream_is_slowed(tmp_path, clock):
