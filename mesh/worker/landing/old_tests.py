@@ -11,6 +11,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,7 @@ from attrs import frozen
 
 from mesh.core.bounded import drop_oldest
 from mesh.core.checks import OldCheck, OldTests
+from mesh.core.errors import Unavailable
 from mesh.worker.git.branches.touched_tests import TouchedTests, touched_tests
 from mesh.worker.git.clones.committed_files import Files
 from mesh.worker.git.clones.edited_trees import edited, probes
@@ -30,7 +32,6 @@ from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.target import TargetJudge, quoted
 from mesh.worker.queue.schedule import PASSES_MAX, Failure
 from mesh.worker.queue.turn import RUNS_MAX
-from mesh.worker.shell import command_of
 
 _USUAL_NAME: Final = re.compile(
     r"(?:^|/)(?:(?:tests?|spec|__tests__)/.*|test_[^/]*|[^/]*(?:[._-](?:test|spec)|Tests?)\.\w+)$"
@@ -183,9 +184,8 @@ class _Comparison:
     def _failure_of(
         self, commit: str, states: Mapping[str, Difference], *, is_probe: bool = False
     ) -> Failure | None:
-        return _failure(
-            self.judge, edited(self.repository, commit, states), commit, is_probe=is_probe
-        )
+        tree = edited(self.repository, commit, states)
+        return _failure(self.judge, tree, commit, control=self.after, is_probe=is_probe)
 
     def _probe(self) -> CheckFinding | None:
         """Look for a source file whose loss the old check notices, and the new one does not."""
@@ -233,8 +233,14 @@ def _not_moved(repository: Repository, before: str, after: str, gone: list[str])
     return [path for path in gone if path not in moved]
 
 
-def _failure(judge: TargetJudge, tree: str, parent: str, *, is_probe: bool) -> Failure | None:
-    """Return how the check fails on *tree*, twice unless it *is_probe*. Results are reused."""
+def _failure(
+    judge: TargetJudge, tree: str, parent: str, *, control: str, is_probe: bool
+) -> Failure | None:
+    """
+    Return how the check fails on *tree*, twice unless it *is_probe*. Results are reused.
+
+    Raises Unavailable if the set-up fails on the commit *control* too, as in a registry's outage.
+    """
     target = judge.target
     schedule = judge.target.schedule
     with target.lock:
@@ -244,14 +250,18 @@ def _failure(judge: TargetJudge, tree: str, parent: str, *, is_probe: bool) -> F
             return schedule.old_tests[tree]
     commit = target.remote.repository.git("commit-tree", tree, "-p", parent, "-m", "Old tests")
     failure = None
+    run_check = partial(judge.merger.run_check, commit, Use.EXPERIMENT, is_probe=is_probe)
     for _ in range(1 if is_probe else RUNS_MAX):
-        if not (
-            run := judge.merger.run_check(commit, Use.EXPERIMENT, is_probe=is_probe)
-        ).has_failed:
+        if not (run := run_check()).has_failed:
             break
-    else:
+    if run.is_setup:
+        if judge.merger.prepare(control, Use.EXPERIMENT) is not None:
+            raise Unavailable(f"the old tests cannot run, since {run.name} {run.ending}")
+        # An outage may have ended just now.
+        run = run_check()
+    if run.has_failed:
         has_run = run.command == judge.merger.check and run.code != _NOT_FOUND
-        failure = Failure(f"`{command_of(run.command)}` {run.ending}:\n{quoted(run)}", has_run)
+        failure = Failure(f"{run.name} {run.ending}:\n{quoted(run)}", has_run)
     with target.lock:
         schedule.old_tests[tree] = failure
         drop_oldest(schedule.old_tests, PASSES_MAX)

@@ -173,7 +173,7 @@ def test_command_is_stopped_when_its_claim_is_lost(running: Machine) -> None:
         wait_for(running, "long", "claimed")
         running.ok("update", "/acme/long", "--set", "status=cancelled")
         assert process.stdout is not None
-        assert process.stdout.readline().startswith("lost")
+        assert process.stdout.readline().startswith("cancelled")
 
 
 def test_each_task_has_files_of_its_own(running: Machine, tmp_path: Path) -> None:

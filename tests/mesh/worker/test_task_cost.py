@@ -131,4 +131,4 @@ def test_a_worker_outlasts_a_restart_of_its_node_and_still_hears_of_a_cancellati
         running.ok("up", *LOOPBACK_ONLY)
         running.ok("cancel", "/acme/long")
         wait_for(running, "short", "completed")
-        assert process.stdout.readline().startswith("lost")
+        assert process.stdout.readline().startswith("cancelled")

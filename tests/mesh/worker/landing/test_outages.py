@@ -112,6 +112,20 @@ def test_an_outage_uses_no_attempt_of_a_task_with_earlier_work(member, outage):
 
 
 @pytest.mark.full
+def test_an_outage_is_not_taken_for_a_failure_of_the_old_tests(worker, origin, outage):
+    push(origin, "echo 1 > test_a")
+    # The outage begins as the merge passes.
+    check = f"test -e {outage}.over || touch {outage}"
+    member = worker(branch="main", check=check, setup=f"test ! -e {outage}", tests=["test_*"])
+    member.do(task := member.client.new("Task"), "echo 2 >> test_a")
+    member.land()
+    assert "the old tests cannot run" in member.client.show(task)["wait"]["message"]
+    outage.rename(f"{outage}.over")
+    member.land()
+    assert (member.client.stage(task), member.client.show(task)["flags"]) == ("done", [])
+
+
+@pytest.mark.full
 def test_an_agent_starts_from_a_landing_that_its_node_knows_of(worker, origin, monkeypatch):
     monkeypatch.setattr(server_link, "RETRY_S", 600.0)
     laptop, desktop = worker("laptop", branch="main"), worker("desktop", branch="main")
