@@ -10,6 +10,7 @@ run's file. A record has one mark for its step, and one for the items outside st
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 from collections.abc import Iterator
@@ -83,8 +84,10 @@ def step_id(key: str) -> str:
     return key[:ID_CHARACTERS]
 
 
-def outside_id(random: bytes) -> str:
-    return (_OUTSIDE + random.hex())[:ID_CHARACTERS]
+def outside_id(run: str, offset: int) -> str:
+    """Return the id of the items outside steps that begin at *offset* in the run of that name."""
+    digest = hashlib.blake2b(f"{run} {offset}".encode()).hexdigest()
+    return (_OUTSIDE + digest)[:ID_CHARACTERS]
 
 
 def is_outside(name: str) -> bool:

@@ -72,6 +72,8 @@ BATCH_MS_MAX: Final = 50
 #: that is committed alone costs several times as much. Any other input ends the wait. A busy node
 #: waits for `BURST_MS` instead.
 GATHER_S: Final = 0.02
+#: After a quiet time, this many commits need not wait. One task's entries come close together.
+_UNGATHERED: Final = 5
 #: The delay before a rebuild after a second consecutive failure; it doubles up to the maximum.
 RECOVER_S_MIN: Final = 0.5
 RECOVER_S_MAX: Final = 15.0
@@ -368,14 +370,21 @@ class Driver(Generic[E]):
         if any(isinstance(item, Received) for item in taken) and any(
             isinstance(effect, Persist) for effect in effects
         ):
-            gather_s = BURST_MS / 1_000 if self.is_busy(self._clock()) else GATHER_S
-            self._gather_until_s = began_s + gather_s
+            self._note_gossip_commit(began_s)
         self._execute_all(effects)
         self.after_batch()
         reach("after_batch")
         await self.readers.open_barrier(
             is_answered=any(isinstance(each, Reply) for each in effects)
         )
+
+    def _note_gossip_commit(self, began_s: float) -> None:
+        if self.is_busy(self._clock()):
+            self._gather_until_s = began_s + BURST_MS / 1_000
+            return
+        # Each commit moves that time on by one period, from up to `_UNGATHERED` periods ago.
+        earliest_s = max(self._gather_until_s, began_s - _UNGATHERED * GATHER_S)
+        self._gather_until_s = min(earliest_s, began_s) + GATHER_S
 
     def _begin(self) -> list[Effect]:
         self.readers.close_barrier()

@@ -64,6 +64,11 @@ class Subscription:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    @property
+    def is_at_end(self) -> bool:
+        """Whether all events so far have been delivered."""
+        return self.cursor >= self._hub.last_cursor
+
     def close(self) -> None:
         """End the subscription."""
         self._hub.forget(self)

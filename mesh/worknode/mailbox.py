@@ -31,21 +31,37 @@ _ID_BYTES: Final = 12
 
 
 class MailboxMessage(NamedTuple):
-    """A message, with its value as JSON, and the time at which its sender's node has stored it."""
+    """
+    A message, with its value as JSON, and the time at which its sender's node has stored it.
+
+    *traceparent* is the context of its sender's span, in the W3C's format, or else empty.
+    """
 
     id: str
     text: str
     hlc: int
+    traceparent: str = ""
 
 
 def message_id(key: str) -> str:
     return hashlib.blake2b(key.encode(), digest_size=_ID_BYTES).hexdigest()
 
 
-def message_write(task: WorknodeId, key: str, text: str, before: WorknodeId | None = None) -> Write:
+def message_write(
+    task: WorknodeId, key: str, text: str, before: WorknodeId | None = None, traceparent: str = ""
+) -> Write:
     """Return the write that adds a message. For *before*, see `mesh.worknode.part_mailboxes`."""
-    link = {} if before is None else {"before": id_text(before)}
-    return Append(task, *MAILBOX[:2], from_json({"id": message_id(key), "text": text, **link}))
+    record: dict[str, Json] = {"id": message_id(key), "text": text}
+    if before is not None:
+        record["before"] = id_text(before)
+    if traceparent:
+        record["traceparent"] = traceparent
+    return Append(task, *MAILBOX[:2], from_json(record))
+
+
+def is_message_change(changed_fields: object) -> bool:
+    """Whether an update of a task has added a message."""
+    return isinstance(changed_fields, tuple) and MAILBOX[1] in changed_fields
 
 
 def has_messages(store: Store, task: WorknodeId) -> bool:
@@ -64,8 +80,8 @@ def messages_of(replica: Readable, task: WorknodeId) -> dict[str, MailboxMessage
 def message_in(record: Json, hlc: int) -> MailboxMessage | None:
     """Return the message in a record of a mailbox; None if the record is malformed."""
     match record:
-        case {"id": str(name), "text": str(text)} if _is_id(name):
-            return MailboxMessage(name, text, hlc)
+        case {"id": str(name), "text": str(text), **more} if _is_id(name):
+            return MailboxMessage(name, text, hlc, str(more.get("traceparent", "")))
     return None
 
 

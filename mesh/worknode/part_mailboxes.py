@@ -176,22 +176,22 @@ class Mailboxes:
         found = (messages_of(self.replica, mailbox).get(message_id) for mailbox in places)
         return min(filter(None, found), key=lambda it: it.hlc, default=None)
 
-    def writes(self, key: str, text: str) -> list[Write]:
+    def writes(self, key: str, text: str, traceparent: str = "") -> list[Write]:
         """Return the writes by which this node adds a message."""
         store = self.replica.store
         target = current_part(store, self.address)
         if target == self.address:
-            return [message_write(target, key, text)]
+            return [message_write(target, key, text, None, traceparent)]
         sender = _sender(self.replica.author)
         latest = self._latest_parts().get(sender)
         # While entries are missing, an earlier part can seem to be the current one. A stream must
         # not go back, so this node then keeps writing to its latest part.
         if latest is not None and _rank(store, latest) >= _rank(store, target):
             before = self._sent_to(latest, sender).before
-            return [message_write(latest, key, text, before)]
+            return [message_write(latest, key, text, before, traceparent)]
         marker = marker_id(self.address, OF_RESTART)
         return [
-            message_write(target, key, text, latest),
+            message_write(target, key, text, latest, traceparent),
             SetRegister(marker, NS_PLAIN, _SENT_TO + sender, id_text(target)),
         ]
 

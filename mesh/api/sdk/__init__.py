@@ -62,6 +62,7 @@ Steps:
   `classes` finds a class by its stored name.
 - `step_questions` has `task.ask` and `task.confirm`, and `step_maps` has `task.map`.
 - `step_waits` has `task.sleep` and `task.receive`, and `step_restarts` has `task.restart`.
+  `doorbell` wakes a `receive` at a message, and `lingering` lets it keep its run.
 - `step_points` is where a test may see or interrupt a run.
 - `journal` lets a framework keep its own records among the steps.
 """

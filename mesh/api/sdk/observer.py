@@ -66,6 +66,11 @@ class Observer:
         is_known = under == self._view.get("parent") and path.endswith(last_component)
         return path.removesuffix(last_component) if is_known else under
 
+    def note_message(self, traceparent: str) -> None:
+        """Record that the run has taken a message from the span *traceparent*."""
+        if self._span is not None and traceparent:
+            self._span.link_to(traceparent)
+
     def note_failure(self, error: BaseException) -> None:
         if self._span is not None:
             self._span.note_failure(error)

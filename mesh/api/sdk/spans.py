@@ -159,6 +159,15 @@ def sending(operation: str, args: dict[str, Any]) -> AbstractContextManager[Send
     return SendSpan(span, parents.pop() if len(parents) == 1 else "")
 
 
+def current_traceparent() -> str | None:
+    """Return the context of the caller's span, which a message carries; None without a span."""
+    if _tracer() is None:
+        return None
+    carrier: dict[str, str] = {}
+    _propagator().inject(carrier)
+    return carrier.get(TRACEPARENT)
+
+
 def _creations(operation: str, args: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the arguments of each `create` in a request."""
     if operation == "create":
@@ -221,6 +230,13 @@ class RunSpan:
         has_parent = api.get_current_span().get_span_context().is_valid
         context = None if has_parent else api.set_span_in_context(self._span)
         return _UntilEnd(self._tracer.start_span(function_name, context=context))
+
+    def link_to(self, traceparent: str) -> None:
+        """Link to the span that has sent a message. Before 1.23, OpenTelemetry cannot do so."""
+        context = _propagator().extract({TRACEPARENT: traceparent}, sys.modules[_CONTEXT].Context())
+        sent = sys.modules[_API].get_current_span(context).get_span_context()
+        if sent.is_valid and hasattr(self._span, "add_link"):
+            self._span.add_link(sent)
 
     def note_failure(self, error: BaseException) -> None:
         self.has_failed = True

@@ -7,7 +7,9 @@ a message has arrived, and stores that outcome. The node's clock decides, since 
 the task.
 
 Suspending ends the run, and a branch that was cut off would stand still until the wait is over. So
-a wait lets the other branches go on until they all wait too.
+a wait lets the other branches go on until they all wait too. Meanwhile a message wakes a
+`receive` at once. A `receive` that is its run's only wait may then still keep the run; see
+`lingering`.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Final
@@ -23,7 +25,8 @@ from typing import Any, Final
 import anyio
 
 from crdt.classes import define, frozen
-from mesh.api.sdk.errors import Unsupported
+from mesh.api.sdk.doorbell import Doorbell, Listener
+from mesh.api.sdk.errors import Snooze, Unsupported
 from mesh.api.sdk.replay.line import Record
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
@@ -55,12 +58,14 @@ class _Wait:
         duration_s: The time from the first look at the node's clock to the deadline, if given.
         until_ms: The deadline; None without one, or before that look.
         argument: The text or `datetime` of an unnamed sleep, in a form for comparing.
+        linger_end_s: When it stops lingering at the latest, by the event loop's clock.
     """
 
     scope: Scope
     duration_s: float | None = None
     until_ms: int | None = None
     argument: str = ""
+    linger_end_s: float = math.inf
 
     @property
     def is_receiving(self) -> bool:
@@ -85,11 +90,14 @@ class Receive:
 class Waits:
     """The waits of one run. Only `sleeping` and `receiving` may be called in any thread."""
 
-    def __init__(self, run: Run, steps: Steps) -> None:
+    def __init__(self, run: Run, steps: Steps, doorbell: Doorbell) -> None:
+        self._doorbell = doorbell
         self._run = run
         self._steps = steps
         #: The waits that have begun and have no outcome.
         self._open: list[_Wait] = []
+        #: The run has lingered, and may not go on even if a wait can end.
+        self._must_give_way = False
 
     def sleeping(
         self, duration: Duration | datetime, name: str | None
@@ -155,7 +163,8 @@ class Waits:
                     # could make a stored wait lose a race that the wait won in an earlier run.
                     if not await link.node_is_at_least(0, 9):
                         raise _unsupported(wait)
-                    text = await self._outcome(wait)
+                    with self._listening(wait) as listener:
+                        text = await self._outcome(wait, listener)
                 finally:
                     # Once the run has ended, keep this wait open. A branch that waits later
                     # requests the suspension again, and its request must cover all of the run's
@@ -168,7 +177,12 @@ class Waits:
         if wait in self._open:
             self._open.remove(wait)
 
-    async def _outcome(self, wait: _Wait) -> str:
+    def _listening(self, wait: _Wait) -> AbstractContextManager[Listener]:
+        if wait.is_receiving:
+            return self._doorbell.listening(self._run.address)
+        return nullcontext(Listener())
+
+    async def _outcome(self, wait: _Wait, listener: Listener) -> str:
         steps = self._steps
         scope = wait.scope
         if scope.key in steps.line.anchors:
@@ -178,6 +192,7 @@ class Waits:
         patience_s = anyio.current_time() + wait_s_max(scope)
         while True:
             self._run.raise_if_stopped()
+            listener.has_rung = False
             seen = await self._look(wait)
             if wait.until_ms is None and wait.duration_s is not None:
                 wait.until_ms = seen["now_ms"] + math.ceil(1_000 * wait.duration_s)
@@ -185,6 +200,7 @@ class Waits:
             message = seen["message"]
             if message is not None and not self._is_late(wait, message["at_ms"], left_s):
                 if self._may_take(wait):
+                    self._run.observer.note_message(message.get("traceparent", ""))
                     return await self._take(wait, message["id"], message["text"])
                 # An earlier `receive` gets this message. Do not time out yet, since the next
                 # message may be there for this call.
@@ -195,9 +211,22 @@ class Waits:
                 return await self._store(wait, _time_up_text(wait))
             await self._store_anchor(wait)
             steps.traffic.rest(scope)
+            await self._rest(wait, listener, left_s, patience_s)
+
+    async def _rest(
+        self, wait: _Wait, listener: Listener, left_s: float, patience_s: float
+    ) -> None:
+        """Return when it is time to look again, or else end the run."""
+        if wait.is_receiving:
+            self._doorbell.start()
+        due_s = anyio.current_time() + left_s
+        is_quiet = False
+        with listener.until_rung():
             is_quiet = await self._becomes_quiet(min(left_s, _LOOK_S))
-            if is_quiet or anyio.current_time() >= patience_s:
-                await self._suspend(scope)
+        if is_quiet and await self._linger(wait, listener, due_s):
+            return
+        if is_quiet or anyio.current_time() >= patience_s:
+            await self._suspend(wait.scope)
 
     async def _look(self, wait: _Wait) -> Any:
         """Return the node's time and next message, once no earlier message can be given back."""
@@ -247,6 +276,70 @@ class Waits:
         await self._steps.store(wait.scope, text)
         return text
 
+    # -- lingering ------------------------------------------------------------------------------
+
+    async def _linger(self, wait: _Wait, listener: Listener, due_s: float) -> bool:
+        """
+        Keep the run until there is news, or else suspend it. Return False if it may not linger.
+
+        *due_s* is the wait's deadline by the event loop's clock.
+        """
+        run = self._run
+        linger = run.linger
+        is_only_wait = wait.is_receiving and self._open == [wait]
+        if not (linger and run.lending_job and linger.allows(run.id) and is_only_wait):
+            return False
+        if not await run.link.node_is_at_least(0, 11):
+            return False
+        async with AsyncExitStack() as stack:
+            stack.enter_context(linger.during(listener))
+            stack.push_async_exit(self._retake_slot_if_cancelled)
+            allowed = await self._ask_to_linger(is_over=False)
+            if not allowed["is_allowed"]:
+                return False
+            duration_s = min(linger.duration_s, allowed["seconds_max"] or math.inf)
+            wait.linger_end_s = min(wait.linger_end_s, anyio.current_time() + duration_s)
+            try:
+                await stack.enter_async_context(run.lending_job())
+            except Snooze:  # Too many runs are without a job already.
+                wait.linger_end_s = -math.inf
+            while linger.allows(run.id) and anyio.current_time() < wait.linger_end_s:
+                if await self._has_news(wait, listener, due_s):
+                    break
+            else:
+                await self._suspend(wait.scope)
+        # The run has its job again.
+        if not (await self._ask_to_linger(is_over=True))["is_allowed"]:
+            self._must_give_way = True
+            await self._suspend(wait.scope)
+        return True
+
+    async def _has_news(self, wait: _Wait, listener: Listener, due_s: float) -> bool:
+        """Wait briefly, and return whether the wait or another branch of the run can go on."""
+        with listener.until_rung():
+            await anyio.sleep_until(min(due_s, wait.linger_end_s, anyio.current_time() + _LOOK_S))
+        self._run.raise_if_stopped()
+        is_alone = self._open == [wait] and self._are_all_waiting()
+        return listener.has_rung or anyio.current_time() >= due_s or not is_alone
+
+    async def _ask_to_linger(self, *, is_over: bool) -> Any:
+        run = self._run
+        renews = self._steps.checks.policy.renew_retries
+        arguments = {"node": run.id, "attempt": run.number, "renew_retries": renews}
+        ask = partial(run.link.repeated, "steps_linger", **arguments, is_over=is_over)
+        return await run.patiently(ask)
+
+    async def _retake_slot_if_cancelled(
+        self, _kind: object, error: BaseException | None, _trace: object
+    ) -> None:
+        """The handler may have cancelled the wait, and then goes on."""
+        attempt = self._run.attempt
+        if error is not None and not (attempt.must_terminate or attempt.is_interrupted):
+            with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+                await self._run.link.repeated(
+                    "steps_wait", node=self._run.id, attempt=self._run.number
+                )
+
     # -- ending the run -------------------------------------------------------------------------
 
     async def _store_anchor(self, wait: _Wait) -> None:
@@ -267,18 +360,18 @@ class Waits:
         on.
         """
         traffic = self._steps.traffic
-
-        def are_all_waiting() -> bool:
-            return traffic.are_all_resting() and all(it.kind != "map" for it in traffic.running)
-
         with anyio.move_on_after(within_s):
             while True:
-                await traffic.until(are_all_waiting)
+                await traffic.until(self._are_all_waiting)
                 ended = traffic.calls_ended
                 await anyio.sleep(QUIET_S)
-                if traffic.calls_ended == ended and are_all_waiting():
+                if traffic.calls_ended == ended and self._are_all_waiting():
                     return True
         return False
+
+    def _are_all_waiting(self) -> bool:
+        traffic = self._steps.traffic
+        return traffic.are_all_resting() and all(it.kind != "map" for it in traffic.running)
 
     async def _suspend(self, scope: Scope) -> None:
         """End the run, unless the node finds that one of its waits can end."""
@@ -330,6 +423,7 @@ class Waits:
             last_steps=last_steps,
             until_ms=0 if is_over else min(deadlines, default=None),
             renew_retries=self._steps.checks.policy.renew_retries or None,
+            even_if_due=self._must_give_way or None,
             **self._mailbox_arguments(any(it.is_receiving for it in self._open)),
         )
         is_suspended: bool = (await self._run.patiently(suspend))["is_suspended"]

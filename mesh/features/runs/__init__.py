@@ -21,8 +21,8 @@ A run, from start to end:
 
 `loops` offers all this to a Python session, which holds many tasks. `steps` loads and stores the
 steps of that session's runs. `waiting` suspends a task until a time or a message, and `messages`
-adds those messages. `restarts` lets a task go on in a new part. `graces` keeps a stopping node up
-while such a session finishes its tasks.
+adds those messages. `lingering` serves a `receive` whose run goes on. `restarts` lets a task go on
+in a new part. `graces` keeps a stopping node up while such a session finishes its tasks.
 
 Each node publishes its workers in its profile. From the profiles, `takers` tells whether any worker
 would take a ready task, and `paused_workers` lists the workers that are paused or slowed.

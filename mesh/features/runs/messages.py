@@ -70,7 +70,7 @@ async def send(context: Context, args: SendArgs) -> Sent:
             _require_open(context, task)
             position = positions_of(node.replica, current_part(node.replica.store, task))[0]
             _require_room(context, task, mailboxes.after(position).values(), text)
-            await context.submit(mailboxes.writes(key, text))
+            await context.submit(mailboxes.writes(key, text, args["traceparent"]))
         elif not _is_same(known.text, text):
             context.warn(f"the task has another value under the key {key!r:.60}, and keeps that")
     return {"id": id_text(task), "short": short_id(node.replica, task), "is_new": known is None}

@@ -33,11 +33,12 @@ from mesh.worknode.suspension import (
 
 
 class MessageView(TypedDict):
-    """A message with its value as JSON, and the time at which it was sent."""
+    """A message with its value as JSON, the time at which it was sent, and its sender's trace."""
 
     id: str
     text: str
     at_ms: int
+    traceparent: str
 
 
 class Look(TypedDict):
@@ -60,7 +61,12 @@ async def look(context: Context, args: StepsLookArgs) -> Look:
     message = _next_message(context, task, args) if args["receiving"] else None
     if message is None:
         return {"now_ms": now_ms, "message": None}
-    view = MessageView(id=message.id, text=message.text, at_ms=milliseconds(message.hlc))
+    view = MessageView(
+        id=message.id,
+        text=message.text,
+        at_ms=milliseconds(message.hlc),
+        traceparent=message.traceparent,
+    )
     return {"now_ms": now_ms, "message": view}
 
 
@@ -93,7 +99,7 @@ async def _suspend(context: Context, task: WorknodeId, args: StepsSuspendArgs) -
     until_ms = ENDLESS_MS if args["until_ms"] is None else min(args["until_ms"], ENDLESS_MS)
     has_message = args["receiving"] and _next_message(context, task, args) is not None
     is_due = has_message or until_ms <= node.now().wall_ms
-    if is_due and claim is ClaimState.HELD:
+    if is_due and claim is ClaimState.HELD and not args["even_if_due"]:
         return {"is_suspended": False}
     writes: list[Write] = []
     renews = False

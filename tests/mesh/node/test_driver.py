@@ -45,16 +45,17 @@ async def test_gossip_shares_commits_but_delays_nothing_else(autojump_clock: obj
             await inbox.put(Received(1, data))
             await trio.sleep(GATHER_S / 10)
 
-        for _ in range(6):
+        for _ in range(9):
             await receive(b"gossip")
-        # The first message after a quiet time is not delayed.
-        assert list(map(len, batches)) == [1]
-        await trio.sleep(GATHER_S / 2)
-        assert list(map(len, batches)) == [1, 5]
+        # The first messages after a quiet time are not delayed.
+        assert list(map(len, batches)) == [1] * 6
+        await trio.sleep(GATHER_S / 5)
+        del batches[:5]
+        assert list(map(len, batches)) == [1, 3]
 
         await receive(b"gossip")
         await receive(b"a request")
-        assert list(map(len, batches)) == [1, 5, 1]
+        assert list(map(len, batches)) == [1, 3, 1]
         await receive(b"gossip")
         began_s = trio.current_time()
         await harness.submit()
