@@ -14,6 +14,7 @@ from capability.ids import WorknodeId
 from mesh.api.embedded import Node
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.parts import has_ever_restarted
+from mesh.worknode.steps import STEPS
 from mesh.worknode.store import Store
 
 #: The plain twin sleeps for this long between two rounds of its work.
@@ -58,6 +59,9 @@ class Feature:
 
     def step(self, task: Any, name: str, function: Callable[[], object]) -> None:
         task.step(name, function)
+
+    def within_step(self, task: Any) -> None:
+        """Act in the function of each round's step."""
 
     def progress_of(self, task: Any) -> tuple[str, int]:
         """Return the task's input, and the round with which this run begins."""
@@ -150,5 +154,39 @@ class Eviction(Feature):
         return task in store.worknodes.finished
 
 
+class Streams(Feature):
+    name = "streams"
+    section = ("reference/python/streams.md", "## What differs")
+    may_differ = (
+        MayDiffer("The stream has items", "task_output.*"),
+        MayDiffer(
+            "A step's record has a mark of about 25 bytes",
+            "steps_load.outside_marks history.value.marks audit.entries.did.value.marks log.*.marks",
+        ),
+    )
+
+    def step(self, task: Any, name: str, function: Callable[[], object]) -> None:
+        super().step(task, name, function)
+        task.emit({"after": name})
+
+    def within_step(self, task: Any) -> None:
+        task.emit("A token")
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return "marks" in repr(store.cell(task, STEPS))
+
+
+class Linger(Feature):
+    """The scenes are read long after a `receive` has stopped lingering, so little may differ."""
+
+    name = "linger"
+    section = ("reference/python/waiting.md", "## Lingering")
+    may_differ = (MayDiffer("A lingering run makes calls of its own", "metrics.*steps_linger*"),)
+    stage = "receiving"
+
+    def serve(self, m: Any, handler: Callable[[Any], object], **options: Any) -> None:
+        super().serve(m, handler, linger="5s", **options)
+
+
 PLAIN = Feature()
-FEATURES = (Restart(), Eviction())
+FEATURES = (Restart(), Eviction(), Streams(), Linger())

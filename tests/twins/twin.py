@@ -70,6 +70,7 @@ class Twin:
         task.spend(cost)
         task.progress(20 * (number + 1))
         task.log(f"round {number}")
+        self.feature.within_step(task)
         time.sleep(self.round_s)
 
     def create(self, title: str, ending: str, **options: Any) -> str:
