@@ -41,6 +41,7 @@ class Allowance(Enum):
         GUARANTEES,
         "a partition repeats only tasks that were started within seconds of the cut",
     )
+    STILL_STOPPING = (GUARANTEES, "Another machine may start the task while that run is stopping.")
     SUBTASKS = (
         "reference/tasks/workers.md",
         "A task that has gained open subtasks runs again after them.",

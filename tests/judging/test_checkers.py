@@ -351,6 +351,11 @@ ALLOWED = {
     Allowance.UNSEEN_STEP: STEP_TWICE + SPLIT,
     Allowance.OTHER_STEPS: STEP_TWICE + step("x", "h2", 400, "pay") + SPLIT,
     Allowance.NEAR_THE_CUT: [line(0, "shares", by_region=False), *SHARED_TWICE],
+    Allowance.STILL_STOPPING: [
+        *run("x", "h1", 100, 105.5, outcome="CancelledError"),
+        *decision("release", "x", 105),
+        *run("x", "h2", 105, 115),
+    ],
     Allowance.SUBTASKS: REPEAT + run("x/1", "h1", 111, 120),
     Allowance.ONE_DISK: [
         *created("x", "NotFound"),

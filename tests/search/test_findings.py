@@ -27,3 +27,11 @@ def test_a_redrive_keeps_a_delivery_whose_lifetime_has_passed(beginning):
     [refusal] = outcome.history["error"]
     assert "neither failed nor expired" in refusal["message"]
     assert len(outcome.history["effect"]) == 1
+
+
+@pytest.mark.full
+def test_a_host_waits_for_its_run_that_another_host_has_released():
+    outcome = play(scenario([["step", 3]], [(0.2, "release", "a")], Regions={"T0": "us"}))
+    assert outcome.violations == []
+    stopped, second = outcome.history.runs["T0"]
+    assert stopped.host == second.host == "b" and stopped.end <= second.start

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.judging.checkers.repeats import STOPPING_S
 from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import ALL, History
 from tests.judging.ledger import Line
@@ -14,8 +15,6 @@ LIFTS = {
     "pause": ("resume", "reopen", "cancel"),
     "brake": ("resume", "reopen", "cancel"),
 }
-#: How long a node may take to stop a run.
-STOPPING_S = 2
 EXPIRING_S = 2
 
 

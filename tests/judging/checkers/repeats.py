@@ -20,8 +20,12 @@ from tests.judging.programs import root_of
 HARMLESS_FAULTS = {"clock", "terminate", "latency"}
 #: A claim that is parked for longer holds no task.
 CLOCK_DIFFERENCE_S_MAX = 11 * 60
+#: How long a node may take to stop a run.
+STOPPING_S = 2
 #: These decisions end a claim, so that the task can begin again elsewhere.
 CLAIM_ENDS = ("cancel", "archive", "release", "defer", "brake")
+#: After these second starts, a task still has only one line of steps.
+ON_ONE_LINE = (Allowance.SUBTASKS, Allowance.STILL_STOPPING)
 
 
 @frozen
@@ -86,6 +90,9 @@ def _why_started_again(history: History, second: SecondStart) -> Allowance | Non
         return Allowance.ABANDONED_THREAD
     if allowance := _why_repeated(second.faults):
         return allowance
+    is_brief = earlier.end - second.run.start <= STOPPING_S and earlier.host != second.run.host
+    if is_brief and _was_stopped(history, earlier, second.run.start):
+        return Allowance.STILL_STOPPING
     if second.verb == "repeats" and _has_gained_subtasks(history, earlier):
         return Allowance.SUBTASKS
     return None
@@ -137,7 +144,7 @@ def steps(history: History) -> Findings:
     diverged = {
         second.run.key
         for second in _second_starts(history)
-        if _why_started_again(history, second) not in {None, Allowance.SUBTASKS}
+        if _why_started_again(history, second) not in {None, *ON_ONE_LINE}
     }
     for effect in history["effect"]:
         key = effect["key"]

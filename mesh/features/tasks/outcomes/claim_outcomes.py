@@ -87,6 +87,8 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
             return ClaimState.COMPLETED
         case task_state.RELEASED if claim.attempt in delivered:
             return ClaimState.DELIVERED
+        case task_state.RELEASED if _was_taken_away(context, task, claim):
+            return ClaimState.WITHDRAWN
         case task_state.RELEASED if OP_RELEASE in before_deadline:
             return ClaimState.BLOCKED if state.status == "blocked" else ClaimState.RELEASED
         case task_state.FAILED if OP_RESULT in before_deadline:
@@ -95,6 +97,20 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
             return ClaimState.SUPERSEDED
         case _:
             return ClaimState.WITHDRAWN
+
+
+def _was_taken_away(context: Context, task: WorknodeId, claim: Step) -> bool:
+    """
+    Whether another caller was the first to release the claim.
+
+    The holder's node repeats such a release under the holder's session, so a release of that
+    session need not be the holder's own act.
+    """
+    replica = context.node.replica
+    steps = replica.store.worknodes[task].steps
+    releases = (step for step in steps if step.code == OP_RELEASE and claim.at in step.cites)
+    first = min(releases, key=lambda step: step.hlc, default=None)
+    return first is not None and not Caller.of(context).has_made(replica, first)
 
 
 def max_duration_s(replica: Replica, task: WorknodeId) -> int | None:
