@@ -78,6 +78,11 @@ class Allowance(Enum):
         "reference/operations/backup-and-upgrade.md",
         "an `m.result` for a task that has not arrived also fails the session's other waits",
     )
+    PRUNED_ITEMS = ("reference/python/streams.md", "and by a pruning")
+    EARLIER_PARTS = (
+        "reference/python/streams.md",
+        "A split corrects only the part that a reader is in",
+    )
 
     def __init__(self, page: str, words: str) -> None:
         self.page = page

@@ -32,8 +32,8 @@ CALL_USD = 0.01
 PLANNED = "as the program asks"
 
 Program = list[list[Any]]
-#: A task's input: its `key`, `type` and `program`, and perhaps `is_paid`. A restart adds the
-#: position `at`, the messages that the task has `got`, and the `trace` of its steps.
+#: A task's input: its `key`, `type` and `program`, and perhaps `is_paid` and `emits`. A restart
+#: adds the position `at`, the messages that the task has `got`, and the `trace` of its steps.
 Job = dict[str, Any]
 Result = dict[str, Any]
 
@@ -218,7 +218,9 @@ class Run:
 
         async def perform() -> str:
             self.note("effect", step=step, is_step=True, **facts)
+            await self._emit(self.name[:2])
             await self._pause(seconds)
+            await self._emit(self.name[2:])
             if action:
                 await finished(action())
             if self._is_paid:
@@ -232,6 +234,11 @@ class Run:
         if performer == self.name:
             self.note("stored", step=step)
         self.trace.append(performer)
+        await self._emit({"after": step})
+
+    async def _emit(self, value: object) -> None:
+        if self.job.get("emits"):
+            await finished(self.task.emit(value))
 
     async def _store(self, step: str, body: Callable[[], Awaitable[Any]]) -> Any:
         def in_thread() -> Any:

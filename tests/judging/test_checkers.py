@@ -178,8 +178,19 @@ CONFIRMED = step("x", "h1", 100, "pay", question="Pay x?")
 SHARED_TWICE = STEP_TWICE + paying("x", "h1", 100)[:2] + SPLIT
 NEVER_OVER = fault("kill", 150, 210, ["h4"]) + alert(200, "raised", "h4")
 
+
 #: For each checker, the additions to the sound ledger that it must call violations.
+def streamed(text, *, between=2, gaps=0):
+    facts = {"trace": ["a/1", "b/1"], "text": text, "between": between, "gaps": gaps}
+    return [line(900, "streamed", key="x", reader="live", **facts)]
+
+
 VIOLATIONS = {
+    "exact_streams": {
+        "a token of a dead run": streamed("a/1a/b/1"),
+        "an item that a replay has repeated": streamed("a/1b/1", between=3),
+        "an item that is lost without a gap": streamed("a/1b/1", between=1),
+    },
     "convergence": {
         "two states": [line(891, "settled", hashes=["a", "b"], awaited=[])],
         "two views": [line(900, "views", key="x", by_host={"h1": "done", "h2": "ready"})],
@@ -343,6 +354,13 @@ VIOLATIONS = {
 
 #: For each sentence of the manual, an addition that only this sentence allows.
 ALLOWED = {
+    Allowance.PRUNED_ITEMS: [*streamed("b/1", gaps=1), line(500, "pruned", items=1)],
+    Allowance.EARLIER_PARTS: [
+        *run("x", "h1", 100, 110, outcome="restarted"),
+        *run("x", "h2", 120, 130, outcome="restarted"),
+        *SPLIT,
+        *streamed("c/1b/1"),
+    ],
     Allowance.APART: REPEAT + SPLIT,
     Allowance.FORGOTTEN_ALERT: NEVER_OVER + restore_of_h1(copied=199),
     Allowance.LATE_CLAIM: [*OVERLAP, line(104, "stall", host="h1", seconds=3)],

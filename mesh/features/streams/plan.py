@@ -3,21 +3,33 @@
 from __future__ import annotations
 
 import hashlib
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
+from mesh.core import step_keys
 from mesh.core.emitted import Mark, marks_in
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.node.node import Node
 from mesh.node.output_server import RunKey
 from mesh.replica.replica import Replica
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.parts import Part, is_closing, last_part, part_of
+from mesh.worknode.parts import Part, is_closing, last_part, part_of, start_of
 from mesh.worknode.pruned import is_spent, is_stub, was_created
 from mesh.worknode.stage import END_STAGES
-from mesh.worknode.steps import Line, Step, divide_steps, final_line, has_steps, steps_by_signer
+from mesh.worknode.steps import Line, Step, continued_line, line_of_claim, steps_by_signer
 from mesh.worknode.task_state import LOST
+from mesh.worknode.task_state import Step as Claim
+
+#: Through how many later parts the winner of a split is traced back. Both sides created each.
+_PARTS_MAX: Final = 50
+
+
+class _End(NamedTuple):
+    """On which node a part's work has ended, and when."""
+
+    author: NodeKey
+    hlc: int
 
 
 class Marked(NamedTuple):
@@ -49,7 +61,8 @@ class Plan:
         is_ended: The task has ended.
         is_finished: The task has ended, or has gone on in a later part.
         holder: The run that may still emit.
-        finisher: The run with which the part has finished. All its items outside steps stand.
+        finisher: The run that has ended, delivered or restarted the part. Its line stands, and so
+            do all its items outside steps.
     """
 
     last: Part
@@ -72,25 +85,19 @@ class Plan:
         last = last_part_of(replica, part.address)
         is_ended = has_ended(node, part.address)
         is_finished = is_ended or last.number > part.number
-        # A claim that has lost a race comes before the winner, whichever arrived first.
-        claims = sorted(
-            (attempt, state.outcomes.get(claim.at) != LOST, author, claim.at)
-            for (author, attempt), claim in state.claims.items()
-            if not is_closing(store, task, attempt)
-        )
-        by_dot = {at: RunKey(task, author, attempt) for attempt, _, author, at in claims}
-        runs = list(by_dot.values())
-        restarted_on = _restarted_on(replica, last._replace(number=part.number), runs)
+        claims = _claims(replica, task)
+        finisher = _finisher(replica, last._replace(number=part.number), last, is_ended=is_ended)
+        holder = next((run for run, claim in claims.items() if claim == state.holder), None)
         return cls(
             last=last,
             is_known=was_created(store, task),
             is_pruned=is_spent(store, task),
             is_ended=is_ended,
             is_finished=is_finished,
-            runs=runs,
-            holder=None if is_finished or state.holder is None else by_dot.get(state.holder.at),
-            finisher=_finisher(replica, runs, restarted_on) if is_finished else None,
-            marks=_marks(replica, task, restarted_on),
+            runs=list(claims),
+            holder=None if is_finished else holder,
+            finisher=finisher,
+            marks=_marks(replica, task, finisher),
         )
 
     def kept_before(self, index: int) -> list[str]:
@@ -108,34 +115,67 @@ class Plan:
         return digest.hexdigest()
 
 
-def _restarted_on(replica: Replica, part: Part, runs: list[RunKey]) -> NodeKey | None:
-    """If both sides of a split have restarted *part*, return the node whose input has won."""
-    following = part.shifted(1).id
-    if len({run.author for run in runs}) < 2 or not has_steps(replica.store, following):
-        return None
-    return divide_steps(replica, following, confirmation_steps(replica, following)).started_on
+def _claims(replica: Replica, task: WorknodeId) -> dict[RunKey, Claim]:
+    """Return a task's claims in order. One that has lost a race comes before the winner."""
+    state = replica.store.task_state(task)
+    ordered = sorted(
+        (attempt, state.outcomes.get(claim.at) != LOST, author)
+        for (author, attempt), claim in state.claims.items()
+        if not is_closing(replica.store, task, attempt)
+    )
+    return {RunKey(task, author, n): state.claims[author, n] for n, _, author in ordered}
 
 
-def _finisher(replica: Replica, runs: list[RunKey], restarted_on: NodeKey | None) -> RunKey | None:
-    if not runs:
+def _finisher(
+    replica: Replica, part: Part, last: Part, *, is_ended: bool, parts_max: int = _PARTS_MAX
+) -> RunKey | None:
+    """Return the run with which *part* has finished, if it has. A reviewer may claim it later."""
+    claims = _claims(replica, part.id)
+    if part.number < last.number:
+        end = _restart(replica, part.shifted(1), last, is_ended=is_ended, parts_max=parts_max)
+    else:
+        end = _completion(replica, part.address)
+    if end is not None:
+        own = [run for run, it in claims.items() if run.author == end.author and it.hlc < end.hlc]
+        if own:
+            return own[-1]
+    is_over = end is not None or is_ended or part.number < last.number
+    return next(reversed(claims), None) if is_over else None
+
+
+def _completion(replica: Replica, address: WorknodeId) -> _End | None:
+    if (delivery := history_of(replica.store, address).current) is not None:
+        return _End(delivery.fact.author, delivery.fact.hlc)
+    state = replica.store.task_state(address)
+    if state.result is None or not state.is_ended:
         return None
-    if restarting := [run for run in runs if run.author == restarted_on]:
-        return restarting[-1]
-    task = runs[0].task
-    if (result := replica.store.task_state(task).result) is not None:
-        run = RunKey(task, replica.author_of(result.at), result.attempt)
-        if run in runs:
-            return run
-    return runs[-1]
+    return _End(replica.author_of(state.result.at), state.result.hlc)
+
+
+def _restart(
+    replica: Replica, part: Part, last: Part, *, is_ended: bool, parts_max: int
+) -> _End | None:
+    """Return the restart that has created *part*. Among several, the part's line decides."""
+    starts = {
+        step.run: _End(signer, step.hlc)
+        for signer, step in steps_by_signer(replica, part.id)
+        if step.key == step_keys.START_KEY
+    }
+    if len(starts) > 1 and parts_max:
+        finisher = _finisher(replica, part, last, is_ended=is_ended, parts_max=parts_max - 1)
+        confirmations = confirmation_steps(replica, part.id)
+        start = start_of(replica, part.id, _line(replica, part.id, finisher), confirmations)
+        return None if start is None else starts.get(start.run)
+    return next(iter(starts.values()), None)
 
 
 def _marks(
-    replica: Replica, task: WorknodeId, restarted_on: NodeKey | None
+    replica: Replica, task: WorknodeId, finisher: RunKey | None
 ) -> dict[RunKey, list[Marked]]:
     records = [(signer, step) for signer, step in steps_by_signer(replica, task) if step.marks]
     if not records:
         return {}
-    kept = {(step.run, step.number) for step in _line(replica, task, restarted_on).steps}
+    kept = {(step.run, step.number) for step in _line(replica, task, finisher).steps}
     marks: dict[RunKey, list[Marked]] = {}
     for signer, step in records:
         is_kept = (step.run, step.number) in kept
@@ -144,9 +184,8 @@ def _marks(
     return marks
 
 
-def _line(replica: Replica, task: WorknodeId, restarted_on: NodeKey | None) -> Line:
+def _line(replica: Replica, task: WorknodeId, finisher: RunKey | None) -> Line:
     confirmations = confirmation_steps(replica, task)
-    # A delivery begins a new era, but its steps stand for as long as the delivery does.
-    if restarted_on is None and history_of(replica.store, task).current is not None:
-        return final_line(replica, task, confirmations)
-    return divide_steps(replica, task, confirmations, restarted_on).kept
+    if finisher is None:
+        return continued_line(replica, task, confirmations)
+    return line_of_claim(replica, task, (finisher.author, finisher.attempt), confirmations)

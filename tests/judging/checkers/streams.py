@@ -1,0 +1,32 @@
+"""A reader of a task's stream ends with what the task has stored."""
+
+from __future__ import annotations
+
+from tests.judging.allowances import Allowance
+from tests.judging.findings import Finding, Findings, checker
+from tests.judging.history import History
+
+
+@checker
+def exact_streams(history: History) -> Findings:
+    """Each step emits its value, and one item outside steps follows it."""
+    for read in history["streamed"]:
+        key = read["key"]
+        has_text = read["text"] == "".join(read["trace"])
+        surplus = read["between"] - len(read["trace"])
+        if has_text and (surplus == 0 or (surplus < 0 and read["gaps"])):
+            continue
+        text = (
+            f"the {read['reader']} reader of {key} has {read['text']!r} and {read['between']} "
+            f"items outside steps, but the task has stored {read['trace']}"
+        )
+        yield Finding(text, _allowance(history, key, read["reader"], read["gaps"]))
+
+
+def _allowance(history: History, key: str, reader: str, gaps: int) -> Allowance | None:
+    if gaps and history["pruned"]:
+        return Allowance.PRUNED_ITEMS
+    has_restarted = any(end["outcome"] == "restarted" for end in history.of(key, "end"))
+    if reader == "live" and has_restarted and history.is_forked(key):
+        return Allowance.EARLIER_PARTS
+    return None
