@@ -161,7 +161,7 @@ class Streams(Feature):
         MayDiffer("The stream has items", "task_output.*"),
         MayDiffer(
             "A step's record has a mark of about 25 bytes",
-            "steps_load.outside_marks history.value.marks audit.entries.did.value.marks log.*.marks",
+            "steps_load.outside_marks history.value.marks audit.entries.did.value.marks",
         ),
     )
 
