@@ -1,0 +1,151 @@
+"""
+The pacers of one Python loop: one for each of the `groups` that has failed, and one for the whole.
+
+A group's pacer hears all that happens in the group, so a loop with one group behaves as if it had
+one pacer. The pacer of the whole hears all successes, but only a group's first failure. Outside
+tenants, all groups share the loop's slowdown. A tenant's rate limit is usually its own, so only its
+first failure withholds a job.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+
+from attrs import define, evolve, field
+
+from mesh.core.bounded import put_newest
+from mesh.runs.groups import FORGOTTEN_AFTER_S, GROUPS_MAX, Group
+from mesh.runs.pacer import Failure, Outlook, Pacer, Pause, Source
+
+
+@define
+class PacedGroup:
+    """
+    A group that has failed in this loop.
+
+    Attributes:
+        awaited_s: Since when a try has been due without finding a task.
+    """
+
+    group: Group
+    pacer: Pacer
+    awaited_s: float = math.inf
+
+
+@define
+class Tries:
+    """
+    What one request for tasks does about the paused groups, by their keys.
+
+    Attributes:
+        pauses: The groups from which it may take one task each.
+        places: For those that have not been looked at yet, where in the queue to look first.
+        until_s: When the request must end, since another try may be due.
+    """
+
+    skipped: list[str] = field(factory=list)
+    pauses: dict[str, Pause] = field(factory=dict)
+    places: dict[str, float] = field(factory=dict)
+    until_s: float = math.inf
+
+
+class GroupPacers:
+    """The pacer *whole*, and those of its groups by their keys."""
+
+    def __init__(self, whole: Pacer) -> None:
+        self.whole = whole
+        self._groups: dict[str, PacedGroup] = {}
+        #: Those of them that have failed since their last success.
+        self._failing: dict[str, PacedGroup] = {}
+        self._succeeded_s = -math.inf
+
+    def failing(self) -> list[Group]:
+        return [paced.group for paced in self._failing.values()]
+
+    def paused(self) -> dict[str, tuple[PacedGroup, Pause]]:
+        """Return the paused groups by their keys."""
+        pauses = ((key, paced, paced.pacer.pause) for key, paced in self._failing.items())
+        return {key: (paced, pause) for key, paced, pause in pauses if pause is not None}
+
+    def pause_of(self, group: Group) -> Pause | None:
+        paced = self._failing.get(group.key)
+        return None if paced is None else paced.pacer.pause
+
+    def begin_tries(self, now_s: float) -> Tries:
+        """Give the tries that are due to one request for tasks, which must call `end_tries`."""
+        tries = Tries()
+        for key, (paced, pause) in self.paused().items():
+            if (place := pause.begin_try(now_s)) is None:
+                tries.skipped.append(key)
+            else:
+                tries.pauses[key] = pause
+                if paced.awaited_s == math.inf:
+                    paced.awaited_s = now_s
+                    tries.places[key] = place
+            tries.until_s = min(tries.until_s, pause.next_try_s)
+        return tries
+
+    def end_tries(self, tries: Tries, taken: Collection[str], now_s: float) -> None:
+        """Note the groups that a request has *taken* tasks from. The other tries stay due."""
+        for key, pause in tries.pauses.items():
+            paced = self._failing.get(key)
+            if paced is None or paced.pacer.pause is not pause:
+                continue
+            if key in taken or key in tries.places:
+                paced.awaited_s = math.inf
+            if key not in taken:
+                pause.next_try_s = now_s
+
+    def forget_idle(self, now_s: float) -> None:
+        """Forget the paused groups that have no tasks left; see `FORGOTTEN_AFTER_S`."""
+        for key, (paced, pause) in self.paused().items():
+            is_idle = now_s >= paced.awaited_s + FORGOTTEN_AFTER_S
+            if is_idle and self._succeeded_s > pause.began_s:
+                del self._failing[key]
+                self._groups.pop(key, None)
+
+    def note_success(self, group: Group, task: str, *, began_s: float, now_s: float) -> None:
+        self._succeeded_s = now_s
+        self.whole.note_success(task, began_s=began_s, now_s=now_s)
+        if (paced := self._known(group)) is not None:
+            paced.pacer.note_recovery(task, began_s=began_s)
+            if paced.pacer.pause is None:
+                self._failing.pop(group.key, None)
+
+    def note_no_verdict(self, group: Group, *, began_s: float, now_s: float) -> None:
+        self.whole.note_no_verdict(began_s=began_s, now_s=now_s)
+        if (paced := self._known(group)) is not None:
+            paced.pacer.note_no_verdict(began_s=began_s, now_s=now_s)
+
+    def note_failure(
+        self,
+        group: Group,
+        failure: Failure,
+        now_s: float,
+        *,
+        of_loop: Outlook | None,
+        of_group: Outlook | None,
+    ) -> bool:
+        """Return whether the task is spared. Each outlook counts its own tasks."""
+        if self.whole.is_off:
+            return False
+        is_news = self.whole.pause is not None or group.is_new_among(self.failing())
+        paced = self._known(group)
+        if paced is None:
+            paced = PacedGroup(group, self.whole.for_group(is_tenant=group.is_tenant))
+        put_newest(self._groups, group.key, paced, GROUPS_MAX)
+        is_spared = paced.pacer.note_failure(failure, of_group, now_s)
+        if paced.pacer.is_failing:
+            put_newest(self._failing, group.key, paced, GROUPS_MAX)
+        if not is_news:
+            return is_spared
+        if failure.source is Source.RATE_LIMIT and not group.is_tenant:
+            # The group's pacer has slowed the loop already.
+            failure = evolve(failure, source=Source.OUTAGE)
+        # One task's last retry is a reason to pause only its group.
+        of_loop = of_loop and evolve(of_loop, is_last_retry=False)
+        return self.whole.note_failure(failure, of_loop, now_s) or is_spared
+
+    def _known(self, group: Group) -> PacedGroup | None:
+        return self._failing.get(group.key) or self._groups.get(group.key)
