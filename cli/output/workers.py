@@ -33,6 +33,11 @@ def worker_list(data: list[WorkerView]) -> str:
         for it in data
         if it["reason"]
     ]
+    pauses += (
+        one_line(f"{it['name']} on {it['node']} has paused the tasks of: {', '.join(groups)}")
+        for it in data
+        if (groups := it.get("paused_groups"))
+    )
     parts = (
         table(rows, _HEADER),
         table(runs, ("WORKER", "NODE", "FOR", "STEP", "TASK")),

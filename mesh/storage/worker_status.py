@@ -26,8 +26,10 @@ VERSION_CHARACTERS_MAX: Final = 64
 #: The steps that a status lists, which are those that have run longest.
 STEPS_MAX: Final = 100
 STEP_CHARACTERS_MAX: Final = 80
+#: The paused groups that a status lists.
+PAUSED_GROUPS_MAX: Final = 10
 #: The types of the fields of a `WorkerStatus`, and of a `RunningStep`.
-_STATUS_TYPES: Final = (str | None, str | None, str, str | None, int | None, int, int, list)
+_STATUS_TYPES: Final = (str | None, str | None, str, str | None, int | None, int, int, list, tuple)
 _STEP_TYPES: Final = (str, str, int)
 #: The year 3000.
 _TIME_MS_MAX: Final = 32_503_680_000_000
@@ -51,6 +53,7 @@ class WorkerStatus(NamedTuple):
         session: Its session, if that has a name which other processes may use too.
         jobs: None for `work()`, where the program decides how many tasks run at once.
         held: How many of the `busy` jobs have a stopped handler that has not returned.
+        paused_groups: The keys of the first groups of tasks that it has paused.
     """
 
     under: str | None = None
@@ -61,6 +64,7 @@ class WorkerStatus(NamedTuple):
     busy: int = 0
     held: int = 0
     steps: tuple[RunningStep, ...] = ()
+    paused_groups: tuple[str, ...] = ()
 
 
 def why_restart(pid: int, status: WorkerStatus, *, is_frozen: bool) -> str | None:
@@ -109,7 +113,9 @@ class StatusWriter:
 def parse_status(text: bytes) -> WorkerStatus | None:
     """Return None for an invalid text, as of a file that is being written. Ignore unknown keys."""
     try:
-        fields = json.loads(text)
+        fields = {**json.loads(text)}
+        # A worker of 0.10.0 has no groups.
+        fields["paused_groups"] = tuple(map(str, fields.get("paused_groups", ())))
         status = WorkerStatus(*(fields[name] for name in WorkerStatus._fields))
         steps = tuple(RunningStep(*step) for step in status.steps)
     except (ValueError, LookupError, TypeError):

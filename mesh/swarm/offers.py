@@ -24,7 +24,7 @@ from mesh.swarm.heartbeats import Beats
 from mesh.swarm.regions import has_waited_enough, overloaded_regions, task_to_help_with
 from mesh.swarm.selection import candidates, missing
 from mesh.swarm.shares import Shares
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog import NO_SHORTCUTS, Backlog, Shortcuts
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.store import Store
 
@@ -63,15 +63,12 @@ class Offers:
     far: Mapping[str, float] = field(factory=dict)
     #: A subtree outside which *wanted* is always false; it only saves time.
     under: WorknodeId | None = None
-    #: Sets of tasks for which *wanted* is false; they too only save time.
-    besides: Sequence[set[WorknodeId]] = ()
+    shortcuts: Shortcuts = NO_SHORTCUTS
     #: Returns the shares of the backlog, if any of their machines is out of reach.
     shares: Callable[[], Shares | None] = lambda: None
     #: The node's record, for a caller that keeps looking during a head start. Any other caller is
     #: given the task, and sleeps through it.
     head_starts: HeadStarts | None = None
-    #: Whether *wanted* is false for all children of a container; it too only saves time.
-    is_barred: Callable[[WorknodeId], bool] | None = None
     #: Returns the tasks of other regions that idle workers there are about to take.
     left_to_regions: Callable[[], Collection[WorknodeId]] = tuple
 
@@ -133,14 +130,13 @@ class Offers:
     ) -> Iterator[WorknodeId]:
         backlog = self.backlog
         abandoned = self._abandoned(in_regions)
-        free = backlog.ready(
+        ready = backlog.ready(
             self.now.wall_ms,
             regions,
             under=self.under,
-            besides=self.besides,
-            is_barred=self.is_barred,
+            wanted=self.wanted,
+            shortcuts=self.shortcuts,
         )
-        ready = filter(self.wanted, free)
         first = next(abandoned, None)
         for task in ready:
             while first is not None and backlog.priority(first) < backlog.priority(task):
@@ -233,7 +229,7 @@ class Offers:
 
     def _least_urgent(self, region: str) -> Iterator[WorknodeId]:
         last = self.backlog.ready(
-            self.now.wall_ms, (region,), from_last=True, is_barred=self.is_barred
+            self.now.wall_ms, (region,), from_last=True, shortcuts=self.shortcuts
         )
         if (shares := self.shares()) is None:
             return filter(self.wanted, last)

@@ -75,7 +75,8 @@ def candidates(
     window = min(_WINDOW_PER_NODE * nodes + 2 * sum(rivals.values()), _SHARED_MAX)
     # Each task of a batch lies beyond the others' shares that the previous one has passed over.
     window += min(2 * nodes * len(backlog.promised), _BATCH_WINDOW_MAX)
-    return _own_share(beats.signer.public, rivals, chain((best,), islice(equal, window)))
+    tasks = chain((best,), islice(equal, window))
+    return _own_share(beats.signer.public, rivals, backlog.with_room(tasks)) or [best]
 
 
 def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:

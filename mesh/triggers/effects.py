@@ -36,6 +36,7 @@ from mesh.worknode.folders import folder_named
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.inputs import INPUT
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.locks import lock_writes
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
 from mesh.worknode.overlaps import CREATE_WITHOUT_OVERLAP, CREATED_BY
 from mesh.worknode.parsing import ParseContext
@@ -177,6 +178,8 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, J
     writes = [*composed.writes, *_origin_writes(replica, trigger, cause, composed.node)]
     if isinstance(text := spec.get("input"), str):
         writes.append(SetRegister(composed.node, NS_PLAIN, INPUT, text))
+    if isinstance(lock := spec.get("lock"), str):
+        writes += lock_writes(composed.node, lock)
     # An id depends on the first parent. Older nodes know no projects, so a task that was created
     # in its project would get a twin from them.
     if (project := _project_for(replica, trigger, cause)) is not None:

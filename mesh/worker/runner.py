@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
@@ -30,9 +30,11 @@ from mesh.observe.limits import raise_open_files_limit
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.runs.breaker import Breaker
+from mesh.runs.group_breakers import GroupBreakers, Probe
+from mesh.runs.groups import Group, SeenGroups
 from mesh.runs.outcomes import Fault, Outcome, Report, as_pairs
 from mesh.storage.worker_registry import Registration, clear_stop, record_stop, timed_reason
-from mesh.storage.worker_status import StatusWriter, WorkerStatus, own_version
+from mesh.storage.worker_status import PAUSED_GROUPS_MAX, StatusWriter, WorkerStatus, own_version
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
@@ -85,6 +87,7 @@ class Worker:
 
     Attributes:
         connection: For calls that belong to no job. Its `stopping` event stops the worker.
+        breaker: Pauses the whole worker. Each group of tasks that fails gets one like it.
         task_filter: The filter arguments that select which tasks to claim.
         landing: Lands deliveries, with `--land`.
         name: The name that the user chose, which is part of each job's session.
@@ -106,15 +109,18 @@ class Worker:
     _folder: Path = field(factory=Path.cwd)
     #: Set when no further task is to be started.
     _closing: threading.Event = field(init=False)
-    #: Guards the breaker, the counts, `_busy` and `_skipped`.
+    #: Guards the breakers, the counts, `_busy` and `_skipped`.
     _lock: threading.Lock = field(factory=threading.Lock)
     _busy: set[str] = field(factory=set)
     #: Tasks that this worker passes over, each until a monotonic time.
     _skipped: dict[str, float] = field(factory=dict)
     _landing_lock: threading.Lock = field(init=False)
+    _breakers: GroupBreakers = field(init=False)
+    _seen: SeenGroups = field(factory=SeenGroups)
 
     def __attrs_post_init__(self) -> None:
         self._closing, self._landing_lock = self._clock.event(), self._clock.lock()
+        self._breakers = GroupBreakers(self.breaker)
 
     @property
     def _clock(self) -> Clock:
@@ -200,7 +206,11 @@ class Worker:
     def _show_status(self, writer: StatusWriter, jobs: int) -> None:
         now_s = self._clock.now()
         busy = min(len(self._busy), jobs)
-        if writer.is_due(now_s, has_changed=busy != writer.written.busy):
+        with self._lock:
+            paused = tuple(group.key for group, _ in self._breakers.open() if group.key)
+        paused = paused[:PAUSED_GROUPS_MAX]
+        has_changed = (busy, paused) != (writer.written.busy, writer.written.paused_groups)
+        if writer.is_due(now_s, has_changed=has_changed):
             wanted = self.task_filter
             status = WorkerStatus(
                 under=wanted.get("under"),
@@ -208,6 +218,7 @@ class Worker:
                 version=own_version(),
                 jobs=jobs,
                 busy=busy,
+                paused_groups=paused,
             )
             writer.write(status, now_s)
 
@@ -273,7 +284,8 @@ class Worker:
             with self._lock:
                 # The same claim comes back if the node has refused to end it.
                 is_new = held["token"] != last_token
-                may_start = is_new and self.breaker.admits(job.session, self._clock.wall())
+                group = Group.of(claim.get("group"))
+                may_start = is_new and self._breakers.admits(job.session, group, self._clock.wall())
                 self._busy.add(job.session)
             trust = tuple(self.task_filter.get("trust") or ())
             assignment = Assignment(task, held["attempt"], job, claim.get("start"), trust)
@@ -302,9 +314,11 @@ class Worker:
         if self.toolkit.driver.pause(self._clock.wall()) or self._shared_server():
             return {}
         with self._lock:
-            if self._is_stopping() or self.breaker.cause is not None:
+            skipped = self._breakers.skipped(self._clock.wall())
+            if self._is_stopping() or skipped is None:
                 return {}
             wanted = {**self.task_filter, "skip": self._passed_over(self._clock.now())}
+        wanted |= _skipping(skipped)
         begin = self.toolkit.workspace.begin_arguments
         return {"next": as_pairs(wanted), "begin": as_pairs(begin)}
 
@@ -328,23 +342,33 @@ class Worker:
         if reserve is not None and self.until_empty and self._is_left_with_work(job):
             self._give_up(reserve.text, _RESERVE_REMEDY)
         with self._lock:
-            is_admitted = self.breaker.admits(job.session, self._clock.wall())
-            suspects = list(self.breaker.suspects) if self.breaker.cause else []
+            admission = self._breakers.admission(job.session, self._clock.wall())
             skipped = self._passed_over(now_s)
             wait_s = min((end_s - now_s for end_s in self._skipped.values()), default=_WAIT_S)
-        if not is_admitted:
+        if admission is None:
             self._closing.wait(1.0)
             return {"task": None, "empty": self.until_empty and self.is_empty(job)}
         server = self._shared_server()
-        left_for_last = [*suspects, *(tasks_of_rivals(server, job) if server else ())]
-        skip = [*skipped, *left_for_last][:ITEMS_MAX]
-        if left_for_last and (claim := self._claim(job, skip, 0))["task"]:
+        of_rivals = list(tasks_of_rivals(server, job)) if server else []
+        for probe in admission.probes:
+            if (claim := self._probe(job, probe, [*skipped, *of_rivals]))["task"]:
+                return claim
+        groups = _skipping(admission.skipped)
+        if of_rivals and (claim := self._claim(job, [*skipped, *of_rivals], 0, groups))["task"]:
             return claim
-        if suspects:
+        return self._claim(job, skipped, min(wait_s, _WAIT_S, admission.wait_s), groups)
+
+    def _probe(self, job: Connection, probe: Probe, skipped: list[str]) -> WorkerClaim:
+        groups = {"group": probe.group} if probe.group else _skipping(probe.skipped)
+        claim = self._claim(job, [*skipped, *probe.suspects], 0, groups)
+        if claim["task"] is None and probe.suspects:
             with self._lock:
                 # Every available task has been tried: start another round.
-                del self.breaker.suspects[:-1]
-        return self._claim(job, skipped, min(wait_s, _WAIT_S))
+                del probe.breaker.suspects[:-1]
+            if probe.group:
+                # Otherwise the other groups' tasks could keep this one from ever being probed.
+                return self._claim(job, skipped, 0, groups)
+        return claim
 
     def _keep_reserve(self) -> Report | None:
         """Pause while the driver may start no run, and return the cause."""
@@ -367,9 +391,11 @@ class Worker:
         record_stop(self.connection.home.path, reason, remedy)
         self._fail(Unavailable(reason, hint=remedy))
 
-    def _claim(self, job: Connection, skip: list[str], wait_s: float) -> WorkerClaim:
-        options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip}
-        arguments = {**self.task_filter, **options}
+    def _claim(
+        self, job: Connection, skip: list[str], wait_s: float, groups: Mapping[str, Any]
+    ) -> WorkerClaim:
+        options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip[:ITEMS_MAX]}
+        arguments = {**self.task_filter, **options, **groups}
         timeout_s = wait_s + RESPONSE_TIMEOUT_S
         try:
             claim = job.retry(
@@ -393,16 +419,19 @@ class Worker:
         began_s = self._clock.now()
         execution = Execution(self.toolkit, job, assignment)
         report = self.toolkit.driver.settle(assignment, execution.run())
+        group = Group.of(claim.get("group"))
         with self._lock:
-            was_open = self.breaker.cause is not None
-            report = self.breaker.record(
+            self._seen.note(group)
+            was_open = self._breakers.breaker_of(group) is not None
+            report = self._breakers.record(
                 job.session,
+                group,
                 task["id"],
                 report,
                 releases=claim["releases"],
                 now_s=self._clock.wall(),
             )
-            is_open = self.breaker.cause is not None
+            is_open = self._breakers.breaker_of(group) is not None
             if report.skip_s:
                 self._skipped[task["id"]] = self._clock.now() + report.skip_s
         if report.fault is not None and self.until_empty:
@@ -421,7 +450,8 @@ class Worker:
         # A probe that finds the reserve still reached has resumed nothing.
         has_changed = is_open != was_open and (is_open or self._keep_reserve() is None)
         if has_changed and self.failure is None:
-            job.echo(self._pause_notice(report) if is_open else "resumed")
+            notice = self._pause_notice(report) if is_open else "resumed"
+            job.echo(f"{self._subject(group)}{notice}")
         if self.landing is not None:
             self.landing.lander.watch.notify()
         return sender.next
@@ -452,7 +482,7 @@ class Worker:
     def pause_reason(self) -> str:
         """Return why this worker has paused, for the registry; empty if it has not."""
         if (cause := self.breaker.cause) is None:
-            return ""
+            return self._reason_of_group()
         if self.breaker.is_at_reserve and self._clock.wall() >= self.breaker.resume_at_s:
             # There may be no task with which to probe.
             return ""
@@ -460,6 +490,20 @@ class Worker:
         if cause.reset_at_s is None:
             return reason
         return timed_reason(reason, min(cause.reset_at_s, self.breaker.resume_at_s))
+
+    def _reason_of_group(self) -> str:
+        """A tenant's trouble is its own, so it does not list the worker as paused."""
+        with self._lock:
+            causes = [(group, it.cause) for group, it in self._breakers.open()]
+        for group, cause in causes:
+            if cause is not None and not group.is_tenant:
+                return f"{self._subject(group)}{_last_line(cause.text) or 'no reason given'}"
+        return ""
+
+    def _subject(self, group: Group) -> str:
+        """Name the group that has paused or resumed; nothing if that concerns all tasks."""
+        is_all = self.breaker.cause is not None or self._seen.is_only(group)
+        return "" if is_all else f"{group.name}: "
 
     def _pause_notice(self, report: Report) -> str:
         resume_at = datetime.fromtimestamp(self.breaker.resume_at_s).astimezone()
@@ -531,6 +575,11 @@ def _label(sender: OutcomeSender, counted_as: str) -> str:
             shown: Any = sender.connection.call_once("show", arguments, timeout_s=1.0)
             return "cancelled" if shown.get("stage") == "cancelled" else counted_as
     return "✓ done" if counted_as == "done" else counted_as
+
+
+def _skipping(groups: Sequence[str]) -> dict[str, Any]:
+    """A node of 0.10.0 or older names no groups, and would refuse the argument."""
+    return {"skip_groups": list(groups)} if groups else {}
 
 
 def _last_line(text: str, size: int = 200) -> str:

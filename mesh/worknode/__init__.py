@@ -40,6 +40,8 @@ Reading and finding items:
 Which tasks can start:
 
 - `backlog`: the ready tasks in order. `task` has the facts that it keeps of each item.
+- `tenants` and `tenant_queues`: the child swarms of a swarm with many customers, and their turns.
+- `locks`: which of the sibling tasks with one lock may go on.
 - `urgency`: how waiting and due dates raise a priority.
 - `obstacles`: the reasons why a task cannot start.
 - `step_order`: what a step of an imported plan waits for if the one before it is skipped.

@@ -46,6 +46,8 @@ class WaitReason(Enum):
     RECEIVING = auto()
     #: A swarm above it is at its limit of concurrent claims.
     SWARM_FULL = auto()
+    #: Another task has its lock.
+    LOCKED = auto()
     #: It is delivered, and awaits approval or landing.
     DELIVERED = auto()
     NEEDS_ANSWER = auto()

@@ -31,6 +31,7 @@ from mesh.worknode.names import (
 from mesh.worknode.pruned import not_found, pruned_error, spent_id
 from mesh.worknode.reading import Readable, register
 from mesh.worknode.store import STATUS, Store
+from mesh.worknode.tenants import swarm_of
 from mesh.worknode.text import TRASH_NAME, id_bytes
 from mesh.worknode.unfinished import sibling_key
 
@@ -165,6 +166,9 @@ def _candidates(store: Store, parent: WorknodeId, name: str) -> list[WorknodeId]
 
 def _has_name(replica: Readable, node: WorknodeId, name: str, normalize: Normalizer) -> bool:
     """Return whether *name* is an item's title or sanitized title, or its short id if untitled."""
+    if swarm_of(replica.store, node) is not None:
+        # Another spelling may be another customer.
+        return name in {title_of(replica, node), name_of(replica, node)}
     title = composed(title_of(replica, node))
     return normalize(name) in {
         normalize(title),

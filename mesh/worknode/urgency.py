@@ -3,7 +3,8 @@ The order in which tasks are offered: by priority, then by creation.
 
 Two things raise a task's priority over time. After a day of waiting it rises by one step, but never
 to 0, so an old backlog cannot hold up an emergency. A task due within one day counts as 0, within
-two days as 1, and so on.
+two days as 1, and so on. A tenant's tasks do not rise with age, or yesterday's flood would pass the
+other tenants.
 """
 
 from __future__ import annotations
@@ -15,11 +16,15 @@ PRIORITY_DEFAULT: Final = 2
 _PRIORITY_MAX: Final = 4
 #: Milliseconds since 1970 fit in this many bits until the year 10889.
 _TIME_BITS: Final = 48
+#: An urgency begins with the *rank*, which follows from the priority.
+RANK_BITS: Final = 4
 #: An urgency fits in this many bits, and so in a SQLite integer.
-URGENCY_BITS: Final = _TIME_BITS + 4
+URGENCY_BITS: Final = _TIME_BITS + RANK_BITS
 
 
-def urgency_of(since_ms: int, priority: int, due_ms: int | None, now_ms: int) -> int:
+def urgency_of(
+    since_ms: int, priority: int, due_ms: int | None, now_ms: int, *, ages: bool = True
+) -> int:
     """
     Return a task's sort key from its priority, age and due date; smaller is more urgent.
 
@@ -27,7 +32,7 @@ def urgency_of(since_ms: int, priority: int, due_ms: int | None, now_ms: int) ->
     """
     # Ranks are half steps: a waiting task of priority 1 passes one that has risen to 1.
     rank = 2 * min(max(priority, 0), _PRIORITY_MAX)
-    if rank and since_ms + DAY_MS <= now_ms:
+    if ages and rank and since_ms + DAY_MS <= now_ms:
         rank = max(rank - 2, 1)
     if due_ms is not None:
         rank = min(rank, 2 * max((due_ms - now_ms - 1) // DAY_MS, 0))

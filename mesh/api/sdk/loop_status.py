@@ -14,6 +14,7 @@ import anyio
 from mesh.storage.loop_registry import LoopRegistration
 from mesh.storage.worker_status import (
     CHANGE_S,
+    PAUSED_GROUPS_MAX,
     STEPS_MAX,
     RunningStep,
     StatusWriter,
@@ -38,10 +39,12 @@ class LoopStatus:
 
     Attributes:
         held: How many jobs have a stopped handler that has not returned.
+        paused_groups: The keys of the groups that the loop has paused.
     """
 
     def __init__(self, registration: LoopRegistration | None, constant: WorkerStatus) -> None:
         self.held = 0
+        self.paused_groups: tuple[str, ...] = ()
         self._registration = registration
         self._constant = constant
         self._writer = StatusWriter(self._write)
@@ -66,7 +69,7 @@ class LoopStatus:
     async def keep_written(self) -> None:
         """Write until `close`. An idle loop wakes only for its beats."""
         while not self._is_closed:
-            is_idle = not self._runs and self._writer.written == self._constant
+            is_idle = not self._runs and self._writer.written == self._without_runs()
             if not is_idle or await self._wait_for_run():
                 # A run that ends within this time costs no write.
                 await anyio.sleep(CHANGE_S)
@@ -80,9 +83,12 @@ class LoopStatus:
             await self._has_runs.wait()
         return self._has_runs.is_set()
 
+    def _without_runs(self) -> WorkerStatus:
+        return self._constant._replace(paused_groups=self.paused_groups[:PAUSED_GROUPS_MAX])
+
     def _update(self) -> None:
         steps = filter(None, (run.running_step() for run in self._runs))
-        status = self._constant._replace(
+        status = self._without_runs()._replace(
             busy=sum(not run.has_lent_job for run in self._runs),
             held=self.held,
             steps=tuple(sorted(steps, key=lambda step: step.since_ms)[:STEPS_MAX]),

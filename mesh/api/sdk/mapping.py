@@ -27,7 +27,7 @@ from mesh.api.sdk.link import Link
 from mesh.api.sdk.reruns import InputKeys, Rerun
 from mesh.api.sdk.results import WAIT_S, Awaited, ResultWaits, value_of
 from mesh.api.sdk.run import CURRENT
-from mesh.api.sdk.values import json_text, task_fields
+from mesh.api.sdk.values import json_text, task_fields, tenant_and_lock
 from mesh.core.errors import BackPressure, Conflict, Pruned, UsageError
 from mesh.operations.specs.tree import BATCH_SIZE_MAX
 
@@ -121,13 +121,15 @@ class Batch:
         self._link = link
         self._under = under
         self._name = name or str(key or "")
-        self._options = options
+        self._options = dict(options)
+        #: The name of the tenant, until its item has replaced `_under`.
+        self._tenant: str | None = self._options.pop("tenant", None)
         self._number_of = number_of
         self._key = str(key or "") or os.urandom(12).hex()
         self._input_keys = InputKeys() if by_input else None
         # The children of `task.map` need no recorded batch, since they are shown and cancelled with
         # the task that has created them.
-        self._rerun = None if number_of else Rerun(link, under, self._key, _warn, by_input=by_input)
+        self._rerun = None if number_of else Rerun(link, self._key, _warn, by_input=by_input)
         #: Whether some input may not have a task yet.
         self._is_creating = True
         #: How many tasks were already completed before this call.
@@ -271,8 +273,12 @@ class Batch:
     async def _create(self) -> None:
         if not await self._link.has_values():
             raise Unsupported.of("map")
+        if self._tenant is not None:
+            tenant = await self._link.repeated("tenant_open", under=self._under, name=self._tenant)
+            self._under = tenant["id"]
+            self._tenant = None
         if self._rerun is not None:
-            await self._rerun.begin(self._total)
+            await self._rerun.begin(self._under, self._total)
         is_recorded = self._rerun is not None and await self._link.node_is_at_least(0, 7)
         batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
         tasks = [self._creation(it, batch) for it in self._unsent]
@@ -369,14 +375,21 @@ def check_inputs(inputs: object) -> None:
 
 
 def task_options(
-    *, timeout: object, retries: object, priority: object, fields: Mapping[str, Any] | None
+    *,
+    timeout: object,
+    retries: object,
+    priority: object,
+    fields: Mapping[str, Any] | None,
+    tenant: object = None,
+    lock: object = None,
 ) -> dict[str, Any]:
     """Return the arguments of `create` that all the tasks of a map share."""
     given = {
         "set": pairs(task_fields(timeout=timeout, retries=retries, fields=fields) or None),
         "priority": None if priority is None else str(priority),
     }
-    return masked({name: value for name, value in given.items() if value is not None})
+    options: dict[str, Any] = masked({name: it for name, it in given.items() if it is not None})
+    return options | tenant_and_lock(tenant, lock)
 
 
 def refuse_extra(arguments: tuple[object, ...]) -> None:

@@ -26,6 +26,7 @@ from mesh.api.sdk.node_waits import is_passing
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition, Unknown
 from mesh.core.workers import ClaimState
 from mesh.operations.specs.programs import TAKEN_MAX
+from mesh.runs.groups import ONLY_GROUP, Group
 from mesh.runs.outcomes import Call
 
 #: How long one call waits in the node.
@@ -59,6 +60,7 @@ class Claim:
 
     view: dict[str, Any]
     input: str | None = None
+    group: Group = ONLY_GROUP
 
 
 class Watched(NamedTuple):
@@ -256,8 +258,10 @@ class NodeQueue:
         except Unknown:
             await anyio.sleep(_JITTER_S)
         except BackPressure:
+            # That call knows no groups, and so could start the tasks of a paused one.
+            names_groups = not {"skip_groups", "group"}.isdisjoint(more)
             with suppress(BackPressure):
-                if (claims := await self._polled.take_now(wanted)) is not None:
+                if not names_groups and (claims := await self._polled.take_now(wanted)) is not None:
                     return claims
             await anyio.sleep(POLL_S)
         return None
@@ -283,7 +287,12 @@ class NodeQueue:
                 self._failed.append((wanted, request))
             raise
         self._claimed.update(view["id"] for view in taken["tasks"])
-        claims = [Claim(view, taken["inputs"].get(view["id"])) for view in taken["tasks"]]
+        # A node of 0.10.0 or older names no groups.
+        groups = taken.get("groups", {})
+        claims = [
+            Claim(view, taken["inputs"].get(view["id"]), Group.of(groups.get(view["id"])))
+            for view in taken["tasks"]
+        ]
         return claims if claims or taken["empty"] else None
 
     async def _clean_up_failed_request(self) -> None:

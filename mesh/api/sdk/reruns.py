@@ -50,14 +50,13 @@ class Rerun:
     def __init__(
         self,
         link: Link,
-        under: str | None,
         key: str,
         warn: Callable[[str], None],
         *,
         by_input: bool,
     ) -> None:
         self._link = link
-        self._under = under
+        self._under: str | None = None
         self._key = key
         self._warn = warn
         self._by_input = by_input
@@ -67,7 +66,7 @@ class Rerun:
         #: The unfinished tasks of earlier calls, for which this call has had no input so far.
         self._unmatched: set[str] = set()
 
-    async def begin(self, size: int | None) -> None:
+    async def begin(self, under: str | None, size: int | None) -> None:
         """
         Announce the batch to the node, and warn about an archived parent or unfinished batches.
 
@@ -75,6 +74,7 @@ class Rerun:
         """
         if self._has_begun:
             return
+        self._under = under
         if await self._link.node_is_at_least(0, 9):
             place = self._link.root, self._under
             is_first = _BY_PARENT.setdefault(place, self) is self

@@ -203,6 +203,18 @@ def seconds_of(duration: object, name: str) -> float:
     return seconds
 
 
+def tenant_and_lock(tenant: object, lock: object) -> dict[str, Any]:
+    """Return those of these arguments that are given, since an older node refuses them."""
+    given = {name: it for name, it in {"tenant": tenant, "lock": lock}.items() if it is not None}
+    for name, value in given.items():
+        if not isinstance(value, str):
+            raise UsageError(
+                f"the {name} {value!r:.60} is a {type(value).__name__}, and must be a name",
+                hint=f"pass a text, as in {name}=str(number)",
+            )
+    return given
+
+
 def task_fields(
     *, timeout: object, retries: object, fields: Mapping[str, Any] | None
 ) -> dict[str, Any]:

@@ -26,7 +26,7 @@ from mesh.api.sdk.documents import (
 from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import masked
 from mesh.api.sdk.question_type import Questions
-from mesh.api.sdk.values import Duration, json_text, task_fields
+from mesh.api.sdk.values import Duration, json_text, task_fields, tenant_and_lock
 from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
 from mesh.operations.specs.files import SENT_BYTES_MAX
 
@@ -66,6 +66,8 @@ class Verbs:
         timeout: Duration | None = None,
         retries: int | None = None,
         attach: Iterable[str | Path] | str | Path = (),
+        tenant: str | None = None,
+        lock: str | None = None,
     ) -> Worknode:
         """
         Create a task or other item; *kind* is its type, and *after* lists its dependencies.
@@ -76,6 +78,9 @@ class Verbs:
 
         *timeout* limits each run, and *retries* how often a failed one is repeated. The files in
         *attach* are there before any worker starts.
+
+        *tenant* names a tenant of the swarm *under*, which is made at its first use. Sibling tasks
+        with the same *lock* run one at a time, in order, each from its first run to its end.
         """
         fields = task_fields(timeout=timeout, retries=retries, fields=set)
         arguments = {
@@ -88,6 +93,7 @@ class Verbs:
             "attach": _absolute_paths(attach) or None,
             "after": [name_of(other) for other in after],
             "key": key,
+            **tenant_and_lock(tenant, lock),
         }
         if input is None:
             return Worknode(await self.ask("create", **arguments))
@@ -301,16 +307,20 @@ class Verbs:
         input: Any = None,  # noqa: A002 - as `task.input`
         timezone: str | None = None,
         overlap: bool = True,
+        tenant: str | None = None,
+        lock: str | None = None,
     ) -> Worknode:
         """
         Create the task *title* at the times of the expression *cron*, once among all machines.
 
         This returns the trigger. A later call with the same *under* and *key* replaces it.
         *timezone*, such as `"Europe/Berlin"`, is by default that of the node. With *overlap* false,
-        no task is created while an earlier task of this schedule may still run.
+        no task is created while an earlier task of this schedule may still run. *tenant* and
+        *lock* are as for `create`.
         """
         given = masked({"input": None if input is None else json_text(input, "the input")})
         arguments = {"cron": cron, "title": title, "key": key, "timezone": timezone, **given}
+        arguments |= tenant_and_lock(tenant, lock)
         # Nodes up to 0.9.0 refuse this argument, so it is sent only if it is false.
         if not overlap:
             arguments["overlap"] = False
@@ -468,6 +478,7 @@ class Aliases(Verbs):
         per: str | None = None,
         hard: bool = False,
         per_task: float | None = None,
+        each_tenant: bool = False,
     ) -> None:
         """Limit the spending below *node*. The arguments are the options of `mesh budget set`."""
         await self.ask(
@@ -479,11 +490,31 @@ class Aliases(Verbs):
             per=per,
             hard=hard or None,
             per_task=per_task,
+            each_tenant=each_tenant or None,
         )
 
-    async def set_rate(self, node: Named, rate: str | None) -> None:
-        """Limit the starts of tasks below *node* on all machines, as in `100/1m`; None lifts it."""
-        await self.ask("budget_rate", node=name_of(node), rate="off" if rate is None else str(rate))
+    async def set_rate(self, node: Named, rate: str | None, *, each_tenant: bool = False) -> None:
+        """
+        Limit the starts of tasks below *node* on all machines, as in `100/1m`; None lifts it.
+
+        With *each_tenant*, the rate is for each tenant of the swarm that has none of its own.
+        """
+        text = "off" if rate is None else str(rate)
+        await self.ask(
+            "budget_rate", node=name_of(node), rate=text, each_tenant=each_tenant or None
+        )
+
+    async def set_tenants(self, swarm: Named, running: int | None = None) -> None:
+        """Let the child swarms of *swarm* take turns, each with at most *running* tasks at once."""
+        await self.ask("update", node=name_of(swarm), tenants=True, tenant_max=running)
+
+    async def tenant(self, swarm: Named, name: str) -> Worknode:
+        """
+        Return a tenant's item, which any other call takes. Raises NotFound if there is none.
+
+        Its `usage` and `budgets` have its spending, and `why` says why its tasks wait, if they do.
+        """
+        return Worknode(await self.ask("tenant_show", under=name_of(swarm), name=name))
 
     async def create_agent(
         self,

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, Literal, TypedDict
 
 from capability.ids import NodeKey, WorknodeId, session_id
-from capability.ops import OP_RESULT
+from capability.ops import NS_PLAIN, OP_RESULT
 from capability.values import Value
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
@@ -22,10 +22,12 @@ from mesh.worknode.inputs import has_input
 from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.lifecycle.writer import HistoryWriter
+from mesh.worknode.locks import LOCK
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle
-from mesh.worknode.parts import current_part, part_of
-from mesh.worknode.reading import read_fields
+from mesh.worknode.parts import address_of, current_part, part_of
+from mesh.worknode.reading import read_fields, register
+from mesh.worknode.redaction import redacted
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import HOLDS, Step, TaskState, is_ok, token_of
 from mesh.worknode.text import id_text, iso, node_of
@@ -76,6 +78,9 @@ class PartOf(TypedDict):
 class _Optional(TypedDict, total=False):
     has_input: bool
     part_of: PartOf
+    #: The name of the task's tenant.
+    tenant: str
+    lock: str
 
 
 class Results(TypedDict):
@@ -239,6 +244,13 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     optional: _Optional = {"has_input": True} if has_input(replica, task_id) else {}
     if (part := part_of(replica.store, task_id)) is not None:
         optional["part_of"] = {"address": id_text(part.address), "number": part.number}
+    context.node.tasks.refresh()
+    if (tenant := context.node.tasks.tenant_of(task_id)) is not None:
+        optional["tenant"] = title_of(replica, tenant)
+    if isinstance(
+        lock := register(replica, address_of(replica.store, task_id), NS_PLAIN, LOCK), str
+    ):
+        optional["lock"] = redacted(replica, lock)
     return {
         **context.response(task_id),
         **optional,

@@ -20,6 +20,7 @@ from mesh.features.automation.triggers import (
     trigger_view,
     without_overlap,
 )
+from mesh.features.policy import tenants
 from mesh.features.policy.trigger_suspension import why_suspended
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.keyed_tasks import warn_of_trigger
@@ -29,6 +30,7 @@ from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import CREATE_WITH_INPUT
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.compose import create_writes, shared_key
+from mesh.worknode.locks import check_name
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import register
 from mesh.worknode.text import Json
@@ -39,10 +41,11 @@ _INPUT_VERSION: Final = (0, 7)
 
 
 async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
-    replica = context.node.replica
     zone = args["timezone"] or local_zone(context, "timezone=")
     check_cron(context, args["cron"], zone)
-    parent = context.subtree(args["under"])
+    action = _action(context, args)
+    parent = await tenants.parent_for(context, args["under"], args["tenant"])
+    replica = context.node.replica
     composed = create_writes(
         parse_context(context),
         author=replica.author,
@@ -53,7 +56,7 @@ async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
             "type": "cron",
             "schedule": args["cron"],
             "zone": zone,
-            "action": _action(context, args),
+            "action": action,
         },
         key=shared_key(f"schedule:{args['key']}"),
     )
@@ -118,6 +121,10 @@ def _action(context: Context, args: ScheduleArgs) -> dict[str, Json]:
     else:
         name = CREATE_WITH_INPUT
         task = {"title": args["title"], "input": _checked_input(context, args["input"])}
+    if args["lock"] is not None:
+        check_name(args["lock"])
+        require_version(context, tenants.FIRST_VERSION, "a schedule with a lock", "omit the lock")
+        task["lock"] = args["lock"]
     return {name: task} if args["overlap"] else without_overlap(context, task)
 
 

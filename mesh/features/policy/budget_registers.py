@@ -7,12 +7,15 @@ Those registers override `_budget`, unless an older node or a soft budget has wr
 
 For example, Ben lowers the cost from $200 to $20, and Ana later changes the runs while offline. Her
 `_budget` still says $200, but the last write of the cost's own register is Ben's.
+
+The budget that a swarm gives each of its tenants is one register, and the last edit wins as a
+whole.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAN
@@ -21,7 +24,8 @@ from crdt.hlc import milliseconds
 from mesh.core.writes import SetRegister, Write
 from mesh.worknode.store import Store
 from mesh.worknode.task import BUDGET, HARD_BUDGET
-from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.tenants import TENANT_BUDGET, stored_value
+from mesh.worknode.text import from_json
 
 UNITS: Final = ("runs", "tokens", "cost_micros")
 PERIOD: Final = "period_s"
@@ -34,22 +38,46 @@ _PER_TASK: Final = "per_task_micros"
 Settings: TypeAlias = Mapping[str, int | None]
 
 
+class TenantSettings(NamedTuple):
+    """The budget of each tenant that has none of its own."""
+
+    settings: Settings
+    is_hard: bool
+    per_task_micros: int
+
+
+def tenant_settings_of(store: Store, swarm: WorknodeId) -> TenantSettings | None:
+    if not isinstance(whole := stored_value(store, swarm, TENANT_BUDGET), dict):
+        return None
+    settings = {name: _number(whole.get(name)) for name in (PERIOD, *UNITS)}
+    return TenantSettings(settings, whole.get("hard") is True, _number(whole.get(_PER_TASK)) or 0)
+
+
+def tenant_write(swarm: WorknodeId, budget: TenantSettings | None) -> Write:
+    whole = budget and {
+        **budget.settings,
+        "hard": budget.is_hard,
+        _PER_TASK: budget.per_task_micros,
+    }
+    return SetRegister(swarm, *TENANT_BUDGET, from_json(whole))
+
+
 def settings_of(store: Store, item: WorknodeId) -> Settings | None:
     """Return the budget that is set on *item* itself, ignoring malformed values."""
     if (shown := _shown(store, item)) is None:
         return None
-    if _value(store, item, BUDGET).get(_BY_SETTING) is not True:
+    if stored_value(store, item, BUDGET).get(_BY_SETTING) is not True:
         return shown
     return {**shown, **_own_registers(store, item)}
 
 
 def is_marked_hard(store: Store, item: WorknodeId) -> bool:
-    return isinstance(_value(store, item, HARD_BUDGET), dict)
+    return isinstance(stored_value(store, item, HARD_BUDGET), dict)
 
 
 def per_task_micros(store: Store, item: WorknodeId) -> int:
     """Return what one task may cost below the hard budget of *item*; 0 for no limit."""
-    return _number(_value(store, item, _register(_PER_TASK))) or 0
+    return _number(stored_value(store, item, _register(_PER_TASK))) or 0
 
 
 def per_task_writes(store: Store, item: WorknodeId, micros: int | None) -> list[Write]:
@@ -93,8 +121,8 @@ def mirror_writes(store: Store, item: WorknodeId) -> list[Write]:
 
 def _shown(store: Store, item: WorknodeId) -> Settings | None:
     """Return the budget as older nodes read it."""
-    whole = _value(store, item, BUDGET)
-    mark = _value(store, item, HARD_BUDGET)
+    whole = stored_value(store, item, BUDGET)
+    mark = stored_value(store, item, HARD_BUDGET)
     if not isinstance(whole, dict):
         return None
     settings = {name: _number(whole.get(name)) for name in (PERIOD, *UNITS)}
@@ -125,11 +153,6 @@ def _next_ms(store: Store, item: WorknodeId) -> int | None:
 
 def _register(setting: str) -> tuple[int, str]:
     return NS_PLAN, f"_budget:{setting}"
-
-
-def _value(store: Store, item: WorknodeId, register: tuple[int, str]) -> Json:
-    cell = store.cell(item, (*register, REGISTER))
-    return to_json(cell.value) if isinstance(cell, RegisterCell) else None
 
 
 def _number(value: object) -> int | None:

@@ -87,6 +87,12 @@ class BudgetShares:
             self._workers = {key: {*workers_of(self.node, key).values()} for key in members}
         return self._workers
 
+    def is_anybody_apart(self) -> bool:
+        """Whether any budget may have a share set aside, or leave this member none."""
+        node = self.node
+        others = (key for key, scopes in self._members().items() if scopes and key != node.node_key)
+        return self.is_cut_off() or not all(is_near(node, member) for member in others)
+
     def is_cut_off(self) -> bool:
         """Whether this member can have no share, and hears no other lasting one."""
         node = self.node

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, Literal, NotRequired, TypedDict
 
+from attrs import evolve
+
 from capability.ids import WorknodeId
 from capability.permissions import PLAN, WRITE
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
@@ -24,9 +26,10 @@ from mesh.features.agents.usage import (
     total_usage,
 )
 from mesh.features.policy import budget_registers
-from mesh.features.policy.budget_registers import PERIOD
+from mesh.features.policy.budget_registers import PERIOD, Settings, TenantSettings
 from mesh.features.policy.budget_shares import Share
 from mesh.features.policy.charges import Unreported, failed_without_usage, room_at_ms
+from mesh.features.policy.pruned_spending import Amounts
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import (
     UNITS,
@@ -37,7 +40,9 @@ from mesh.features.policy.spending import (
     hard_budgets,
     is_hard,
     spending_on,
+    tenant_budget_of,
 )
+from mesh.features.policy.tenants import require_tenants
 from mesh.node.route_problems import route_problems
 from mesh.operations import provisional
 from mesh.operations.args import (
@@ -66,6 +71,7 @@ from mesh.worknode.names import (
 )
 from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.resolve import resolve
+from mesh.worknode.tenants import swarm_of, tenancy_of
 from mesh.worknode.text import iso, parse_duration
 
 _PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}
@@ -99,6 +105,8 @@ class BudgetView(TypedDict):
     unpriced_runs: int
     percent: int
     state: Literal["ok", "warning", "exhausted"]
+    #: Present on the budget that a swarm gives each tenant, which itself uses nothing.
+    each_tenant: NotRequired[bool]
     #: The cost with estimates and running totals, which only a hard budget counts.
     estimated_cost_usd: NotRequired[float]
     #: Only in `budget show`, and if there are any: the runs that failed and reported nothing.
@@ -124,17 +132,13 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     """Set the limits on agent runs, LLM tokens and cost for the tasks in a subtree."""
     subtree = resolve(context.node.replica, args["node"])
     store = context.node.replica.store
-    before = budget_registers.settings_of(store, subtree)
-    was_hard = before is not None and budget_registers.is_marked_hard(store, subtree)
-    has_mark = args["hard"] or was_hard
-    if args["per_task"] is not None and not has_mark:
-        raise UsageError("--per-task stops runs, so it needs a hard budget", hint="add --hard")
-    kept = before if before and has_mark else {PERIOD: _PERIODS_S["day"], **dict.fromkeys(UNITS)}
-    limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
-    if not limits and all(kept[unit] is None for unit in UNITS):
-        raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
-    warn_if_meant_as_months(context, args["per"] or "")
-    named = {**limits, **({} if args["per"] is None else {PERIOD: _period_s(args["per"])})}
+    if args["each_tenant"]:
+        return await _set_for_tenants(context, subtree, args)
+    # A tenant's first budget of its own is an edit of the one that it has from its swarm.
+    swarm = swarm_of(store, subtree)
+    inherited = None if swarm is None else tenant_budget_of(store, swarm)
+    period_s = _PERIODS_S["day"] if inherited is None else inherited.period_s
+    has_mark, kept, named = _edit(context, budget_of(store, subtree), args, period_s)
     if has_mark:
         writes = budget_registers.edit_writes(store, subtree, kept, named)
         writes += budget_registers.per_task_writes(store, subtree, _micros(args["per_task"]))
@@ -146,6 +150,49 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
         await provisional.exactly(context, lambda: spending_on(context.node, subtree))
     _warn_of_unknown_cost(context, subtree)
     return budgets_on(context, subtree)[0]
+
+
+def _edit(
+    context: Context, before: Budget | None, args: BudgetSetArgs, default_period_s: int | None
+) -> tuple[bool, Settings, Settings]:
+    """Return whether the new budget is hard, the settings that it keeps, and those it names."""
+    is_hard = args["hard"] or (before is not None and before.is_hard)
+    if args["per_task"] is not None and not is_hard:
+        raise UsageError("--per-task stops runs, so it needs a hard budget", hint="add --hard")
+    base = before if before and is_hard else Budget(default_period_s)
+    limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
+    if not limits and not base.limits:
+        raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
+    warn_if_meant_as_months(context, args["per"] or "")
+    kept = {PERIOD: base.period_s, **dict.fromkeys(UNITS), **base.limits}
+    named = {**limits, **({} if args["per"] is None else {PERIOD: _period_s(args["per"])})}
+    return is_hard, kept, named
+
+
+async def _set_for_tenants(context: Context, swarm: WorknodeId, args: BudgetSetArgs) -> BudgetView:
+    require_tenants(context, swarm)
+    store = context.node.replica.store
+    before = tenant_budget_of(store, swarm)
+    is_hard, kept, named = _edit(context, before, args, _PERIODS_S["day"])
+    if (per_task := _micros(args["per_task"])) is None:
+        per_task = before.per_task_micros if before else 0
+    wanted = TenantSettings({**kept, **named}, is_hard, per_task)
+    # A program states its budget at each start.
+    if wanted != budget_registers.tenant_settings_of(store, swarm):
+        await context.submit([budget_registers.tenant_write(swarm, wanted)])
+    budget = evolve(Budget.of(wanted.settings), is_hard=is_hard, per_task_micros=per_task)
+    return _view_for_tenants(context, swarm, budget)
+
+
+def _view_for_tenants(context: Context, swarm: WorknodeId, budget: Budget) -> BudgetView:
+    return {**_view(context, Spending(swarm, budget, Amounts())), "each_tenant": True}
+
+
+def _of_each_tenant(context: Context, item: WorknodeId) -> list[BudgetView]:
+    store = context.node.replica.store
+    budget = tenant_budget_of(store, item) if tenancy_of(store, item) else None
+    is_shown = budget is not None and context.can_see(item)
+    return [_view_for_tenants(context, item, budget)] if budget and is_shown else []
 
 
 def _period_s(text: str) -> int | None:
@@ -169,11 +216,21 @@ async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
     """Remove the budget of a subtree."""
     replica = context.node.replica
     subtree = resolve(replica, args["node"])
-    if budget_of(replica.store, subtree) is None:
+    store = replica.store
+    if args["each_tenant"]:
+        is_set = budget_registers.tenant_settings_of(store, subtree) is not None
+        writes = [budget_registers.tenant_write(subtree, None)]
+        lacking = "budget for each tenant"
+    else:
+        is_set = budget_registers.settings_of(store, subtree) is not None
+        writes = budget_registers.removal_writes(store, subtree)
+        lacking = "budget of its own" if budget_of(store, subtree) else "budget"
+    if not is_set:
         raise Precondition(
-            f"{short_id(replica, subtree)} has no budget", hint="list the budgets: mesh budget show"
+            f"{short_id(replica, subtree)} has no {lacking}",
+            hint="list the budgets: mesh budget show",
         )
-    await context.submit(budget_registers.removal_writes(replica.store, subtree))
+    await context.submit(writes)
     return reference(replica, subtree)
 
 
@@ -185,7 +242,8 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
     """
     if args["node"]:
         item = resolve(context.node.replica, args["node"])
-        return [_whole_view(context, it) for it in _visible_spending(context, item)]
+        own = [_whole_view(context, it) for it in _visible_spending(context, item)]
+        return [*own, *_of_each_tenant(context, item)]
     store = context.node.replica.store
     slices = TimeSlices(context.node)
     budgets: list[BudgetView] = []
@@ -194,9 +252,11 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
     for parent in {store.parent(item) for item in candidates} - candidates:
         candidates.update(() if parent is None else (parent, *ancestors_of(store, parent)))
     for subtree in sorted(candidates):
-        if budget_of(store, subtree) is not None and not is_archived(store, subtree):
+        if budget_registers.settings_of(store, subtree) and not is_archived(store, subtree):
             budgets += (_whole_view(context, it) for it in _visible_spending(context, subtree)[:1])
         await slices.next()
+    for swarm in context.node.tasks.with_tenants():
+        budgets += _of_each_tenant(context, swarm)
     return budgets
 
 
@@ -224,12 +284,18 @@ def _visible_spending(context: Context, worknode_id: WorknodeId) -> list[Spendin
 
 
 def hard_budgets_around(context: Context, root: WorknodeId) -> list[BudgetView]:
-    """Return the hard budgets above and below *root*."""
+    """Return the hard budgets above and below *root*, except those of the tenants below it."""
     store = context.node.replica.store
+    backlog = context.node.tasks
+    items = hard_budgets(context.node)
+    own = backlog.tenant_of(root)
+    if own is not None and own not in items and (it := budget_of(store, own)) and it.is_hard:
+        items.append(own)
     return [
         budgets_on(context, item)[0]
-        for item in filter(context.can_see, hard_budgets(context.node))
-        if is_within(store, item, root) or is_within(store, root, item)
+        for item in filter(context.can_see, items)
+        if is_within(store, root, item)
+        or (is_within(store, item, root) and backlog.tenant_of(item) == own)
     ]
 
 
@@ -270,8 +336,7 @@ def _view(context: Context, spending: Spending) -> BudgetView:
     if budget.is_hard:
         view["hard"] = True
         view["out_of_reach"] = [share_view(context, budget, share) for share in spending.shares]
-        per_task = budget_registers.per_task_micros(context.node.replica.store, spending.subtree)
-        view["per_task_usd"] = per_task / MICROS_PER_USD or None
+        view["per_task_usd"] = budget.per_task_micros / MICROS_PER_USD or None
         room_ms = room_at_ms(context.node, spending)
         view["resumes_at"] = None if room_ms is None else iso(room_ms)
     return view

@@ -28,7 +28,7 @@ from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, decode, encode
 from crdt.errors import CodecError
 from mesh.features.agents.usage import Reported, counted_runs, reports_of
-from mesh.features.policy.budget_registers import PERIOD, UNITS, settings_of
+from mesh.features.policy.budget_registers import PERIOD, UNITS, settings_of, tenant_settings_of
 from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.pruning.choice import Floors, is_task
 from mesh.replica.replica import Replica
@@ -157,7 +157,10 @@ def spending_notes(
 
 
 def _longest_period_ms(store: Store, item: WorknodeId) -> int:
-    budgets = filter(None, (settings_of(store, scope) for scope in _scopes(store, item)))
+    scopes = _scopes(store, item)
+    of_tenants = filter(None, (tenant_settings_of(store, scope) for scope in scopes))
+    budgets = [*filter(None, (settings_of(store, scope) for scope in scopes))]
+    budgets += (budget.settings for budget in of_tenants)
     return 1_000 * max((settings[PERIOD] or 0 for settings in budgets), default=0)
 
 
@@ -260,13 +263,16 @@ class _Series:
 
 @define(eq=False)
 class PrunedSpending:
-    """The spending that the index lacks. A query costs O(items that have lost runs to prunings)."""
+    """The spending that the index lacks. A query costs O(items below it that have lost runs)."""
 
     replica: Replica
     _store: Store | None = None
     _stubs: Stubs = field(factory=Stubs)
     _noted: list[tuple[WorknodeId, _Series]] = field(factory=list)
     _late: list[tuple[WorknodeId, _Series]] = field(factory=list)
+    #: All series at and below each item, as long as the tree has this many moves.
+    _by_subtree: dict[WorknodeId, list[_Series]] = field(factory=dict)
+    _sorted_at: int | None = None
 
     @classmethod
     def of(cls, node: Node) -> PrunedSpending:
@@ -290,9 +296,16 @@ class PrunedSpending:
         if self._store is not store:
             self._store = store
             self._noted = [(scope, _Series(it)) for scope, it in _noted(store).items() if it]
+            self._sorted_at = None
         if self._stubs.refresh(store):
             late = ((stub, charges_of(self.replica, stub)) for stub in self._stubs.items)
             self._late = [(stub, _Series(charges)) for stub, charges in late if charges]
-        for scope, series in chain(self._noted, self._late):
-            if series.charges[-1].at_ms > after_ms and subtree in _scopes(store, scope):
-                yield series
+            self._sorted_at = None
+        if self._sorted_at != store.move_count:
+            self._sorted_at = store.move_count
+            self._by_subtree = {}
+            for scope, series in chain(self._noted, self._late):
+                for item in _scopes(store, scope):
+                    self._by_subtree.setdefault(item, []).append(series)
+        below = self._by_subtree.get(subtree, ())
+        return (series for series in below if series.charges[-1].at_ms > after_ms)

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from mesh.core.errors import Unavailable, UsageError
 from mesh.core.writes import SetRegister
-from mesh.features.policy.starts import RATE, Rate, Starts, rate_of, rates_on
+from mesh.features.policy.starts import RATE, Rate, Starts, rates_on, stored_rate
+from mesh.features.policy.tenants import require_tenants
 from mesh.operations import provisional
 from mesh.operations.args import BudgetRateArgs
 from mesh.operations.context import Context
 from mesh.operations.periods import warn_if_meant_as_months
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
+from mesh.worknode.tenants import TENANT_RATE, tenancy_of
 from mesh.worknode.text import from_json, parse_duration
 
 #: Each start within a rate's period takes about 300 bytes of memory.
@@ -33,6 +35,8 @@ class RateView(TypedDict):
     starts: int
     period_s: int
     used: int
+    #: Present on the rate that a swarm gives each tenant, which itself uses nothing.
+    each_tenant: NotRequired[bool]
 
 
 def parse_rate(text: str) -> tuple[int, int] | None:
@@ -71,10 +75,13 @@ async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
     parsed = parse_rate(args["rate"])
     warn_if_meant_as_months(context, args["rate"])
     wanted = None if parsed is None else Rate(subtree, *parsed)
+    if args["each_tenant"]:
+        require_tenants(context, subtree)
+    register = TENANT_RATE if args["each_tenant"] else RATE
     # A program sets its rate at each start.
-    if wanted != rate_of(context.node.replica.store, subtree):
+    if wanted != stored_rate(context.node.replica.store, subtree, register):
         stored = wanted and {"starts": wanted.starts, "period_s": wanted.period_s}
-        await context.submit([SetRegister(subtree, *RATE, from_json(stored))])
+        await context.submit([SetRegister(subtree, *register, from_json(stored))])
     # The rate is set, so a long wait for its starts must not fail the call.
     with suppress(Unavailable):
         return await provisional.exactly(context, lambda: rate_views(context, subtree))
@@ -82,16 +89,23 @@ async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
 
 
 def rate_views(context: Context, item: WorknodeId) -> list[RateView]:
-    """Return the rates of an item and its ancestors, nearest first."""
-    replica = context.node.replica
-    return [
-        RateView(
-            of=reference(replica, found.subtree),
-            rate=rate_text(found),
-            starts=found.starts,
-            period_s=found.period_s,
-            used=Starts.of(context.node).count(found),
-        )
-        for found in rates_on(replica.store, item)
+    """Return the rates of an item and its ancestors, nearest first, then that of its tenants."""
+    store = context.node.replica.store
+    views = [
+        _view(context, found, Starts.of(context.node).count(found))
+        for found in rates_on(store, item)
         if context.can_see(found.subtree)
     ]
+    if (each := stored_rate(store, item, TENANT_RATE)) and tenancy_of(store, item):
+        views.append({**_view(context, each, 0), "each_tenant": True})
+    return views
+
+
+def _view(context: Context, rate: Rate, used: int) -> RateView:
+    return RateView(
+        of=reference(context.node.replica, rate.subtree),
+        rate=rate_text(rate),
+        starts=rate.starts,
+        period_s=rate.period_s,
+        used=used,
+    )

@@ -13,12 +13,12 @@ import math
 from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
 from contextlib import suppress
+from heapq import heappop, heappush
 from operator import itemgetter
 from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAN
-from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.features.agents.usage import is_counted, runs_of
@@ -31,11 +31,11 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
-from mesh.worknode.gates import checked_task
+from mesh.worknode.gates import checked_task, lineage
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import LOST
-from mesh.worknode.text import to_json
+from mesh.worknode.tenants import TENANT_RATE, stored_value, swarm_of
 
 #: The register is in the plan namespace, so a member who may only work cannot raise a rate.
 RATE: Final = (NS_PLAN, "_rate")
@@ -55,12 +55,21 @@ class Rate(NamedTuple):
     subtree: WorknodeId
     starts: int
     period_s: int
+    #: If the subtree is a tenant without a rate of its own: the swarm from which it has this one.
+    swarm: WorknodeId | None = None
 
 
 def rate_of(store: Store, subtree: WorknodeId) -> Rate | None:
-    """Return the rate that is set on *subtree* itself, ignoring malformed values."""
-    cell = store.cell(subtree, (*RATE, REGISTER))
-    match to_json(cell.value) if isinstance(cell, RegisterCell) else None:
+    """Return the rate of *subtree* itself, which a tenant may have from its swarm."""
+    if (own := stored_rate(store, subtree, RATE)) or (swarm := swarm_of(store, subtree)) is None:
+        return own
+    inherited = stored_rate(store, swarm, TENANT_RATE)
+    return inherited and inherited._replace(subtree=subtree, swarm=swarm)
+
+
+def stored_rate(store: Store, subtree: WorknodeId, register: tuple[int, str]) -> Rate | None:
+    """Return the rate in a register of *subtree*, ignoring malformed values."""
+    match stored_value(store, subtree, register):
         case {"starts": int(starts), "period_s": int(period_s)} if starts > 0 and period_s > 0:
             return Rate(subtree, starts, period_s)
     return None
@@ -81,6 +90,10 @@ class _Window:
     generation: int
     in_order: list[tuple[int, WorknodeId]] = field(factory=list)
     by_task: defaultdict[WorknodeId, list[int]] = field(factory=lambda: defaultdict(list))
+    #: Whether it has the starts of pruned tasks yet.
+    has_pruned: bool = False
+    #: The last `room_at_ms` for which the node's idle workers are woken.
+    announced_ms: int = 0
 
     def contains(self, store: Store, task: WorknodeId, scope: WorknodeId | None) -> bool:
         subtree = self.rate.subtree
@@ -115,11 +128,43 @@ class _Window:
 
 
 @define(eq=False)
+class _TenantWindows:
+    """The windows of the rate that a swarm gives each tenant, which one query has filled."""
+
+    #: Its subtree is the swarm.
+    rate: Rate
+    generation: int
+    by_tenant: dict[WorknodeId, _Window] = field(factory=dict)
+    _swept_at: int = _EMPTY_WINDOWS_MAX
+
+    def of(self, tenant: WorknodeId) -> _Window:
+        if tenant not in self.by_tenant:
+            self.by_tenant[tenant] = _Window(self.rate._replace(subtree=tenant), self.generation)
+        return self.by_tenant[tenant]
+
+    def above(self, path: list[WorknodeId]) -> _Window | None:
+        """Return the window of the tenant in a lineage, if it has one."""
+        swarm = self.rate.subtree
+        return self.of(path[path.index(swarm) - 1]) if swarm in path[1:] else None
+
+    def sweep(self, now_ms: int) -> None:
+        """Drop the empty windows, whenever their number has doubled."""
+        if len(self.by_tenant) > 2 * self._swept_at:
+            for window in self.by_tenant.values():
+                window.expire(now_ms)
+            self.by_tenant = {key: it for key, it in self.by_tenant.items() if it.in_order}
+            self._swept_at = max(_EMPTY_WINDOWS_MAX, len(self.by_tenant))
+
+
+@define(eq=False)
 class Starts:
     """One node's count of recent starts. Its memory is O(starts within the periods of rates)."""
 
     node: Node
     _windows: dict[WorknodeId, _Window] = field(factory=dict)
+    _of_tenants: dict[WorknodeId, _TenantWindows] = field(factory=dict)
+    #: A heap of the times at which the rates that were found reached have room again.
+    _rooms_ms: list[int] = field(factory=list)
 
     @classmethod
     def of(cls, node: Node) -> Starts:
@@ -127,46 +172,86 @@ class Starts:
 
     def count(self, rate: Rate) -> int:
         """Count the starts within the period of *rate*. Until they are indexed, it is reached."""
-        # The index may reset twice: for a damaged file, and then if the new file is unwritable.
-        for _ in range(2):
-            with suppress(IndexReset):
-                return self._count(rate)
-        return self._count(rate)
+        window = self._window(rate)
+        return rate.starts if window is None else len(window.in_order)
+
+    def room_at_ms(self, rate: Rate) -> int:
+        """Return when a reached rate has room again; 0 if it has room, or if that is unknown."""
+        window = self._window(rate)
+        return 0 if window is None else window.room_at_ms
 
     def next_room_s(self) -> float:
         """Return the time until a rate that was found reached has room again; infinite if none."""
         now_ms = self.node.now().wall_ms
-        waits_ms = (window.room_at_ms - now_ms for window in self._windows.values())
+        self._forget_rooms(now_ms)
         # The clock is truncated to milliseconds.
-        return (min((ms for ms in waits_ms if ms > 0), default=math.inf) + 1) / 1_000
+        return (self._rooms_ms[0] - now_ms + 1) / 1_000 if self._rooms_ms else math.inf
 
-    def _count(self, rate: Rate) -> int:
+    def _forget_rooms(self, now_ms: int) -> None:
+        while self._rooms_ms and self._rooms_ms[0] <= now_ms:
+            heappop(self._rooms_ms)
+
+    def _window(self, rate: Rate) -> _Window | None:
+        # The index may reset twice: for a damaged file, and then if the new file is unwritable.
+        for _ in range(2):
+            with suppress(IndexReset):
+                return self._current_window(rate)
+        return self._current_window(rate)
+
+    def _current_window(self, rate: Rate) -> _Window | None:
         index = index_of(self.node)
-        if not index.covers(self.node.now().wall_ms - 1_000 * rate.period_s):
-            return rate.starts
-        window = self._windows.get(rate.subtree)
-        if window is None or (window.rate, window.generation) != (rate, index.generation):
-            window = self._read(index, rate)
-        window.expire(self.node.now().wall_ms)
-        return len(window.in_order)
-
-    def _read(self, index: Index, rate: Rate) -> _Window:
-        window = _Window(rate, index.generation)
         now_ms = self.node.now().wall_ms
+        if not index.covers(now_ms - 1_000 * rate.period_s):
+            return None
+        if self._observe not in index.observers:
+            index.observers.append(self._observe)
+        window = self._windows.get(rate.subtree)
+        if rate.swarm is not None:
+            window = self._tenants(index, rate._replace(subtree=rate.swarm)).of(rate.subtree)
+        elif window is None or (window.rate, window.generation) != (rate, index.generation):
+            window = self._read(index, rate)
+        if not window.has_pruned:
+            self._add_pruned(window)
+        window.expire(now_ms)
+        if window.room_at_ms not in {0, window.announced_ms}:
+            window.announced_ms = window.room_at_ms
+            self._forget_rooms(now_ms)
+            heappush(self._rooms_ms, window.room_at_ms)
+        return window
+
+    def _recent(self, index: Index, rate: Rate) -> list[tuple[WorknodeId, WorknodeId | None, int]]:
         # The index dates a run from its last report. That errs on the safe side, for one period,
         # and saves reading every finished task from disk.
-        for task, scope, at_ms in index.rows(_RECENT, max(-1, now_ms - 1_000 * rate.period_s)):
-            if window.contains(self.node.replica.store, task, scope):
-                window.add(task, at_ms)
-        since_ms = now_ms - 1_000 * rate.period_s
+        return index.rows(_RECENT, max(-1, self.node.now().wall_ms - 1_000 * rate.period_s))
+
+    def _add_pruned(self, window: _Window) -> None:
+        rate = window.rate
+        since_ms = self.node.now().wall_ms - 1_000 * rate.period_s
+        window.has_pruned = True
         for at_ms, amounts in PrunedSpending.of(self.node).charges(rate.subtree, since_ms):
             for _ in range(min(amounts.runs, rate.starts)):
                 window.add(_PRUNED, at_ms)
-        if self._observe not in index.observers:
-            index.observers.append(self._observe)
+
+    def _tenants(self, index: Index, rate: Rate) -> _TenantWindows:
+        windows = self._of_tenants.get(rate.subtree)
+        if windows is None or (windows.rate, windows.generation) != (rate, index.generation):
+            windows = _TenantWindows(rate, index.generation)
+            store = self.node.replica.store
+            for task, scope, at_ms in self._recent(index, rate):
+                if scope is not None and (window := windows.above(lineage(store, scope))):
+                    window.add(task, at_ms)
+            self._of_tenants[rate.subtree] = windows
+        windows.sweep(self.node.now().wall_ms)
+        return windows
+
+    def _read(self, index: Index, rate: Rate) -> _Window:
+        window = _Window(rate, index.generation)
+        for task, scope, at_ms in self._recent(index, rate):
+            if window.contains(self.node.replica.store, task, scope):
+                window.add(task, at_ms)
         # Over the years, most rates are those of finished batches.
         for other in self._windows.values():
-            other.expire(now_ms)
+            other.expire(self.node.now().wall_ms)
         in_use = {subtree: other for subtree, other in self._windows.items() if other.in_order}
         if len(self._windows) - len(in_use) > _EMPTY_WINDOWS_MAX:
             self._windows = in_use
@@ -174,11 +259,14 @@ class Starts:
         return window
 
     def _observe(self, task: WorknodeId, item: Item, _: Previous | None) -> None:
-        store = self.node.replica.store
-        for window in self._windows.values() if item.runs else ():
-            if window.contains(store, task, item.scope):
-                window.replace(task, _starts_ms(self.node, task))
-                window.expire(self.node.now().wall_ms)
+        if not item.runs:
+            return
+        above = [] if item.scope is None else lineage(self.node.replica.store, item.scope)
+        own = map(self._windows.get, (task, *above))
+        of_tenants = (windows.above(above) for windows in self._of_tenants.values())
+        for window in filter(None, (*own, *of_tenants)):
+            window.replace(task, _starts_ms(self.node, task))
+            window.expire(self.node.now().wall_ms)
 
 
 def _starts_ms(node: Node, task: WorknodeId) -> list[int]:

@@ -22,6 +22,7 @@ How far the work is:
 - `queues` shows each merge queue and the state of its target.
 - `batches` shows each batch's counts, pace, cost and failures.
 - `swarm_summary` shows a swarm's workers, queue, errors and run times.
+- `tenants` shows one tenant, and why its tasks wait.
 - `ready_times` says since when a task has been ready.
 - `failure_groups` groups a batch's or swarm's failures by cause, and `overdue_runs` finds runs that
   hang.

@@ -9,12 +9,15 @@ The worker's own rules are in `mesh.runs`.
 A run, from start to end:
 
 - `worker_queue` holds idle jobs until each has a claim.
+- `empty_subtrees` lets those sleep whose subtree has no task.
+- `groups` names each task's group, and leaves out the groups that a worker has paused.
 - `due_schedules` keeps a job with `until_empty` from ending while a schedule is about to fire.
 - `running_tasks` watches the claims, and keeps a task from running twice at once on this machine.
 - `claim_status` tells `mesh work` whether a claim still holds.
 - `run_stops` decides whether a run must stop although its claim holds: for the brake, or a hard
   budget.
 - `metering` takes the readings of what a run spends, gossips them, and decides when to log them.
+  `budget_rounds` says which hard budgets it reads.
 - `attempt_end` records the outcome and the job's next claim in one entry.
 - `claim_reaper` submits a dead worker's saved results, and ends its claims. `own_claims` indexes
   the claims that the reaper may have to end.

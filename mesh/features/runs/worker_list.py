@@ -12,6 +12,7 @@ from mesh.core.sessions import Process
 from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import agent_of, process_of
+from mesh.features.runs.groups import name_of_group, swarm_in
 from mesh.features.runs.own_workers import WorkerState, own_workers, state_of
 from mesh.features.runs.paused_workers import WorkerId, pause_reasons, reason_of, worker_names
 from mesh.features.runs.published_workers import FIELD, ListedWorker, listed, published_by
@@ -50,6 +51,7 @@ class WorkerView(TypedDict):
         skills: None if it takes tasks with any skills.
         jobs: None for `work()`, where the program decides how many tasks run at once.
         reason: Why it has paused.
+        paused_groups: The first tenants, swarms or handlers whose tasks it has paused.
     """
 
     name: str
@@ -61,6 +63,7 @@ class WorkerView(TypedDict):
     skills: list[str] | None
     state: WorkerState
     reason: str | None
+    paused_groups: list[str]
     jobs: int | None
     busy: int
     version: str | None
@@ -156,11 +159,17 @@ class Machine:
             "state": "away" if self.is_away else state,
             # The reason may quote the error of any task, so it needs a view of the whole tree.
             "reason": reason if context.can_see(replica.store.root) else None,
+            "paused_groups": self._paused_groups(worker),
             "jobs": status.jobs,
             "busy": busy,
             "version": status.version,
             "runs": [self._run(worker, *claim) for claim in claims[:RUNS_MAX]],
         }
+
+    def _paused_groups(self, worker: ListedWorker) -> list[str]:
+        swarms = ((key, swarm_in(key)) for key in worker.status.paused_groups)
+        visible = (key for key, swarm in swarms if swarm and self._context.can_see(swarm))
+        return sorted(filter(None, (name_of_group(self._node, key) for key in visible)))
 
     def free_jobs(self, worker: ListedWorker) -> int:
         """Return how many more tasks another machine's worker takes now. `work()` counts as one."""

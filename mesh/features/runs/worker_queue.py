@@ -3,7 +3,8 @@ The worker queue: idle workers wait here, in the node, until they have a claim.
 
 Workers with the same filter wait in one FIFO line. Only the first one searches for work when
 something changes, and the next takes over as soon as it has selected a task. An edit therefore
-costs one search per line, and a new task wakes one worker.
+costs one search per line, and a new task wakes one worker. A line whose subtree has no open task
+wakes only for changes there.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.runs import takers
 from mesh.features.runs.due_schedules import is_task_due
+from mesh.features.runs.empty_subtrees import EmptySubtrees
+from mesh.features.runs.groups import GroupChoice, GroupView, group_view
 from mesh.features.runs.home_regions import left_to_their_regions
 from mesh.features.runs.metering import note_worker
 from mesh.features.runs.own_workers import AnyRegistration, is_frozen, note_alive
@@ -101,6 +104,7 @@ class WorkerClaim(TypedDict):
     empty: bool
     releases: NotRequired[int]
     exclusive: NotRequired[bool]
+    group: NotRequired[GroupView]
     #: The answer of `change_begin`, if that was performed with the claim.
     start: NotRequired[Any]
 
@@ -123,6 +127,8 @@ class Loop:
     on_selected: Callable[[WorknodeId], None]
     accept: Callable[[WorknodeId], bool] | None
     registration: LoopRegistration | None = None
+    #: All claims of one request share it.
+    groups: GroupChoice = field(factory=GroupChoice)
 
 
 class _NeedsVoters(Exception):
@@ -137,6 +143,7 @@ class WorkerQueue:
     waiters: set[_Waiter] = field(factory=set)
     #: Tasks that this node's workers are not offered, each until a time on trio's clock.
     withheld: dict[WorknodeId, float] = field(factory=dict)
+    empty_subtrees: EmptySubtrees = field(factory=EmptySubtrees)
 
     def withhold(self, task: WorknodeId, duration_s: float) -> None:
         self.withheld[task] = trio.current_time() + duration_s
@@ -179,6 +186,10 @@ class _Waiter:
     _is_recalled: bool = False
     _sleep: trio.CancelScope = field(factory=trio.CancelScope)
     _selected: list[WorknodeId] = field(factory=list)
+    _groups: GroupChoice = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._groups = self.loop.groups if self.loop else GroupChoice.of(self.args)
 
     def task_filter(self) -> TaskFilter:
         return evolve(TaskFilter.of(self.args), accept=self.loop.accept if self.loop else None)
@@ -186,7 +197,7 @@ class _Waiter:
     async def run(self) -> WorkerClaim:
         task_filter = self.task_filter()
         values = [value for name, value in self.args.items() if name != "seconds"]
-        key = repr([*values, self.loop is None, task_filter.accept is None])
+        key = repr([*values, self.loop is None, task_filter.accept is None, str(self._groups)])
         line = self._line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
         self.queue.waiters.add(self)
         self.keeps_looking = self.deadline_s > trio.current_time()
@@ -259,7 +270,8 @@ class _Waiter:
             self._selected.clear()
             self._head_start_end_s = math.inf
             accept = self._accept(task_filter)
-            wanted = evolve(task_filter, accept=accept, is_loop=True, remembers=True)
+            wanted = self._groups.narrowed(self.context, task_filter)
+            wanted = evolve(wanted, accept=accept, is_loop=True, remembers=True)
             hiccups.warn_if_alone(self.context)
             node.services.get(Jobs).note(self.context.session, wanted)
             try:
@@ -363,6 +375,8 @@ class _Waiter:
         def accept(task: WorknodeId) -> bool:
             if task in skipped or task in withheld or running.withholds(node, task):
                 return False
+            if not self._groups.accepts(node, task):
+                return False
             return task_filter.accept is None or task_filter.accept(task)
 
         return accept
@@ -374,6 +388,7 @@ class _Waiter:
         if not self.may_ask_voters and self.context.node.replica.store.worknodes[task].is_exclusive:
             raise _NeedsVoters
         self._selected.append(task)
+        self._groups.note_selected(self.context.node, task)
         if self.loop is not None:
             self.loop.on_selected(task)
         self._events = None
@@ -388,7 +403,8 @@ class _Waiter:
         and the request's deadline also end the sleep.
         """
         period_s = _FOLLOWER_POLL_S
-        if self._events is not None:
+        empty = self._empty_subtree()
+        if self._events is not None and empty is None:
             period_s = min(_POLL_S, next_room_s(self.context.node))
         poll_s = min(trio.current_time() + period_s, self._head_start_end_s)
         self._sleep = trio.move_on_at(min(self.deadline_s, poll_s))
@@ -398,8 +414,11 @@ class _Waiter:
                 self._turn.callback(line.release)
                 self._events = self._turn.enter_context(closing(self.context.node.subscribe()))
                 return
-            while _is_only_a_step(await anext(self._events)):
-                continue
+            if empty is not None:
+                await self.queue.empty_subtrees.until_changed(self.context.node, empty)
+            else:
+                while _is_only_a_step(await anext(self._events)):
+                    continue
             self._has_news = True
             if _has_rival(self.context.node):
                 await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
@@ -407,6 +426,13 @@ class _Waiter:
                 await trio.sleep_until(self._rested_s)
             with closing(self.context.node.subscribe()) as latest:
                 self._events.cursor = latest.cursor
+
+    def _empty_subtree(self) -> WorknodeId | None:
+        """Return this worker's subtree if that has no open task, and the worker waits for one."""
+        if self._events is None or not self.args["under"] or self.args["until_empty"]:
+            return None
+        under = self.context.subtree(self.args["under"])
+        return None if self.context.node.tasks.open_count(under) else under
 
 
 def _is_only_a_step(event: Event | Reset) -> bool:
@@ -497,6 +523,7 @@ def _claimed(context: Context, view: WorkView) -> WorkerClaim:
         "empty": False,
         "releases": release_count(replica, task),
         "exclusive": replica.store.worknodes[task].is_exclusive,
+        "group": group_view(context.node, task),
     }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
+from mesh.operations.specs.tree import LOCK, TENANT
 
 _NODE: Final = Argument(
     "node", required=True, place="TRIGGER", help="The trigger's id, from `mesh trigger list`."
@@ -173,6 +174,8 @@ _SCHEDULE: Final = Operation(
         Argument("key", required=True, help="Its name among the parent's schedules."),
         Argument("under", help="The parent of the trigger and its tasks."),
         Argument("input", bytes_max=4 * 1024 * 1024, help="The input of its tasks, as JSON."),
+        TENANT,
+        LOCK,
         Argument("timezone", bytes_max=64, help="The time zone. Default: the node's."),
         Argument(
             "overlap",

@@ -351,6 +351,13 @@ def _label(name: str, value: str, help_: str) -> Argument:
     return Argument(name, bytes_max=256, value=value, help=help_)
 
 
+_EACH_TENANT: Final = Argument(
+    "each_tenant",
+    "flag",
+    default=False,
+    help="Act on the limit that a swarm gives each tenant that has none of its own.",
+)
+
 _SET: Final = Operation(
     "budget_set",
     "mesh.features.policy.budgets:set_",
@@ -372,6 +379,7 @@ _SET: Final = Operation(
             "Stop a task that has cost this many US dollars, until a person resumes it. It needs "
             "a hard budget; 0 removes this limit."
         )._replace(name="per_task"),
+        _EACH_TENANT,
     ),
     effect="write",
     help=("Limit the money, model tokens or attempts that a subtree's tasks may use."),
@@ -400,7 +408,7 @@ _SHOW: Final = Operation(
 _REMOVE: Final = Operation(
     "budget_remove",
     "mesh.features.policy.budgets:remove",
-    (_ITEM,),
+    (_ITEM, _EACH_TENANT),
     effect="write",
     help="Remove the budget of a subtree.",
     answer="`id, short, title`",
@@ -420,6 +428,7 @@ _RATE: Final = Operation(
             bytes_max=64,
             help="Starts per period, such as 100/1m; or off.",
         ),
+        _EACH_TENANT,
     ),
     effect="write",
     help="Limit how often a subtree's tasks start, over all machines.",

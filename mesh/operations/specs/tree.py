@@ -13,6 +13,7 @@ WORKNODES_MAX: Final = 20_000
 ENTRIES_MAX: Final = 10_000
 #: The largest size that a batch records; JSON has no exact larger number.
 BATCH_SIZE_MAX: Final = 2**53
+_TENANT_RUNNING_MAX: Final = 1_000_000
 
 
 _NODE: Final = Argument(
@@ -84,6 +85,17 @@ BRIEF: Final = Argument(
     default=False,
     help="Show only the main fields of the first 20 results, and count the rest.",
 )
+TENANT: Final = Argument(
+    "tenant",
+    value="NAME",
+    help="Create it in this tenant of the parent, a swarm with tenants. A new name makes a tenant.",
+)
+LOCK: Final = Argument(
+    "lock",
+    value="NAME",
+    bytes_max=256,
+    help="Run the sibling tasks with this lock one at a time, in order, each to its end.",
+)
 _ANSWER: Final = "`name, version, help, open, status, fields: [{name, type, value, choices}]`"
 
 _CREATE: Final = Operation(
@@ -125,6 +137,8 @@ _CREATE: Final = Operation(
             bytes_max=4 * 1024 * 1024,
             help="A value for the task's worker, which finds it in the file $MESH_INPUT_FILE.",
         ),
+        TENANT,
+        LOCK,
         Argument("batch", is_cli_argument=False, help="The key of the `map` that creates it."),
         Argument(
             "batch_size",
@@ -364,6 +378,25 @@ UPDATE: Final = Operation(
             default=(),
             value="SET=VALUE",
             help="Remove a value from a multi-valued field.",
+        ),
+        Argument(
+            "tenants",
+            "flag",
+            default=False,
+            help="Make a swarm's child swarms its tenants, which take turns. It needs PLAN.",
+        ),
+        Argument(
+            "tenant_max",
+            "int",
+            least=1,
+            most=_TENANT_RUNNING_MAX,
+            help="With --tenants: run at most N tasks of each tenant at once. Default: no limit.",
+        ),
+        Argument(
+            "no_tenants",
+            "flag",
+            default=False,
+            help="Make a swarm's tenants ordinary child swarms, without its limits for each.",
         ),
         Argument(
             "local",

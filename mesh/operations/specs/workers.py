@@ -6,6 +6,7 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 from mesh.operations.specs import policy, tasks
+from mesh.operations.specs.programs import GROUP_CHOICE
 
 _READY: Final = next(spec for spec in tasks.TASKS.operations if spec.name == "ready")
 _PROCESS: Final = next(spec for spec in _READY.arguments if spec.name == "process")
@@ -45,6 +46,7 @@ FAMILY: Final = Family(
                     help="Stop waiting when no matching task is ready, claimed or deferred.",
                 ),
                 Argument("skip", "texts", default=(), help="The ids of tasks to skip."),
+                *GROUP_CHOICE,
             ),
             effect="write",
             acts=True,
@@ -56,8 +58,8 @@ FAMILY: Final = Family(
                 "only if it is streamed, because only then does the node notice that the caller "
                 "has gone."
             ),
-            answer="`task` or null, and `empty`; with a task also `exclusive` and `releases` (how "
-            "often it was released before)",
+            answer="`task` or null, and `empty`; with a task also its `group`, `exclusive` and "
+            "`releases` (how often it was released before)",
             needs="CLAIM",
             errors=(_MISSING, (6, "permission denied")),
         ),

@@ -70,7 +70,7 @@ _UNSUPPORTED: Final = {
         "fields",
     ),
     "ready": ("explain", "offline", "brief", *(argument.name for argument in FILTERS)),
-    "update": ("append", "under"),
+    "update": ("append", "under", "tenants", "tenant_max", "no_tenants"),
     "claim": ("offline",),
     "done": ("offline", "override"),
 }

@@ -55,6 +55,11 @@ def _parse_context(tx: Transaction) -> ParseContext:
 
 def create(tx: Transaction, args: dict[str, Any]) -> Any:
     """Create an item; if its parent has a child with the same idempotency `key`, return that."""
+    if args["tenant"] is not None or args["lock"] is not None:
+        raise Precondition(
+            "a SQLite task file has neither tenants nor locks",
+            hint="move the tasks into a mesh first: mesh migrate",
+        )
     fields = changes_of(args, session_label(tx.session), is_create=True).initial()
     parent = tx.resolve_subtree(args["under"])
     composed = create_writes(

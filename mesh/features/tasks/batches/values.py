@@ -36,7 +36,8 @@ from mesh.worknode import stops
 from mesh.worknode.batches import cancelled_batches, stored_key
 from mesh.worknode.compose import shared_key
 from mesh.worknode.inputs import input_of
-from mesh.worknode.names import short_id
+from mesh.worknode.locks import Lock
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.parts import part_of, start_of
 from mesh.worknode.pruned import is_spent, require_unpruned
 from mesh.worknode.record import STUB
@@ -125,6 +126,8 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
                 if _is_too_late(context, arguments):
                     response["is_batch_cancelled"] = True
                     break
+                if args["era"] is not None:
+                    _refuse_own_lock(context, maker_of(context, args["made_by"]), arguments)
                 task = await perform(context, OPERATIONS["create"], arguments)
             except MeshError as error:
                 response["refusal"] = {**failure(error), "status": status_of(error)}
@@ -144,6 +147,22 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
             if args["era"] is not None:
                 await reopen_passed_on(context, items)
     return response
+
+
+def _refuse_own_lock(context: Context, waiter: WorknodeId | None, arguments: Any) -> None:
+    """Refuse a child of `task.map` that would wait for a lock of the task that waits for it."""
+    match arguments:
+        case {"lock": str(name), "under": str(under)} if waiter is not None:
+            backlog = context.node.tasks
+            replica = context.node.replica
+            backlog.refresh()
+            held = map(backlog.lock_of, (waiter, *ancestors_of(replica.store, waiter)))
+            if Lock(context.subtree(under), name) in held:
+                raise UsageError(
+                    f"task {short_id(replica, waiter)} holds the lock {name!r:.60}, so children "
+                    "with that lock would wait for it for ever",
+                    hint="give the children another lock, or none",
+                )
 
 
 def _is_pruned(context: Context, arguments: Any) -> bool:

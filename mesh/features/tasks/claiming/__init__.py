@@ -21,6 +21,7 @@ Particular rules:
 - `precedence` lets a costly task wait for cheaper work, and a stopped task for the machine that has
   its conversation.
 - `rates` decides whether a rate has room, and how much of that room one node may take at once.
+- `tenant_rests` says for how long workers pass over a tenant that is at its budget or rate.
 - `hiccups` decides which tasks a loop leaves alone while its node's hub is away.
 - `parked_claims` holds back a task whose claim is parked, because two clocks differ.
 - `stacking` decides whether a task may start on prerequisites that have not landed.

@@ -75,11 +75,10 @@ async def cleared(context: Context, task: WorknodeId) -> AsyncIterator[Clearance
         yield Clearance(was_awaited=True)
         return
     try:
-        # Below a limit on concurrent claims, other nodes' claims on other tasks count too. So bar
+        # Below a limit or a lock, other nodes' claims on other tasks count too. So bar
         # no node, and let the confirmation wait for all of them before the limit is checked.
-        yield Clearance(
-            was_awaited=True, barred=() if node.tasks.is_limited(task) else advice.barred
-        )
+        has_rivals = node.tasks.is_limited(task) or node.tasks.has_lock(task)
+        yield Clearance(was_awaited=True, barred=() if has_rivals else advice.barred)
     finally:
         if node.replica.store.task_state(task).highest_attempt < attempt:
             with trio.move_on_after(_WITHDRAW_S_MAX, shield=True):

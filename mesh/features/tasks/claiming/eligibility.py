@@ -35,6 +35,7 @@ from mesh.features.tasks.claiming.hiccups import WAITS, awaited_hiccup, holds_ba
 from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates, unwritten_claims
 from mesh.features.tasks.claiming.refusals import RefusalIndex, Refusals
+from mesh.features.tasks.claiming.tenant_rests import rest_if_at_limit
 from mesh.features.tasks.goals.breakdown import goal_obstacle
 from mesh.features.tasks.outcomes.returns import turn_obstacle
 from mesh.features.tasks.steering.instructions import conflicting_fields
@@ -44,6 +45,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.operations.specs.tree import FILTERS
 from mesh.replica.replica import Replica
 from mesh.swarm.hiccups import Hiccup
+from mesh.worknode.backlog import Shortcuts
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.names import ancestors_of
@@ -73,6 +75,8 @@ class TaskFilter:
         trust: Whose instructions the caller takes; empty for anyone's.
         conditions: The filters of `mesh list` that the caller has given, by their names.
         accept: A further condition on the task's id.
+        skipped_swarms: Swarms whose own tasks *accept* refuses; it only saves time.
+        only_swarm: A swarm outside which *accept* refuses all tasks; it too only saves time.
         is_loop: Whether the caller is a worker or a Python loop, and so waits during a hiccup.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
         includes_later: Whether to include the tasks that wait for nothing but a rate, a parked
@@ -91,6 +95,8 @@ class TaskFilter:
     trust: tuple[str, ...] = ()
     conditions: tuple[tuple[str, object], ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
+    skipped_swarms: frozenset[WorknodeId] = frozenset()
+    only_swarm: WorknodeId | None = None
     is_loop: bool = False
     remembers: bool = False
     includes_later: bool = False
@@ -204,7 +210,8 @@ class Eligibility:
         # The jobs of workers use one record of refusals for each filter. Any other session may have
         # a grant of its own, so it gets a separate record.
         group = None if is_job_session(session) else session
-        shared = evolve(self.task_filter, accept=None), group
+        lasting = evolve(self.task_filter, accept=None, skipped_swarms=frozenset(), only_swarm=None)
+        shared = lasting, group
         return node.services.get(RefusalIndex).of(
             node.replica.store,
             node.now().mono_ms,
@@ -223,9 +230,23 @@ class Eligibility:
         return self._for_caller(task_id)
 
     def is_barred(self, container: WorknodeId) -> bool:
-        """Return whether a rate or a budget keeps all children of *container* from starting."""
+        """Return whether a pause of the caller, a rate or a budget stops all of *container*."""
+        if container in self.task_filter.skipped_swarms:
+            return True
         is_reached = self._rates is not None and self._rates.on(container) is not None
-        return is_reached or over_budget(self.context, container) is not None
+        is_barred = is_reached or over_budget(self.context, container) is not None
+        if is_barred and self.context.node.tasks.is_tenant(container):
+            rest_if_at_limit(self.context.node, container)
+        return is_barred
+
+    def shortcuts(self) -> Shortcuts:
+        """Return what the backlog may assume about the tasks that `accepts` refuses."""
+        return Shortcuts(
+            besides=self.refusals.sets if self.refusals else (),
+            is_barred=self.is_barred,
+            has_skills=self.has_skills,
+            skips_resting=self.task_filter.remembers and not self.task_filter.includes_later,
+        )
 
     def accepts(self, task_id: WorknodeId) -> bool:
         """Return whether the caller may be offered an unclaimed or abandoned task."""

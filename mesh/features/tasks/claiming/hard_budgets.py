@@ -11,11 +11,17 @@ from crdt.hlc import milliseconds
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import counted_runs
-from mesh.features.policy.budget_registers import per_task_micros
 from mesh.features.policy.budgets import BudgetView, show
 from mesh.features.policy.gates import review_gates
 from mesh.features.policy.running_totals import unlogged
-from mesh.features.policy.spending import UNITS, WARNING_SHARE, Spending, is_hard, spending_on
+from mesh.features.policy.spending import (
+    UNITS,
+    WARNING_SHARE,
+    Budget,
+    Spending,
+    is_hard,
+    spending_on,
+)
 from mesh.node.node import Node
 from mesh.operations.args import BudgetShowArgs
 from mesh.operations.context import Context
@@ -100,17 +106,29 @@ def _has_run(node: Node, task: WorknodeId) -> bool:
     return bool(store.task_state(task).claims) or part_of(store, task) is not None
 
 
+def _is_in_tenant(node: Node, task: WorknodeId) -> bool:
+    """A tenant's conversation is one task, so only `--per-task` judges such a task by itself."""
+    node.tasks.refresh()
+    return node.tasks.tenant_of(task) is not None
+
+
 def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
     """Return the hard budgets of which *task* alone has used a whole limit, or `--per-task`."""
     task = current_part(node.replica.store, task)
+    is_tenants = _is_in_tenant(node, task)
     budgets = hard_spending(node, task) if _has_run(node, task) else []
+    if is_tenants:
+        budgets = [spending for spending in budgets if spending.budget.per_task_micros]
     used = _used_by(node, task) if budgets else {}
-    return tuple(
-        spending.subtree
-        for spending in budgets
-        if any(0 < limit <= used[unit] for unit, limit in spending.budget.limits.items())
-        or 0 < per_task_micros(node.replica.store, spending.subtree) <= used["cost_micros"]
-    )
+
+    def is_reached(budget: Budget) -> bool:
+        if 0 < budget.per_task_micros <= used["cost_micros"]:
+            return True
+        return not is_tenants and any(
+            0 < most <= used[unit] for unit, most in budget.limits.items()
+        )
+
+    return tuple(spending.subtree for spending in budgets if is_reached(spending.budget))
 
 
 async def show_budgets(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
@@ -141,7 +159,8 @@ def is_costly(node: Node, task: WorknodeId) -> bool:
 
 def costly_for(node: Node, task: WorknodeId) -> list[WorknodeId]:
     """Return the hard budgets of which *task* has used `COSTLY_SHARE`."""
-    budgets = hard_spending(node, task) if _has_run(node, task) else []
+    is_judged = _has_run(node, task) and not _is_in_tenant(node, task)
+    budgets = hard_spending(node, task) if is_judged else []
     used = _used_by(node, task) if budgets else {}
     found = []
     for spending in budgets:

@@ -65,17 +65,15 @@ def offers(context: Context, task_filter: TaskFilter) -> Offers:
     """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
     node = context.node
     eligibility = Eligibility(context, task_filter)
-    wanted = eligibility.accepts, node.distances(), eligibility.under
-    refused = eligibility.refusals.sets if eligibility.refusals else ()
+    wanted = eligibility.accepts, node.distances(), task_filter.only_swarm or eligibility.under
     shares = partial(node.services.get(Claimants).shares, node.replica, node.beats, node.now())
     return Offers(
         node.beats,
         node.tasks,
         node.now(),
         *wanted,
-        refused,
+        eligibility.shortcuts(),
         shares,
-        is_barred=eligibility.is_barred,
     )
 
 

@@ -139,6 +139,8 @@ async def test_idle_agents_share_one_search_and_an_assignee_is_woken(tmp_path, m
     monkeypatch.setattr(worker_queue, "_FOLLOWER_POLL_S", 600)
     async with running(tmp_path) as node, trio.open_nursery() as nursery:
         quiet = await node.create("quiet", kind="project", set={"respect_assignees": True})
+        # Without any task, the agents would not even wake for the changes below.
+        await node.set_status(await node.create("blocked", under=quiet), "blocked")
         for number in range(70):
             nursery.start_soon(agent, f"agent{number}")
         await until(lambda: len(set(searchers)) == 70)

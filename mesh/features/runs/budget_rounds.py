@@ -1,0 +1,46 @@
+"""
+The node's rounds over its hard budgets, which keep the notes of `budget_shares` up to date.
+
+Each reading of a hard budget notes what is left of it, in case another machine goes silent. A pass
+reads the budgets that are in use or have changed, and a few of the others in turn. An older note on
+an idle budget has the same amounts, so idle budgets cost the same however many there are.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.features.policy.spending import hard_budgets, one_reading, spending_on
+from mesh.node.node import Node
+from mesh.worknode.change_feed import ChangeFeed
+from mesh.worknode.gates import lineage
+
+#: The idle budgets that one pass reads. A guess.
+IDLE_PER_PASS: Final = 8
+
+
+@define(eq=False)
+class BudgetRounds:
+    """The budgets that the present round has yet to read."""
+
+    _remaining: list[WorknodeId] = field(factory=list)
+    _feed: ChangeFeed = field(factory=ChangeFeed)
+
+    def note_contacts(self, node: Node) -> None:
+        """Make one pass. Cost: O(claimed tasks, and items that have changed since the last one)."""
+        store = node.replica.store
+        self._feed.attach(store, rarely=True)
+        self._remaining = self._remaining or hard_budgets(node)
+        due = {*self._remaining[-IDLE_PER_PASS:]}
+        del self._remaining[-IDLE_PER_PASS:]
+        if due:
+            parents = {store.parent(task) for task in node.tasks.claims.tasks(None)}
+            due.update(item for it in parents if it for item in lineage(store, it))
+            due.update(node.tasks.claims.tasks(None), self._feed.changed)
+        self._feed.changed.clear()
+        with one_reading():
+            for item in sorted(due):
+                if (row := node.tasks.indexed_row(item)) is not None and row.has_hard_budget:
+                    spending_on(node, item)

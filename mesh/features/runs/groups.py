@@ -1,0 +1,106 @@
+"""The node's side of `mesh.runs.groups`: a task's group, and the groups that a request excludes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypedDict
+
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.features.tasks.claiming.eligibility import TaskFilter
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.runs.groups import group_key, group_name, split_key
+from mesh.worknode.names import ancestors_of, path_of
+from mesh.worknode.tenants import is_swarm
+from mesh.worknode.text import id_bytes, id_text
+
+
+class GroupView(TypedDict):
+    """The fields of `mesh.runs.groups.Group`."""
+
+    swarm: str
+    handler: str
+    is_tenant: bool
+    path: str
+
+
+def swarm_above(node: Node, task: WorknodeId) -> WorknodeId:
+    """Return a task's tenant, or else its nearest swarm, or else the root."""
+    store = node.replica.store
+    swarms = (item for item in ancestors_of(store, task) if is_swarm(store, item))
+    return node.tasks.tenant_of(task) or next(swarms, store.root)
+
+
+def handler_of(_node: Node, _task: WorknodeId) -> str:
+    """Return the name of a task's declared handler; empty if it has none."""
+    return ""
+
+
+def key_of(node: Node, task: WorknodeId) -> str:
+    return group_key(id_text(swarm_above(node, task)), handler_of(node, task))
+
+
+def group_view(node: Node, task: WorknodeId) -> GroupView:
+    swarm = swarm_above(node, task)
+    return {
+        "swarm": id_text(swarm),
+        "handler": handler_of(node, task),
+        "is_tenant": node.tasks.is_tenant(swarm),
+        "path": path_of(node.replica, swarm),
+    }
+
+
+def swarm_in(key: str) -> WorknodeId | None:
+    return id_bytes(split_key(key)[0])
+
+
+def name_of_group(node: Node, key: str) -> str | None:
+    """Return the name of the group with this key; None if its swarm is unknown here."""
+    swarm = swarm_in(key)
+    if swarm is None or not node.replica.store.exists(swarm):
+        return None
+    return group_name(path_of(node.replica, swarm), split_key(key)[1])
+
+
+@define(eq=False)
+class GroupChoice:
+    """
+    The groups from which one request takes tasks.
+
+    Attributes:
+        only: If set, the one group that it asks for.
+        tried: The groups from which it takes one task, and which it then skips.
+    """
+
+    skipped: set[str] = field(factory=set)
+    only: str | None = None
+    tried: set[str] = field(factory=set)
+
+    @classmethod
+    def of(cls, args: Mapping[str, Any]) -> GroupChoice:
+        return cls({*args.get("skip_groups", ())}, args.get("group"), {*args.get("try_groups", ())})
+
+    def __str__(self) -> str:
+        return repr([sorted(self.skipped), self.only, sorted(self.tried)])
+
+    def accepts(self, node: Node, task: WorknodeId) -> bool:
+        if not self.skipped and self.only is None:
+            return True
+        key = key_of(node, task)
+        return key not in self.skipped and self.only in {None, key}
+
+    def note_selected(self, node: Node, task: WorknodeId) -> None:
+        if self.tried and (key := key_of(node, task)) in self.tried:
+            self.skipped.add(key)
+
+    def narrowed(self, context: Context, task_filter: TaskFilter) -> TaskFilter:
+        """Return a filter with which a search need not visit most of the refused tasks."""
+        whole = (swarm_in(key) for key in self.skipped if not split_key(key)[1])
+        if swarms := frozenset(filter(None, whole)):
+            # Skipping a swarm's own tasks must not skip its tenants.
+            swarms = swarms.difference(context.node.tasks.with_tenants())
+        only = None if self.only is None else swarm_in(self.only)
+        return evolve(task_filter, skipped_swarms=swarms, only_swarm=only)

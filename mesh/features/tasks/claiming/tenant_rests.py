@@ -1,0 +1,30 @@
+"""How long workers pass over a tenant that has used up its budget or its rate, without a look."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from mesh.features.policy.spending import spending_on
+from mesh.features.policy.starts import Starts, rate_of
+from mesh.node.node import Node
+
+#: A used-up budget is read again after this fraction of its period, within these bounds. Finding
+#: the exact time at which it has room would cost O(runs of the period). Guesses.
+REST_PER_PERIOD: Final = 0.01
+REST_MS_MIN: Final = 1_000
+REST_MS_MAX: Final = 60_000
+
+
+def rest_if_at_limit(node: Node, tenant: WorknodeId) -> None:
+    """Let a tenant rest if only time, or a change in it or in its swarm, can give it room."""
+    rate = rate_of(node.replica.store, tenant)
+    until_ms = 0 if rate is None else Starts.of(node).room_at_ms(rate)
+    for spending in spending_on(node, tenant)[:1]:
+        if spending.subtree == tenant and spending.share >= 1 and not spending.is_provisional:
+            period_s = spending.budget.period_s
+            rest_ms = REST_MS_MAX if period_s is None else int(1_000 * period_s * REST_PER_PERIOD)
+            rest_ms = min(max(rest_ms, REST_MS_MIN), REST_MS_MAX)
+            until_ms = max(until_ms, node.now().wall_ms + rest_ms)
+    if until_ms:
+        node.tasks.tenant_queues.rest(tenant, until_ms)

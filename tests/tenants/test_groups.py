@@ -1,0 +1,147 @@
+import asyncio
+import time
+
+import pytest
+
+from tests.tenants.service import NODES, Refused, service
+
+pytestmark = pytest.mark.full
+
+
+def workers(app):
+    return app.m.ask("worker_list")
+
+
+@pytest.mark.parametrize(("status", "has_tenants"), [(401, True), (429, True), (401, False)])
+def test_one_customers_failures_pause_only_that_customer(status, has_tenants):
+    calls = []
+    waits = []
+    done = set()
+    is_broken = True
+
+    async def handler(task):
+        name, value = task.input
+        if name == "bad" and is_broken:
+            calls.append(time.time())
+            raise Refused(status)
+        if name == "bad":
+            done.add(value)
+        else:
+            waits.append(time.time() - value)
+
+    with service(has_tenants=has_tenants) as app:
+        for name in ("bad", "good"):
+            app.m.create(name, kind="swarm", under="/App")
+        for number in range(30):
+            app.m.create("Job", under="/App/bad", input=["bad", number])
+        app.serve(handler, jobs=4)
+        for _ in range(9):
+            app.sleep(10)
+            app.m.create("Job", under="/App/good", input=["good", time.time()])
+        app.sleep(2)
+        assert len(waits) == 9 and max(waits) < 1
+        assert sum(at > time.time() - 60 for at in calls) <= 3
+        [worker] = workers(app)
+        assert [it.split("/")[-1] for it in worker["paused_groups"]] == ["bad"]
+        assert (worker["state"] == "paused") != has_tenants
+        is_broken = False
+        app.until(lambda: len(done) == 30, 120)
+        app.sleep(11)
+        assert (workers(app)[0]["state"], workers(app)[0]["paused_groups"]) == ("idle", [])
+
+
+def test_a_paused_group_without_tasks_is_forgotten_once_others_succeed():
+    async def handler(task):
+        if task.input == "bad":
+            raise Refused(401)
+
+    with service(has_tenants=False) as app:
+        batch = app.m.create("Batch", kind="swarm", under="/App")
+        for _ in range(25):
+            app.m.create("Job", under=batch, input="bad")
+        app.serve(handler, jobs=2)
+        app.until(lambda: workers(app) and workers(app)[0]["state"] == "paused", 20)
+        app.m.archive(batch)
+        app.m.result(app.m.create("Job", under="/App", input="good"), 5)
+        app.until(lambda: workers(app)[0]["state"] == "idle", 100)
+
+
+def test_five_broken_customers_delay_a_sound_one_only_once():
+    waits = []
+
+    async def handler(task):
+        if task.input[0] != "good":
+            raise Refused(401)
+        waits.append(time.time() - task.input[1])
+
+    with service(running=2) as app:
+        for number in range(5):
+            app.add(f"bad{number}", 8)
+        app.serve(handler, jobs=4)
+        for _ in range(6):
+            app.sleep(20)
+            app.m.create("Job", under="/App", tenant="good", input=["good", time.time()])
+        app.until(lambda: len(waits) == 6, 31)
+    assert max(waits) <= 31 and max(waits[2:]) <= 1
+
+
+def test_an_outage_pauses_the_whole_loop_and_fails_no_task():
+    calls = []
+    done = set()
+    is_down = True
+
+    async def handler(task):
+        if is_down:
+            calls.append(time.time())
+            raise ConnectionError("the provider is down")
+        done.add(task.id)
+
+    with service() as app:
+        for number in range(30):
+            app.add(f"c{number}", 2)
+        app.serve(handler, jobs=4)
+        app.sleep(150)
+        assert len(calls) <= 20
+        assert workers(app)[0]["state"] == "paused"
+        is_down = False
+        app.until(lambda: len(done) == 60, 120)
+
+
+def test_the_holder_of_a_lock_waits_out_an_outage():
+    calls = []
+    is_down = True
+
+    async def handler(task):
+        calls.append(task.input[1])
+        if is_down:
+            raise ConnectionError("the provider is down")
+
+    with service() as app:
+        app.add("acme", 25, lock="doc")
+        app.serve(handler, jobs=2)
+        app.sleep(200)
+        assert set(calls) == {0}
+        is_down = False
+        app.until(lambda: 24 in calls, 60)
+    assert calls[-25:] == list(range(25))
+
+
+def test_a_broken_worker_leaves_all_tenants_to_the_sound_ones():
+    calls = []
+    done = set()
+
+    async def sound(task):
+        await asyncio.sleep(4)
+        done.add(task.id)
+
+    async def broken(task):
+        calls.append(task.id)
+        raise ImportError("no module named provider")
+
+    with service(NODES[:2], running=2) as app:
+        for number in range(25):
+            app.add(f"c{number}", 2)
+        app.serve(sound, jobs=4, nodes="a")
+        app.serve(broken, jobs=4, nodes="b")
+        app.until(lambda: len(done) == 50, 200)
+    assert len(calls) <= 14
