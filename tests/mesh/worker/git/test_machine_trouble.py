@@ -104,12 +104,16 @@ def test_work_that_a_full_disk_cannot_commit_is_continued(worker, monkeypatch, o
     assert member.do(task, "test -e made").done_arguments["files"] == ["made"]
 
 
-def test_a_failed_set_up_is_the_machines_unless_the_task_has_changed_files(worker):
-    member, broken = worker(), worker(setup="exit 3")
+def test_a_failed_set_up_is_the_machines_unless_only_the_tasks_files_fail_it(worker):
+    member = worker()
     worked, _ = killed_attempt(member, "Worked on", "touch made")
-    for task, fault in ((member.client.new("Fresh"), Fault.MACHINE), (worked, None)):
+    for task, setup, fault in (
+        (member.client.new("Fresh"), "exit 3", Fault.MACHINE),
+        (worked, "exit 3", Fault.MACHINE),
+        (worked, "test ! -e made", None),
+    ):
         with pytest.raises(Abort) as caught:
-            broken.begin(task)
+            worker(setup=setup).begin(task)
         assert caught.value.report.fault is fault
 
 
