@@ -12,13 +12,14 @@ from typing import Final
 
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
-from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.git.attempts.checkout import WORKED
 from mesh.worker.git.remotes.server import CHECKPOINT, ServerRemote
 from mesh.worker.protocols import Client
 
 #: A branch is fresh for this long after its last commit. A guess: a slow review and check.
 FRESH_S: Final = 3_600
+#: So that they fit into one request, beside the other tasks that a worker passes over.
+RIVALS_MAX: Final = 128
 
 
 def is_apart(client: Client) -> bool:
@@ -33,7 +34,7 @@ def tasks_of_rivals(server: ServerRemote, client: Client) -> list[str]:
     with suppress(MeshError, OSError):
         with suppress(MeshError):
             server.fetch(client)
-        prefixes = _fresh_prefixes(server, client.clock.wall())[:ITEMS_MAX]
+        prefixes = _fresh_prefixes(server, client.clock.wall())[:RIVALS_MAX]
         asked = {"repository": server.repository.identity(), "named": prefixes}
         tasks = client.call_once("pull_request_tasks", asked) if prefixes else []
         return [task["id"] for task in tasks if task["id"][:ID_CHARACTERS] in prefixes]
