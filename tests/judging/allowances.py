@@ -42,6 +42,14 @@ class Allowance(Enum):
         "a partition repeats only tasks that were started within seconds of the cut",
     )
     STILL_STOPPING = (GUARANTEES, "Another machine may start the task while that run is stopping.")
+    EARLIER_CHILDREN = (
+        "reference/python/steps.md",
+        "by a machine that does not know its children, those go on beside the new ones",
+    )
+    SCHEDULES_TASK = (
+        "reference/tasks/workers.md",
+        "Both sides create the same task by its key, or by a schedule.",
+    )
     SUBTASKS = (
         "reference/tasks/workers.md",
         "A task that has gained open subtasks runs again after them.",

@@ -374,6 +374,19 @@ ALLOWED = {
         *decision("release", "x", 105),
         *run("x", "h2", 105, 115),
     ],
+    Allowance.EARLIER_CHILDREN: [
+        *SPLIT,
+        *decision("reopen", "x", 100),
+        *run("x.0", "h1", 200, 210),
+        *run("x.0", "h1", 205, 215),
+    ],
+    Allowance.SCHEDULES_TASK: [
+        line(0, "shares", by_region=False),
+        *SPLIT,
+        *run("x", "h1", 100, 110, kind="alone"),
+        *run("x", "h2", 130, 140, kind="alone"),
+        *STEP_TWICE,
+    ],
     Allowance.SUBTASKS: REPEAT + run("x/1", "h1", 111, 120),
     Allowance.ONE_DISK: [
         *created("x", "NotFound"),

@@ -13,7 +13,7 @@ from tests.judging.allowances import Allowance
 from tests.judging.findings import Finding, Findings, checker, named
 from tests.judging.history import ALL, Fault, History, Run, kinds
 from tests.judging.ledger import Line
-from tests.judging.programs import root_of
+from tests.judging.programs import is_in_map, root_of
 
 #: These faults keep no node from the others, so they excuse no repeat. A clock that is very far
 #: behind, and the thread of a terminated program, have sentences of their own.
@@ -67,6 +67,13 @@ def _has_gained_subtasks(history: History, run: Run) -> bool:
     return any(not history.has_finished(key, run.end - history.spread_s) for key in subtasks)
 
 
+def _was_reopened_apart(history: History, key: str) -> bool:
+    return any(
+        history.faults_of([reopening["host"]], reopening["t"], reopening["t"])
+        for reopening in history.decisions(key, "reopen")
+    )
+
+
 def _second_starts(history: History) -> Iterator[SecondStart]:
     for key, runs in history.runs.items():
         for number, run in enumerate(runs):
@@ -90,6 +97,8 @@ def _why_started_again(history: History, second: SecondStart) -> Allowance | Non
         return Allowance.ABANDONED_THREAD
     if allowance := _why_repeated(second.faults):
         return allowance
+    if is_in_map(earlier.key) and _was_reopened_apart(history, root_of(earlier.key)):
+        return Allowance.EARLIER_CHILDREN
     is_brief = earlier.end - second.run.start <= STOPPING_S and earlier.host != second.run.host
     if is_brief and _was_stopped(history, earlier, second.run.start):
         return Allowance.STILL_STOPPING
@@ -178,20 +187,21 @@ def shares(history: History) -> Findings:
                 continue
             if not any(_was_stopped(history, run) for run in history.runs[key]):
                 # A region's share does not depend on who was heard of last.
-                is_excused = not setting["by_region"] and _began_near_a_cut(history, key)
                 yield Finding(
                     f"{key}: {sorted(performers)} have each finished {step!r}",
-                    Allowance.NEAR_THE_CUT if is_excused else None,
+                    None if setting["by_region"] else _why_shared_twice(history, key),
                 )
 
 
-def _began_near_a_cut(history: History, key: str) -> bool:
-    """A silent cut is noticed only after three heartbeats."""
-    return any(
-        -1 <= run.start - fault.start <= 3 * history.heartbeat_s
-        for run in history.runs[key]
-        for fault in history.faults
-    )
+def _why_shared_twice(history: History, key: str) -> Allowance | None:
+    runs = history.runs[key]
+    if runs[0].type == "alone" and history.is_forked(key):
+        return Allowance.SCHEDULES_TASK
+    # A silent cut is noticed only after three heartbeats.
+    delays_s = (run.start - fault.start for run in runs for fault in history.faults)
+    if any(-1 <= delay_s <= 3 * history.heartbeat_s for delay_s in delays_s):
+        return Allowance.NEAR_THE_CUT
+    return None
 
 
 @checker
