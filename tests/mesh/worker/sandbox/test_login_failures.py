@@ -40,3 +40,17 @@ def test_an_attempt_that_fails_on_a_replaced_token_starts_again(site):
     run, stage = work(site, script)
     assert (run.returncode, stage) == (0, "done"), run
     assert "its login was renewed" in run.stdout
+
+
+def test_setup_asks_for_no_login_when_the_sandbox_has_refused_the_model(site):
+    server = site.serve(site.origin)
+    # An agent quotes the body of the proxy's 403, and takes that status for a bad login.
+    said = {**REJECTED, "api_error_status": 403, "result": f"the sandbox refused {server.host}"}
+    program(site.folder, "claude", f"{FETCH} http://{server.host}/; echo '{json.dumps(said)}'")
+    write(site.clone / ".mesh/project.toml", 'target = "main"\ncheck = "true"\n[sandbox]\n')
+    site.sh("git add -A && git commit -qm Confine && git push -q origin main")
+    site.start_node()
+    path = f"{site.folder / 'bin'}:{os.environ['PATH']}"
+    run = site.machine.run("setup", "--yes", "--agent", "claude", cwd=site.clone, PATH=path)
+    assert f"git config --add mesh.allowHost {server.host}" in run.stdout + run.stderr, run
+    assert "log in" not in run.stdout + run.stderr
