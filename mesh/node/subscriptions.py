@@ -69,6 +69,10 @@ class Subscription:
         """Whether all events so far have been delivered."""
         return self.cursor >= self._hub.last_cursor
 
+    def skip(self, *, but: int = 0) -> None:
+        """Drop the events that have not been delivered, *but* for the latest ones."""
+        self.cursor = max(self.cursor, self._hub.last_cursor - but)
+
     def close(self) -> None:
         """End the subscription."""
         self._hub.forget(self)

@@ -30,6 +30,8 @@ BENCHMARKS = (
     "task_cost",
     "tiny_tasks",
     "steps",
+    "latency",
+    "streams",
     "model_calls",
     "transfer",
     "consensus",

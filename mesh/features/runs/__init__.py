@@ -8,7 +8,7 @@ The worker's own rules are in `mesh.runs`.
 
 A run, from start to end:
 
-- `worker_queue` holds idle jobs until each has a claim.
+- `worker_queue` holds idle jobs until each has a claim. `first_claims` says when they look.
 - `empty_subtrees` lets those sleep whose subtree has no task.
 - `groups` names each task's group, and leaves out the groups that a worker has paused.
 - `due_schedules` keeps a job with `until_empty` from ending while a schedule is about to fire.

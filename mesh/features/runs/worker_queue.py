@@ -10,7 +10,6 @@ wakes only for changes there.
 from __future__ import annotations
 
 import math
-import random
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -39,6 +38,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.runs import takers
 from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.runs.empty_subtrees import EmptySubtrees
+from mesh.features.runs.first_claims import DEBOUNCE_S_MAX, QUIET_EVENTS_MAX, until_turn
 from mesh.features.runs.groups import GroupChoice, GroupView, group_view
 from mesh.features.runs.home_regions import left_to_their_regions
 from mesh.features.runs.metering import note_worker
@@ -54,7 +54,6 @@ from mesh.features.tasks.outcomes.claim_outcomes import is_called_off, release_c
 from mesh.features.tasks.steering.step_questions import about_to_resume
 from mesh.features.tasks.steering.trust import LocalTrust
 from mesh.node.first_sync import CatchingUp, catch_up, is_catching_up, why_claims_wait
-from mesh.node.node import Node
 from mesh.node.subscriptions import Reset, Subscription
 from mesh.operations import provisional
 from mesh.operations.args import (
@@ -77,11 +76,8 @@ _POLL_S: Final = 1.0
 #: The others poll this often: a task may be assigned to one of them, and they count as idle only
 #: while they keep asking.
 _FOLLOWER_POLL_S: Final = 10.0
-#: Events within this time are handled together. The delay is random, so that one node usually
-#: claims first, and the others hear of that claim before they make a competing one.
-_DEBOUNCE_S_MAX: Final = 0.1
-#: If no other node competes for tasks, the delay is at most this multiple of the last search's
-#: duration, which keeps fruitless searches to a tenth of the node's time.
+#: A waiter rests for this multiple of a search's duration, which keeps fruitless searches to a
+#: tenth of the node's time. It may owe `DEBOUNCE_S_MAX` of rest, so a few searches are free.
 _REST_PER_SEARCH: Final = 9
 #: A request that has waited this long for a catch-up returns, so that its worker shows the reason.
 _CATCH_UP_S: Final = 10.0
@@ -176,7 +172,7 @@ class _Waiter:
     keeps_looking: bool = False
     #: When the first of those head starts ends.
     _head_start_end_s: float = math.inf
-    #: The earliest time of the next search, if no other node competes for tasks.
+    #: When this waiter will have rested for all of its searches.
     _rested_s: float = -math.inf
     _line: trio.StrictFIFOLock | None = None
     #: Holds the turn and the event subscription while this waiter is first in line.
@@ -212,7 +208,8 @@ class _Waiter:
                         return claimed
                     is_empty = self.args["until_empty"] and _is_empty(self.context, task_filter)
                 now_s = trio.current_time()
-                self._rested_s = now_s + min(_DEBOUNCE_S_MAX, _REST_PER_SEARCH * (now_s - began_s))
+                owed_s = max(0, self._rested_s - now_s) + _REST_PER_SEARCH * (now_s - began_s)
+                self._rested_s = now_s + min(2 * DEBOUNCE_S_MAX, owed_s)
                 if missing:
                     await self._wait_for(missing)
                 elif is_empty:
@@ -413,19 +410,33 @@ class _Waiter:
                 await line.acquire()
                 self._turn.callback(line.release)
                 self._events = self._turn.enter_context(closing(self.context.node.subscribe()))
-                return
-            if empty is not None:
-                await self.queue.empty_subtrees.until_changed(self.context.node, empty)
-            else:
-                while _is_only_a_step(await anext(self._events)):
-                    continue
+                if not await self._is_in_vain():
+                    return
+                self._sleep.deadline = min(self._sleep.deadline, trio.current_time() + _POLL_S)
+                empty = self._empty_subtree()
+            event = await self._news(self._events, empty)
             self._has_news = True
-            if _has_rival(self.context.node):
-                await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
-            else:
-                await trio.sleep_until(self._rested_s)
-            with closing(self.context.node.subscribe()) as latest:
-                self._events.cursor = latest.cursor
+            await until_turn(self.context.node, event, self._events)
+            await trio.sleep_until(self._rested_s - DEBOUNCE_S_MAX)
+            self._events.skip()
+
+    async def _news(self, events: Subscription, empty: WorknodeId | None) -> Event | Reset | None:
+        """Wait for a change that may offer a task. None means that *events* has its event next."""
+        if empty is not None:
+            await self.queue.empty_subtrees.until_changed(self.context.node, empty)
+            events.skip(but=QUIET_EVENTS_MAX)
+            return None
+        while _is_only_a_step(event := await anext(events)) or await self._is_in_vain():
+            continue
+        return event
+
+    async def _is_in_vain(self) -> bool:
+        """Whether the backlog offers a loop nothing at all. It still searches at each poll."""
+        node = self.context.node
+        if self.loop is None or self.args["until_empty"]:
+            return False
+        await refresh_backlog(node, TimeSlices(node))
+        return not node.tasks.offered_max(node.node_key)
 
     def _empty_subtree(self) -> WorknodeId | None:
         """Return this worker's subtree if that has no open task, and the worker waits for one."""
@@ -438,15 +449,6 @@ class _Waiter:
 def _is_only_a_step(event: Event | Reset) -> bool:
     """Whether *event* only reports a stored step. That is frequent, and makes no task ready."""
     return isinstance(event, Event) and event.type == "node.updated" and is_step_change(event.data)
-
-
-def _has_rival(node: Node) -> bool:
-    """Whether another node has agents, idle or busy, or has sent no heartbeat yet."""
-    beats = node.beats
-    return any(
-        (beat := beats.last_beat(author)) is None or beat.idle or node.tasks.claims.count(author)
-        for author in {*beats.links.values(), *beats.alive(node.now())}
-    )
 
 
 async def _fail_if_taken_too_often(context: Context, view: WorkView) -> bool:

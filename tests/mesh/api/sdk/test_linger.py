@@ -107,10 +107,14 @@ def test_a_lingering_run_takes_no_job_and_waits_for_one_to_go_on(chats):
     assert chats.runs == ["First", "Second"]
 
 
-def test_a_lingering_run_takes_no_slot_and_gives_way_if_there_is_none(chats):
-    chats.m.update(chats.swarm, set={"agents_max": 1})
+@pytest.mark.parametrize("options", [{}, {"tenant": "acme"}], ids=["agents_max", "tenant"])
+def test_a_lingering_run_takes_no_slot_and_gives_way_if_there_is_none(chats, options):
+    if options:
+        chats.m.set_tenants(chats.swarm, running=1)
+    else:
+        chats.m.update(chats.swarm, set={"agents_max": 1})
     chats.serve(jobs=5)
-    first, second = chats.begin("First"), chats.begin("Second")
+    first, second = chats.begin("First", **options), chats.begin("Second", **options)
 
     assert chats.say(second, "slow") is not None
     assert chats.say(first, "hello", pause_s=5) is None

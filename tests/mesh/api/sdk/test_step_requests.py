@@ -23,17 +23,17 @@ def test_steps_share_a_connection_and_wake_no_idle_job(m, jobs, monkeypatch):
     def handler(task):
         task.step("first", int)
         counted(Request, "open")
-        counted(worker_queue, "_has_rival")  # An idle job calls it when an event has woken it.
+        counted(worker_queue, "until_turn")  # An idle job calls it when an event has woken it.
         for number in range(STEPS):
             task.step("count", int, number)
-        return {name: calls.count(name) for name in ("open", "_has_rival")}
+        return {name: calls.count(name) for name in ("open", "until_turn")}
 
     calls = []
     task = m.create("Agent", under=jobs)
     m.serve(handler, under=jobs, jobs=2, until_empty=True)
     counts = m.result(task)
     assert counts["open"] < STEPS / 2
-    assert counts["_has_rival"] <= 3
+    assert counts["until_turn"] <= 3
 
 
 @pytest.mark.full
