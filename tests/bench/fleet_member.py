@@ -34,6 +34,10 @@ async def run_batch(m, swarm):
     async for _ in m.map(range(PLAN["rows"]), under=swarm, key="rows"):
         pass
     note("done", time.monotonic() - began_s)
+    for number in range(PLAN["singles"]):
+        await asyncio.sleep(0.2)
+        await m.result(await m.create(f"Single {number}", under=swarm))
+    note("done", time.monotonic() - began_s)
 
 
 async def main():

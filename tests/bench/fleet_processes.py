@@ -32,6 +32,7 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--nodes", type=int, default=24)
     parser.add_argument("--rows", type=int, default=600)
+    parser.add_argument("--singles", type=int, default=0, help="tasks that then come one by one")
     parser.add_argument("--port", type=int, default=7_399, help="the hub's, on 127.0.0.1")
     parser.add_argument("--lan", action="store_true", help="workers can dial each other")
     parser.add_argument("--relay", action="store_true", help="all meet through a `mesh relay`")
@@ -72,6 +73,7 @@ class Processes:
             "listen": listen,
             "relay": self.relay_url,
             "serves": number > 0 or not arguments.restart,
+            "singles": arguments.singles,
             "rows": arguments.rows if number == int(arguments.restart) else 0,
         }
         is_released = number >= arguments.nodes - arguments.released
@@ -149,6 +151,11 @@ def _measure(processes: Processes) -> None:
         hub_ms = 1000 * (processes.cpu_s(0) - hub_before_s) / arguments.rows
         print(f"{hub_ms:.1f} ms per task on the first node, which also has the map")
     print(f"links closed during the batch: {dict(processes.closed_links() - closed_before)}")
+    if arguments.singles:
+        processes.wait_for("done", 2)
+        calls = processes.lines("calls")[len(calls) :]
+        took_s = float(processes.lines("done")[1]) - took_s
+        print(f"{len(calls)} calls for {len(set(calls))} single tasks in {took_s:.0f} s")
 
 
 def main() -> None:

@@ -119,6 +119,7 @@ def test_a_refusal_has_its_status(site):
                 assert response.status in statuses, request
 
 
+@pytest.mark.slow
 def test_a_revoked_token_ends_its_stream(site):
     with site.chat() as task:
         created = site.machine.ok("token", "create", "--may", "read")
@@ -141,3 +142,18 @@ def test_the_command_prints_what_stands_and_follows_all(site):
     assert followed == f"[reply]\nNever\n[reply, withdrawn]\n{shown}"
     assert len(site.machine.ok("logs", task, "--emitted")["items"]) == 3
     site.machine.fails(2, "logs", task, "--emitted", "--attempt", "1")
+
+
+@pytest.mark.slow
+def test_a_frozen_client_holds_up_neither_other_readers_nor_a_shutdown(site):
+    def flood(task):
+        for _ in range(100):
+            task.emit("x" * 60_000)
+
+    with mesh.connect(home=site.machine.home) as m:
+        task = m.create("Flood").id
+        with site.get(task, site.token("--may", "read")):
+            m.serve(flood, until_empty=True)
+            assert len(list(m.stream(task))) == 100
+            site.machine.ok("down")
+    site.machine.ok("up")

@@ -95,6 +95,7 @@ def test_text_and_calls_are_emitted_once_across_a_question(build, desk, is_async
     assert (desk.model.paid, len(desk.refunds)) == (3, 1)
 
 
+@pytest.mark.slow
 def test_a_gap_has_the_text_of_the_reply(build, desk, node_home):
     async def look_up(order: int) -> str:
         """Look an order up."""
@@ -114,6 +115,7 @@ def test_a_gap_has_the_text_of_the_reply(build, desk, node_home):
     assert "".join(page.values) == answer
 
 
+@pytest.mark.slow
 def test_the_option_can_be_added_while_a_task_waits(build, desk):
     plain, _ = build(desk.async_tools())
     emitting, _ = build(desk.async_tools(), emit=True)
@@ -127,12 +129,14 @@ def test_the_option_can_be_added_while_a_task_waits(build, desk):
     assert desk.model.paid == 3
 
 
+@pytest.mark.slow
 def test_outside_a_task_the_option_does_nothing(build, model):
     run, _ = build([], emit=True)
 
     assert json.loads(asyncio.run(run(plan()))) == {"results": []}
 
 
+@pytest.mark.slow
 def test_pydantic_ai_still_calls_the_users_handler(desk):
     pytest.importorskip("pydantic_ai")
     kinds = set()
@@ -173,3 +177,33 @@ def test_a_graph_withdraws_a_reply_that_breaks_off_before_a_fallback(desk):
 
     page = Page().read(desk.m, desk.task)
     assert (page.text, "".join(page.withdrawn)) == ("Hello", "Nev")
+
+
+@pytest.mark.slow
+def test_a_graph_emits_a_subgraphs_reply_once_and_not_that_of_a_tools_model(desk):
+    pytest.importorskip("langgraph")
+    from langchain.agents import create_agent
+    from langchain.chat_models import init_chat_model
+    from langchain_core.language_models.fake_chat_models import FakeListChatModel
+    from langgraph.graph import START, MessagesState, StateGraph
+
+    from mesh.integrations.langgraph import durable
+
+    async def delegate(order: int) -> str:
+        """Ask another agent."""
+        inner = create_agent(FakeListChatModel(responses=[f"Notes on {order}"]))
+        return str(len((await inner.ainvoke({"messages": "Go"}))["messages"]))
+
+    support = create_agent(init_chat_model(GPT, stream_usage=True), [delegate])
+    graph = StateGraph(MessagesState).add_node("support", support).add_edge(START, "support")
+    agent = durable(graph.compile(), emit=True)
+
+    async def handler(_task):
+        given = {"messages": plan([call("delegate", order=17)])}
+        chunks = [it async for it in agent.astream(given, stream_mode=["messages", "values"])]
+        return str(chunks[-1][1]["messages"][-1].text)
+
+    answer = desk.run(handler) and desk.m.result(desk.task)
+
+    page = Page().read(desk.m, desk.task)
+    assert (page.text, tools_of(page)) == (answer, [("delegate", 17)])

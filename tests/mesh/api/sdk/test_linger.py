@@ -76,6 +76,7 @@ def test_a_lively_conversation_has_one_run_and_then_is_suspended(chats):
     assert chats.runs == ["Chat"] * 2
 
 
+@pytest.mark.slow
 def test_without_linger_each_message_has_a_run(chats):
     chats.serve(linger=0)
     task = chats.begin()
@@ -108,6 +109,7 @@ def test_a_lingering_run_takes_no_job_and_waits_for_one_to_go_on(chats):
 
 
 @pytest.mark.parametrize("options", [{}, {"tenant": "acme"}], ids=["agents_max", "tenant"])
+@pytest.mark.slow
 def test_a_lingering_run_takes_no_slot_and_gives_way_if_there_is_none(chats, options):
     if options:
         chats.m.set_tenants(chats.swarm, running=1)
@@ -133,6 +135,7 @@ def test_a_lingering_run_takes_no_slot_and_gives_way_if_there_is_none(chats, opt
     ],
     ids=["pause", "deferral", "budget", "rate"],
 )
+@pytest.mark.slow
 def test_what_would_hold_a_suspended_task_holds_a_lingering_one(chats, hold):
     chats.serve()
     task = chats.begin()
@@ -158,6 +161,7 @@ def test_a_stop_suspends_a_lingering_run_at_once(chats, grace, is_async):
     assert (chats.stage(task), chats.outcomes(task)) == ("waiting", ["released"])
 
 
+@pytest.mark.slow
 def test_a_cancellation_ends_a_lingering_run(chats):
     chats.serve(linger="1h")
     chats.m.cancel(chats.begin())
@@ -167,6 +171,7 @@ def test_a_cancellation_ends_a_lingering_run(chats):
         assert m.agents() == []
 
 
+@pytest.mark.slow
 def test_a_lively_conversation_does_not_reach_its_timeout(chats):
     chats.serve()
     task = chats.begin(timeout="30s", retries=0)
@@ -177,6 +182,7 @@ def test_a_lively_conversation_does_not_reach_its_timeout(chats):
     assert 1 < len(chats.runs) < 20
 
 
+@pytest.mark.slow
 def test_a_lively_conversation_has_its_retries_renewed(chats):
     failed = set()
 
@@ -193,6 +199,7 @@ def test_a_lively_conversation_has_its_retries_renewed(chats):
         assert chats.say(task, f"bad {turn}", pause_s=60) is not None
 
 
+@pytest.mark.slow
 def test_the_timeout_of_a_receive_ends_a_lingering(chats):
     chats.serve(lambda task: task.receive(timeout="3s", default="nothing"))
     task = chats.begin()
@@ -201,6 +208,7 @@ def test_the_timeout_of_a_receive_ends_a_lingering(chats):
     assert chats.outcomes(task) == ["done"]
 
 
+@pytest.mark.slow
 def test_a_handler_that_cancels_its_receive_goes_on(chats):
     async def handler(task):
         try:
@@ -228,6 +236,7 @@ def test_the_run_that_takes_a_message_links_to_its_sender(chats, spans, linger):
     assert linked == [[request.context.span_id], []]
 
 
+@pytest.mark.slow
 def test_an_invalid_linger_is_refused(chats):
     with pytest.raises(mesh.UsageError, match="not a duration"):
         chats.m.serve(chats.handle, linger="a while")

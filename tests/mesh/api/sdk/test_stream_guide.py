@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
 PAGE = manual.page("guides/stream-a-reply.md")
 
 
+@pytest.mark.slow
 def test_the_guide_prints_what_it_shows(tmp_path):
     pytest.importorskip("uvicorn")
     follow(PAGE, tmp_path)
@@ -99,6 +100,7 @@ def test_a_reply_that_breaks_off_is_replaced_and_loses_no_message(chat):
     assert chat.model.requests == ["break", "break", "b"]
 
 
+@pytest.mark.slow
 def test_a_stop_that_comes_while_the_worker_is_dead_ends_the_next_try(chat):
     chat.say("a", 3.5)
     chat.cluster.kill("worker")
@@ -110,6 +112,7 @@ def test_a_stop_that_comes_while_the_worker_is_dead_ends_the_next_try(chat):
     assert chat.end() == [0]
 
 
+@pytest.mark.slow
 def test_a_deployment_does_not_cut_a_reply_short(chat):
     chat.say("a", 3.5)
     chat.cluster.stop("worker")

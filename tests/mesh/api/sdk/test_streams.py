@@ -12,6 +12,7 @@ import mesh
 from mesh.core.emitted import VALUE_BYTES_MAX
 from mesh.storage import run_output
 from tests.mesh.api.sdk.streams import Page, generate
+from tests.mesh.node.nodes import founded
 
 
 def run(m, jobs, handler, **options):
@@ -80,6 +81,7 @@ def test_each_cursor_goes_on_after_its_item(m, jobs):
         assert list(m.stream(task, after=item.cursor)) == items[number:]
 
 
+@pytest.mark.full
 def test_items_outside_steps_are_not_repeated_by_a_replay(m, jobs):
     def broken():
         raise ConnectionError
@@ -116,6 +118,7 @@ def test_a_stream_spans_restarts_and_ends_with_a_failure(m, jobs):
     assert Page().read(m, task).values == [0, "end", 1, "end", 2, "end"]
 
 
+@pytest.mark.full
 def test_a_cancelled_reply_is_withdrawn(m, jobs):
     page = Page()
     task = m.create("Chat", under=jobs)
@@ -167,6 +170,7 @@ def test_a_value_has_a_limit(m, jobs):
     assert Page().read(m, task).values == ["x" * (VALUE_BYTES_MAX - 2), "line\nbreak ?"]
 
 
+@pytest.mark.full
 def test_beyond_the_limit_of_a_run_a_reader_gets_results(m, jobs, monkeypatch):
     monkeypatch.setattr(run_output, "FILE_BYTES_MAX", 300)
     page = Page()
@@ -189,6 +193,7 @@ def test_beyond_the_limit_of_a_run_a_reader_gets_results(m, jobs, monkeypatch):
     assert page.text == m.result(task)
 
 
+@pytest.mark.full
 def test_a_reader_that_does_not_read_holds_up_no_handler(m, jobs):
     task = m.create("Chat", under=jobs)
     may_flood = threading.Event()
@@ -243,3 +248,40 @@ def test_a_task_file_has_no_streams(tmp_path):
             next(m.stream(task))
         with pytest.raises(mesh.Precondition, match=r"task\.emit"):
             m.serve(lambda task: task.emit("a"), until_empty=True)
+
+
+@pytest.mark.full
+async def test_a_node_in_this_process_has_streams(tmp_path):
+    async def handler(task):
+        await task.emit("a")
+        await task.emit(await task.receive())
+
+    async with (
+        mesh.open_node(founded(tmp_path / "home"), listen=(), mdns=False) as m,
+        anyio.create_task_group() as group,
+    ):
+        task = await m.create("Chat")
+        group.start_soon(lambda: m.serve(handler, linger="1m"))
+        values = []
+        async for item in m.stream(task):
+            values.append(item.value)
+            if item.value == "a":
+                await m.send(task, "b")
+        group.cancel_scope.cancel()
+
+    assert values == ["a", "b"]
+
+
+async def test_a_read_goes_on_after_a_timeout_and_ends_when_it_is_closed(node_home, jobs):
+    async with mesh.connect(home=node_home) as m:
+        task = await m.create("Chat", under=jobs)
+        items = m.stream(task)
+        with anyio.move_on_after(0.05):
+            await anext(items)
+        async with await m.claim(task) as claimed:
+            await claimed.emit("a")
+            assert (await anext(items)).value == "a"
+            await items.aclose()
+            await claimed.emit("b")
+
+        assert [it async for it in items] == []

@@ -85,6 +85,7 @@ def test_a_reader_ends_with_the_stored_text_after_a_machine_has_died(has_hub):
             assert page.kinds["gap"] == 0 < late.kinds["gap"]
 
 
+@pytest.mark.slow
 def test_a_cursor_works_on_another_node():
     with Cluster(["a", "b", "writer"], virtual=True) as cluster, cluster.connect("a") as a:
         task = new_chat(a, 3)
@@ -99,6 +100,7 @@ def test_a_cursor_works_on_another_node():
 
 
 @pytest.mark.parametrize("turns", [2, 4])
+@pytest.mark.slow
 def test_after_a_split_both_sides_end_with_the_text_that_has_won(turns):
     with (
         Cluster(["a", "b"], virtual=True) as cluster,
@@ -125,6 +127,7 @@ def test_after_a_split_both_sides_end_with_the_text_that_has_won(turns):
         assert [page.values.count({"end": True}) for page in pages] == [turns, turns]
 
 
+@pytest.mark.slow
 def test_a_pruned_part_is_a_gap_and_its_file_is_gone():
     with Cluster(["a"], virtual=True) as cluster, cluster.connect("a") as m:
         task = m.create("Chat", under=m.create("Chats", kind="swarm"), input=["", 11])
@@ -144,6 +147,7 @@ def test_a_pruned_part_is_a_gap_and_its_file_is_gone():
         assert len(list(cluster.home("a").glob("attempts/*/*.out"))) < files
 
 
+@pytest.mark.slow
 def test_a_stream_ends_when_its_task_expires():
     with Cluster(["a"], virtual=True) as cluster, cluster.connect("a") as m:
         assert list(m.stream(m.create("Chat", set={"expires_after": "1m"}))) == []

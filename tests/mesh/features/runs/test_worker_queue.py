@@ -13,7 +13,7 @@ import trio
 from attrs import evolve
 
 from mesh.core.errors import Precondition, Unavailable
-from mesh.features.runs import worker_queue
+from mesh.features.runs import first_claims, worker_queue
 from mesh.features.runs.claim_reaper import release_dead_claims
 from mesh.features.runs.worker_queue import WorkerQueue
 from mesh.features.tasks.claiming import claims
@@ -222,30 +222,31 @@ async def test_a_search_does_not_read_the_queue_behind_a_limit(tmp_path, operati
         assert [await title_claimed(anna, name) for name in "ab"] == ["urgent", "other"]
 
 
-async def test_a_worker_pauses_before_its_claim_only_if_another_node_has_agents(
+async def test_a_worker_pauses_before_its_claim_only_if_another_node_with_agents_is_first(
     tmp_path, monkeypatch
 ):
-    async def pauses_of_a_claim(name):
+    async def pauses_of_a_claim(name, author):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(partial(title_claimed, streamed, name, seconds=60))
             await until(lambda: any(it._events for it in waiters))
             pauses.clear()
-            await anna.new(name)
+            await author.new(name)
         return len(pauses)
 
     pauses = []
     chance = SimpleNamespace(uniform=lambda *_: pauses.append(0) or 0)
-    monkeypatch.setattr(worker_queue, "random", chance)
+    monkeypatch.setattr(first_claims, "random", chance)
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
         streamed = Member(evolve(anna.context, has_listener=True))
         waiters = anna.node.services.get(WorkerQueue).waiters
         await until(lambda: anna.node.beats.last_beat(ben.node.node_key))
-        assert await pauses_of_a_claim("alone") == 0
+        assert await pauses_of_a_claim("alone", ben) == 0
 
         await ben.do("claim", "agent", node=await ben.new("for ben"))
         await until(lambda: anna.node.tasks.claims_of(ben.node.node_key))
-        assert await pauses_of_a_claim("rival") > 0
+        assert await pauses_of_a_claim("rival", ben) > 0
+        assert await pauses_of_a_claim("first", anna) == 0
 
 
 @pytest.mark.parametrize(
