@@ -158,7 +158,8 @@ def test_a_reply_outlasts_a_reload_a_dropped_connection_and_a_kill(shape, machin
         web.ok("up")
         assert windows.grow("tokens after the node's restart") == killed
         (peer,) = (it for it in web.ok("status")["peers"] if it["name"] == "first")
-        assert (bool(peer["through"]), bool(peer["route"])) == (shape == "hub", shape == "relay")
+        assert bool(peer["through"]) == (shape == "hub")
+        assert str(peer["route"]).startswith("http") == (shape == "relay")
 
         first.end()
         worker.kill()

@@ -41,10 +41,10 @@ cursors = st.builds(
     open=st.lists(digits(10), max_size=3),
     given=digits(9) | digits(0),
 )
-marks = st.builds(
-    Mark, digits(10), numbers, pieces=st.none() | st.lists(numbers, max_size=3).map(tuple)
-) | st.builds(
-    Mark, digits(10), numbers, place=st.builds(Place, call=digits(10) | digits(0), items=numbers)
+pieces = st.none() | st.lists(numbers, max_size=3).map(tuple)
+places = st.builds(Place, call=digits(10) | digits(0), items=numbers)
+marks = st.builds(Mark, digits(10), numbers, pieces=pieces, place=st.none()) | st.builds(
+    Mark, digits(10), numbers, pieces=st.none(), place=places
 )
 
 
