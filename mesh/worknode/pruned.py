@@ -15,10 +15,13 @@ from crdt.cells import LOG, REGISTER, SET, CellKey, Dot, DotCell, RegisterCell, 
 from crdt.classes import define, field
 from mesh.core.errors import NotFound, Pruned
 from mesh.core.writes import SetRegister
-from mesh.worknode.names import is_archived
+from mesh.worknode.gates import lineage
+from mesh.worknode.mailbox import MAILBOX
+from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.record import STUB, Worknode
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import FREE, STARTED, is_ok
+from mesh.worknode.tenants import tenancy_of
 from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, id_bytes, id_text, iso, node_of
 
 #: On a stub: the task's pruned runs, with the usage that the manifest has counted.
@@ -96,12 +99,20 @@ def late_dependencies(store: Store, item: WorknodeId) -> Iterator[WorknodeId]:
 
 def needs_review(store: Store, item: WorknodeId) -> bool:
     """Whether *item* is a stub with writes that no person has dismissed."""
-    if not is_stub(store, item) or is_archived(store, item):
+    if not is_stub(store, item) or (is_archived(store, item) and not erased_above(store, item)):
         return False
     cell = store.cell(item, (*_REVIEWED, REGISTER))
     if isinstance(cell, RegisterCell) and cell.value == review_write(store, item).value:
         return False
-    return any(late_writes(store.worknodes[item]))
+    return any(late_writes(store.worknodes[item])) or erased_above(store, item) == item
+
+
+def erased_above(store: Store, item: WorknodeId) -> WorknodeId | None:
+    """Return the stub of an erased tenant that is *item* or lies above it, if there is one."""
+    top = next((it for it in (item, *ancestors_of(store, item)) if store.parent(it) == TRASH), None)
+    if top is None or not is_stub(store, top):
+        return None
+    return top if tenancy_of(store, lineage(store, top)[1]) else None
 
 
 def review_write(store: Store, stub: WorknodeId) -> SetRegister:
@@ -112,7 +123,7 @@ def review_write(store: Store, stub: WorknodeId) -> SetRegister:
 
 def late_writes(stub: Worknode) -> Iterator[tuple[str, Dot]]:
     """
-    Yield the name and dot of each write to a stub: a field, `result`, `reopening` or `move`.
+    Yield the name and dot of each write to a stub: a field, `result`, `message` and so on.
 
     It omits bookkeeping, and the fields that came with a create.
     """
@@ -126,6 +137,8 @@ def late_writes(stub: Worknode) -> Iterator[tuple[str, Dot]]:
             yield "result", step.at
         elif step.code == OP_REGISTER and dot_entry(step.at) not in creating:
             yield "reopening" if step.value in FREE | STARTED else "status", step.at
+    if isinstance(mailbox := stub.cells.get(MAILBOX), DotCell):
+        yield from (("message", at) for at in mailbox.dots)
     for (_, name, _), cell in sorted(stub.cells.items()):
         if name.startswith("_") or name in {"status", "progress"}:
             continue

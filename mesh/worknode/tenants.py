@@ -14,7 +14,7 @@ import re
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN, NS_PLAN
 from crdt.cells import REGISTER, RegisterCell
 from mesh.core.errors import UsageError
@@ -77,6 +77,11 @@ def tenant_of(store: Store, item: WorknodeId) -> WorknodeId | None:
         if is_swarm(store, child) and is_swarm(store, swarm) and tenancy_of(store, swarm):
             return child
     return None
+
+
+def is_removed_tenant(store: Store, item: WorknodeId) -> bool:
+    """Whether *item* is a tenant that has itself been archived."""
+    return store.parent(item) == TRASH and tenant_of(store, item) == item
 
 
 def checked_name(name: str) -> str:

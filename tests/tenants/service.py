@@ -59,3 +59,17 @@ def peak(spans):
         level += step
         most = max(most, level)
     return most
+
+
+async def app_of(member, **setting):
+    app = await member.new("App", kind="swarm")
+    await member.do("update", node=app, tenants=True, **setting)
+    return app
+
+
+async def parent(member, tenant, **more):
+    return (await member.do("create", title="Job", under="/App", tenant=tenant, **more))["parent"]
+
+
+def holders_of(folder, text):
+    return [it for it in folder.rglob("*") if it.is_file() and text.encode() in it.read_bytes()]

@@ -6,16 +6,7 @@ from mesh.core.errors import Denied, NotFound, Precondition, UsageError
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
 from tests.mesh.features.members import mesh_of
-
-
-async def app_of(member, **setting):
-    app = await member.new("App", kind="swarm")
-    await member.do("update", node=app, tenants=True, **setting)
-    return app
-
-
-async def parent(member, tenant, **more):
-    return (await member.do("create", title="Job", under="/App", tenant=tenant, **more))["parent"]
+from tests.tenants.service import app_of, parent
 
 
 async def test_a_name_or_a_path_finds_only_the_tenant_that_is_spelled_so(tmp_path):

@@ -16,6 +16,7 @@ from mesh.features.landing import changed_checks
 from mesh.features.policy.pruned_spending import spending_notes
 from mesh.features.pruning import members
 from mesh.features.pruning.phases import Phases
+from mesh.features.pruning.spent_tenants import spent_tenants
 from mesh.features.reporting.incidents import INCIDENT_MS, unhandled
 from mesh.node.node import Node
 from mesh.replica.pruning.choice import Choice, is_task
@@ -63,6 +64,7 @@ def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Com
     notes = yield from spending_notes(node.replica, choice.floors, choice.items, node.now().wall_ms)
     notes |= yield from activity_notes(node.replica, choice.items)
     keys = choice.keys | (yield from spent_imports(node.replica, choice.items))
+    keys |= yield from spent_tenants(node.replica, choice.items)
     return (yield from compose(node.replica.entry_store, evolve(choice, notes=notes, keys=keys)))
 
 

@@ -15,7 +15,7 @@ from mesh.features.agents.claim_views import ResultView
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, RESULT
 from mesh.worknode.names import short_id
-from mesh.worknode.pruned import Stubs, late_writes, needs_review
+from mesh.worknode.pruned import Stubs, erased_above, late_writes, needs_review
 from mesh.worknode.reading import members
 from mesh.worknode.redaction import redacted
 from mesh.worknode.task_state import is_ok
@@ -30,6 +30,10 @@ LATE: Final = {
     "pruned_written": (
         "written to after it was pruned",
         "see mesh show {task}; to dismiss it: mesh close {task}",
+    ),
+    "erased_written": (
+        "an erased tenant has had late writes",
+        "to erase these too, on the keeper: mesh prune {task}",
     ),
 }
 _NAMED_MAX: Final = 8
@@ -78,6 +82,9 @@ def stub_wait(context: Context, item: WorknodeId) -> Wait | None:
     label = context.labels()
     if not needs_review(replica.store, item):
         return None
+    if erased_above(replica.store, item) == item:
+        message, hint = LATE["erased_written"]
+        return new_wait("erased_written", message, hint.format(task=short_id(replica, item)))
     writes = list(late_writes(replica.store.worknodes[item]))
     names = list(dict.fromkeys(name for name, _ in writes))
     authors = {replica.author_of(at) for _, at in writes}

@@ -4,7 +4,7 @@ Stubs: pruned items, created again because a late write names them.
 An operation needs the origins of its item and of all ancestors. A member that prunes still has them
 in its old database, so it restates those that late writes need. A task comes back as a `STUB`,
 which cannot be claimed, and has its text only if a late write set its status. Any other item comes
-back with its kind and registers.
+back with its kind and registers, except an erased tenant: it is an archived `STUB` without a name.
 
 The operations are stored with the new database, and signed once the node may write.
 """
@@ -42,6 +42,7 @@ from mesh.worknode.names import is_archived
 from mesh.worknode.pruned import is_stub
 from mesh.worknode.record import CLAIMABLE, CONTAINERS, STUB
 from mesh.worknode.store import STATUS, Origin, Store
+from mesh.worknode.tenants import tenant_of
 
 #: The unsigned operations, each as a body. The `age` of a register write is its timestamp.
 META_STUBS: Final = "stubs"
@@ -87,7 +88,11 @@ class LateWrites:
                 needed.append(node)
         restated: list[Op] = []
         for node in sorted(needed, key=lambda node: _depth(origins, node)):
-            if old.exists(node) and not new.exists(node):
+            is_known = old.exists(node) and not new.exists(node)
+            if is_known and _is_erased_tenant(old, new, node):
+                restated.append(_empty_stub(node, origins[node]))
+                restated.append(Op(ops.OP_MOVE, 0, node, (), STILL_ARCHIVED))
+            elif is_known:
                 restated += _restated(old, node, secrets, is_reopened=node in self.reopened)
                 restated += run_records(before, after, node)
             else:
@@ -154,6 +159,12 @@ def _has_written_on_stub(entry_store: EntryStore, node: WorknodeId) -> bool:
 def _has_written_on(entry_store: EntryStore, node: WorknodeId) -> bool:
     authors = entry_store.table.authors
     return any(authors[n] == entry_store.author for n in entry_store.touching(node))
+
+
+def _is_erased_tenant(old: Store, new: Store, node: WorknodeId) -> bool:
+    # A member that was away has never seen the archiving, which the pruning has removed too.
+    is_spent = old.origins[node].key_class != CLASS_SHARED or node in new.pruned_keys
+    return is_spent and tenant_of(old, node) == node
 
 
 def _empty_stub(node: WorknodeId, origin: Origin) -> Op:

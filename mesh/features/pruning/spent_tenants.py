@@ -1,0 +1,28 @@
+"""The keys by which a pruned tenant's name stays spent."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from collections.abc import Set as AbstractSet
+
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId
+from mesh.replica.replica import Replica
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import title_of
+from mesh.worknode.tenants import is_removed_tenant, tenant_id
+
+
+def spent_tenants(
+    replica: Replica, gone: AbstractSet[WorknodeId]
+) -> Generator[None, None, set[WorknodeId]]:
+    """Return the keys that would create the tenants among *gone* again, by name or by `--key`."""
+    store = replica.store
+    keys = set()
+    for item in sorted(filter(gone.__contains__, store.tree.family(TRASH))):
+        if is_removed_tenant(store, item):
+            # A tenant that was adopted or renamed has another id than its name would give it.
+            named = tenant_id(lineage(store, item)[1], title_of(replica, item))
+            keys.update([named] if named not in store.origins else [])
+            keys.update([item] if store.origins[item].key_class == CLASS_SHARED else [])
+        yield
+    return keys
