@@ -135,6 +135,8 @@ def budget_rate(data: list[RateView]) -> str:
 
 
 def _rate_line(rate: RateView) -> str:
+    if rate.get("each_tenant"):
+        return f"{rate['rate']} for each tenant"
     return f"{rate['rate']}, {rate['used']} started in the last period"
 
 
@@ -148,6 +150,8 @@ def usage_correct(data: RecordedUsage) -> str:
 
 def budget_line(budget: BudgetView) -> str:
     """Format a budget's use, such as `85 % used: $8.50 of $10.00 in the last 1d (warning)`."""
+    if budget.get("each_tenant"):
+        return _line_for_tenants(budget)
     used = budget["used"]
     limits = budget["limits"]
     parts = [
@@ -171,6 +175,16 @@ def budget_line(budget: BudgetView) -> str:
         line += f"\n    {short(task)} has used all that one task may: mesh resume {short(task)}"
     shares = map(_share_line, budget.get("out_of_reach", ()))
     return "\n    ".join([line, *_uncounted_lines(budget), *shares])
+
+
+def _line_for_tenants(budget: BudgetView) -> str:
+    limits = budget["limits"]
+    parts = [f"{limits[unit]:,} {unit}" for unit in ("runs", "tokens") if limits[unit] is not None]
+    parts += [] if limits["cost_usd"] is None else [usd(limits["cost_usd"])]
+    period = f"in any {span(budget['period_s'])}" if budget["period_s"] else "in total"
+    line = f"for each tenant: {', '.join(parts)} {period}"
+    line += ", hard limit" if budget.get("hard") else ""
+    return line + (f", {usd(per_task)} a task" if (per_task := budget.get("per_task_usd")) else "")
 
 
 def _uncounted_lines(budget: BudgetView) -> Iterator[str]:

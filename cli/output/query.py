@@ -22,6 +22,7 @@ from cli.output.reporting import (
     task_lines,
 )
 from cli.output.steps import discarded_text
+from cli.output.tenants import tenant_lines
 from cli.output.tree import list_
 from cli.output.workers import trouble_lines
 from mesh.core.durations import span
@@ -70,6 +71,7 @@ def report(data: Report | QueueReport) -> str:
     if unlisted := data.get("batch_count", 0) - len(data.get("batches", ())):
         noun = "batches" if unlisted > 1 else "batch"
         lines += ["", f"and {unlisted:,} more {noun}: mesh report PARENT"]
+    lines += tenant_lines(data)
     lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cli.output.policy import history_lines
 from cli.output.render import done, fits, one_line, or_dash, short, table, truncate
 from cli.output.reporting import outcome_lines, wait_lines
+from cli.output.tenants import role_lines
 from cli.output.workers import unserved_lines
 from mesh.core.durations import span
 from mesh.core.limits import SKEW_MS_MAX
@@ -115,7 +116,7 @@ def show(item: FullWorknodeDetails | FullTaskDetails) -> str:
         # Older nodes do not send `subitems`.
         f"  children  {item.get('subitems', item['children'])}",
     ]
-    lines += _part_lines(item)
+    lines += [*_part_lines(item), *role_lines(item)]
     if "input_preview" in item:
         lines += _field("input", item["input_preview"])
     lines += map(by_machine, _task_state(item) + _wait(item) + outcome_lines(item))

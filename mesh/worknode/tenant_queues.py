@@ -71,6 +71,13 @@ class TenantQueues:
     def __len__(self) -> int:
         return len(self._places)
 
+    def queued(self, task: WorknodeId) -> Queued | None:
+        return self._places.get(task)
+
+    def claimed_hlc(self, tenant: WorknodeId) -> int:
+        """Return when a tenant last had its turn; 0 if that is unknown."""
+        return self._claimed_hlc.get(tenant, 0)
+
     def regions(self) -> set[str]:
         return {line.region for line, _ in self._lines}
 

@@ -32,7 +32,7 @@ from mesh.features.reporting.causes import (
     raises_alert,
 )
 from mesh.features.reporting.survey import Survey
-from mesh.features.reporting.waits import KINDS
+from mesh.features.reporting.waits import KINDS, TENANT_BUDGET
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -193,7 +193,7 @@ def _activity_of(context: Context, survey: Survey, task: WorknodeId) -> Activity
         return Activity.RUN_OUT
     if stage is Stage.RUNNING and row.holder and is_by_agent(node.replica, task, row.holder):
         return Activity.IDLE if is_lease_expired(context, task) else Activity.BUSY
-    if stage is Stage.READY and code != "budget":
+    if stage is Stage.READY and code not in {"budget", TENANT_BUDGET}:
         return Activity.IDLE
     if stage in {Stage.REVIEW, Stage.LANDING}:
         # What it waits for, such as its check, is busy in its place.

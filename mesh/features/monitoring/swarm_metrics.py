@@ -85,6 +85,9 @@ class _Budgets:
         # or have a budget of their own can differ from it.
         is_special = store.worknodes[task].steps or row.has_budget or checked_task(store, task)
         subject = task if is_special or row.parent is None else row.parent
+        if self.context.node.tasks.is_tenant(subject):
+            # At its own budget, a tenant has no ready tasks.
+            subject = store.parent(subject) or subject
         if subject not in self._is_over:
             self._is_over[subject] = over_budget(self.context, subject) is not None
         return self._is_over[subject]

@@ -170,14 +170,19 @@ class Starts:
     def of(cls, node: Node) -> Starts:
         return node.services.get(cls, lambda: cls(node))
 
-    def count(self, rate: Rate) -> int:
-        """Count the starts within the period of *rate*. Until they are indexed, it is reached."""
-        window = self._window(rate)
+    def count(self, rate: Rate, covered: set[int] | None = None) -> int:
+        """
+        Count the starts within the period of *rate*. Until they are indexed, it is reached.
+
+        A caller that counts many rates without an await passes one set as *covered*. It collects
+        the periods for which the index is known to be up to date.
+        """
+        window = self._window(rate, set() if covered is None else covered)
         return rate.starts if window is None else len(window.in_order)
 
     def room_at_ms(self, rate: Rate) -> int:
         """Return when a reached rate has room again; 0 if it has room, or if that is unknown."""
-        window = self._window(rate)
+        window = self._window(rate, set())
         return 0 if window is None else window.room_at_ms
 
     def next_room_s(self) -> float:
@@ -191,18 +196,20 @@ class Starts:
         while self._rooms_ms and self._rooms_ms[0] <= now_ms:
             heappop(self._rooms_ms)
 
-    def _window(self, rate: Rate) -> _Window | None:
+    def _window(self, rate: Rate, covered: set[int]) -> _Window | None:
         # The index may reset twice: for a damaged file, and then if the new file is unwritable.
         for _ in range(2):
             with suppress(IndexReset):
-                return self._current_window(rate)
-        return self._current_window(rate)
+                return self._current_window(rate, covered)
+            covered.clear()
+        return self._current_window(rate, covered)
 
-    def _current_window(self, rate: Rate) -> _Window | None:
+    def _current_window(self, rate: Rate, covered: set[int]) -> _Window | None:
         index = index_of(self.node)
         now_ms = self.node.now().wall_ms
-        if not index.covers(now_ms - 1_000 * rate.period_s):
+        if rate.period_s not in covered and not index.covers(now_ms - 1_000 * rate.period_s):
             return None
+        covered.add(rate.period_s)
         if self._observe not in index.observers:
             index.observers.append(self._observe)
         window = self._windows.get(rate.subtree)

@@ -22,7 +22,7 @@ How far the work is:
 - `queues` shows each merge queue and the state of its target.
 - `batches` shows each batch's counts, pace, cost and failures.
 - `swarm_summary` shows a swarm's workers, queue, errors and run times.
-- `tenants` shows one tenant, and why its tasks wait.
+- `tenants` shows one tenant, and why its tasks wait. `tenant_rows` sums up a swarm's tenants.
 - `ready_times` says since when a task has been ready.
 - `failure_groups` groups a batch's or swarm's failures by cause, and `overdue_runs` finds runs that
   hang.
@@ -54,7 +54,7 @@ Problems of machines and of the mesh:
 - `revoked_members` finds the revoked members that still have access, or still count as voters.
 - `foreign_links` names the author of a `blocks` link who may not write what it blocks.
 
-`page_context` tells the web UI which controls and views apply.
+`page_context` tells the web UI which controls and views apply, and `swarm_list` fills its sidebar.
 
 A report also says what it may lack: other machines' latest writes (`staleness`), and work that has
 been pruned (`pruned_work`).

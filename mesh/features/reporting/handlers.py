@@ -43,6 +43,8 @@ from mesh.features.reporting.staleness import Staleness, staleness
 from mesh.features.reporting.step_views import StepDetails, step_details
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.takeovers import Takeover, takeover_of
+from mesh.features.reporting.tenant_rows import TenantsRow, tenant_rows
+from mesh.features.reporting.tenants import TenantWait, role, wait_of
 from mesh.features.reporting.unserved_swarms import (
     SwarmRef,
     UnservedSwarm,
@@ -121,8 +123,19 @@ class FinishedTask(reports.FinishedTask, DeliveryOutcome):
     landed_on: str | None
 
 
+class OwnTenant(WorknodeRef):
+    """The tenant that a report is about, and why it starts no further task."""
+
+    wait: TenantWait | None
+
+
+class _Tenants(TypedDict, total=False):
+    tenants: list[TenantsRow]
+    tenant: OwnTenant
+
+
 @final
-class Report(reports.Report[FinishedTask], Account, Repeats, Subscriptions):
+class Report(reports.Report[FinishedTask], Account, Repeats, Subscriptions, _Tenants):
     """The result of `mesh report`."""
 
     #: Older nodes omit it.
@@ -196,7 +209,9 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
         results = late_results(context, item)
         return StubDetails(**plain, wait=wait, late_results=results)
     if kind_of(replica.store, item) not in CLAIMABLE:
-        return await items.show(context, args)
+        return cast(
+            "items.WorknodeDetails", {**await items.show(context, args), **role(context, item)}
+        )
     details = await _task_details(context, item, args)
     part = last_part(context.node.replica, item)
     if part == item or not context.node.replica.store.exists(part):
@@ -271,16 +286,21 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
 
     totals = WorkTotals()
     counts = await reports.report(context, args, finished, totals)
+    rows = await tenant_rows(context, root, _ms(counts["since"]), _ms(counts["until"]))
+    tenants: _Tenants = {"tenants": rows} if rows else {}
+    if (tenant := context.node.tasks.tenant_of(root)) is not None:
+        tenants["tenant"] = {**reference(replica, tenant), "wait": wait_of(context, tenant)}
     survey = await Survey.of(context, root)
     batch_count, latest_batches = await batches(context, root, _ms(counts["since"]))
     return {
         **counts,
+        **tenants,
         "stale": stale,
         "work": await work(context, totals, survey),
         "batches": latest_batches,
         "batch_count": batch_count,
         "causes": await causes(context, root, survey),
-        "unserved": await unserved_swarms(context, survey.waits, survey.tasks),
+        "unserved": await unserved_swarms(context, survey.waits, survey.tasks, survey.unread),
         "frozen": frozen_workers(context, root),
         "overdue": await overdue_runs(context, root),
         **subscriptions(context, _ms(counts["since"]), _ms(counts["until"])),

@@ -16,7 +16,10 @@ def ready_since_ms(node: Node, task: WorknodeId, now_ms: int) -> int:
     needed = filter(None, map(node.tasks.row, row.needs))
     events = node.replica.store.worknodes[task].steps
     messages = messages_of(node.replica, task).values() if events else ()
+    # A tenant's task waits for the tenant's next turn. How many came before it is no delay.
+    tenant = node.tasks.tenant_of(task)
     times_ms = (
+        0 if tenant is None else milliseconds(node.tasks.tenant_queues.claimed_hlc(tenant)),
         *(row.since_ms, row.retry_ms, row.ended_ms, row.wakes_ms),
         *(other.ended_ms for other in needed),
         *(milliseconds(step.hlc) for step in events),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable
+from typing import Final
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -12,9 +13,31 @@ from mesh.features.reporting.waits import Found, Waits
 from mesh.features.tasks.goals.breakdown import proposing_goal
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices, read_children, refresh_backlog
+from mesh.worknode.backlog import Backlog
 from mesh.worknode.gates import checked_task
 from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.view import kind_of
+
+#: Of a swarm's tenants' new tasks that only wait for their turns, this many are looked at.
+QUEUED_READ_MAX: Final = 200
+
+
+def sample(
+    backlog: Backlog, tasks: Iterable[WorknodeId]
+) -> tuple[list[WorknodeId], Counter[WorknodeId]]:
+    """Leave most queued tasks of tenants out of *tasks*, and count those by their swarms."""
+    kept = []
+    counts = Counter[WorknodeId]()
+    for task in tasks:
+        queued = backlog.tenant_queues.queued(task)
+        row = backlog.indexed_row(task)
+        # A task that has run may have a wait of its own, such as the limit for one task.
+        if queued is not None and row is not None and not row.claimed_hlc:
+            counts[queued.line.swarm] += 1
+            if counts[queued.line.swarm] > QUEUED_READ_MAX:
+                continue
+        kept.append(task)
+    return kept, counts - Counter(dict.fromkeys(counts, QUEUED_READ_MAX))
 
 
 @define
@@ -26,12 +49,14 @@ class Survey:
         tasks: The subtree's open tasks, checks included, the most urgent first.
         found: The waits of those, and of what they wait for outside the subtree.
         behind: For each task that waits for one that needs a person, the nearest such one.
+        unread: For each swarm with tenants, how many of their ready tasks are not in `tasks`.
     """
 
     waits: Waits
     tasks: list[WorknodeId]
     found: dict[WorknodeId, Found] = field(factory=dict)
     behind: dict[WorknodeId, WorknodeId] = field(factory=dict)
+    unread: Counter[WorknodeId] = field(factory=Counter)
     _counted: set[WorknodeId] = field(factory=set)
     _dependants: defaultdict[WorknodeId, list[WorknodeId]] = field(
         factory=lambda: defaultdict(list)
@@ -45,7 +70,8 @@ class Survey:
         await refresh_backlog(node, slices)
         store = node.replica.store
         tasks = node.tasks.open(with_parts=part_of(store, root) is not None)
-        survey = cls(Waits(context), list(filter(inside(store, root), tasks)))
+        read, unread = sample(node.tasks, filter(inside(store, root), tasks))
+        survey = cls(Waits(context), read, unread=unread)
         # Whether a ready task waits for a file depends on the files of the tasks above it.
         for parent in {store.parent(task) for task in survey.tasks}:
             if parent is not None and kind_of(store, parent) == "task":

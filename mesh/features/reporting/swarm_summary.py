@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from itertools import filterfalse
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
@@ -18,9 +19,11 @@ from mesh.features.query.reports import parse_period_start
 from mesh.features.reporting.failure_groups import FailureGroups, Failures
 from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
 from mesh.features.reporting.ready_times import ready_since_ms
+from mesh.features.reporting.survey import sample
 from mesh.features.reporting.unserved_swarms import UnservedSwarm, unserved_swarms
 from mesh.features.reporting.waits import Waits
 from mesh.features.runs.worker_list import WorkerView, all_workers
+from mesh.features.tasks.claiming.tenant_rests import waits_for_tenant_budget
 from mesh.operations.args import SwarmSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -73,7 +76,8 @@ async def swarm_summary(context: Context, args: SwarmSummaryArgs) -> SwarmSummar
     done = Where(f"state = {State.DONE} AND ended_ms >= ?", (since_ms,)) & NOT_INTERNAL
     done_count, latest = await latest_ended(index, root, done, READ_MAX)
     times_ms, rerun = _last_runs(index, [task for _, task in latest])
-    ready = list(node.tasks.ready(now_ms, under=root))
+    free = list(node.tasks.ready(now_ms, under=root))
+    ready = list(filterfalse(waits_for_tenant_budget(node), free))
     ready_ms = now_ms
     for task in ready:
         ready_ms = min(ready_ms, ready_since_ms(node, task, now_ms))
@@ -93,7 +97,7 @@ async def swarm_summary(context: Context, args: SwarmSummaryArgs) -> SwarmSummar
     return {
         "ready": len(ready),
         "ready_since": iso(ready_ms) if ready else None,
-        "unserved": await unserved_swarms(context, Waits(context), ready),
+        "unserved": await unserved_swarms(context, Waits(context), *sample(node.tasks, ready)),
         "overdue": await overdue_runs(context, root),
         "workers": all_workers(context, root),
         "errors": errors,

@@ -14,6 +14,8 @@ from mesh.operations.args import TenantShowArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode import stops
+from mesh.worknode.names import title_of
+from mesh.worknode.tenants import tenancy_of, tenant_of
 from mesh.worknode.view import WorknodeSummary
 
 
@@ -32,6 +34,22 @@ class TenantView(WorknodeSummary, Costs):
     wait: TenantWait | None
     #: The message of `wait`.
     why: str | None
+
+
+class Role(TypedDict, total=False):
+    """What `mesh show` adds for a swarm with tenants, and for a tenant or an item in one."""
+
+    tenants: dict[str, int | None]
+    tenant: str
+
+
+def role(context: Context, item: WorknodeId) -> Role:
+    backlog = context.node.tasks
+    replica = context.node.replica
+    if tenancy := tenancy_of(replica.store, item):
+        return {"tenants": {"count": len(backlog.tenants_of(item)), "running_max": tenancy.running}}
+    tenant = tenant_of(replica.store, item)
+    return {} if tenant is None else {"tenant": title_of(replica, tenant)}
 
 
 async def show(context: Context, args: TenantShowArgs) -> TenantView:

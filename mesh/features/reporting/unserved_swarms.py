@@ -7,7 +7,9 @@ nothing else tells a dead service from a batch that was stopped by hand.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -20,8 +22,10 @@ from mesh.features.reporting.untaken import restart_hint
 from mesh.features.reporting.waits import Found, Waits
 from mesh.features.runs.takers import Takers
 from mesh.features.runs.worker_list import WorkerView, workers_for
+from mesh.features.tasks.claiming.tenant_rests import rest_if_at_limit
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
+from mesh.worknode.backlog import Shortcuts
 from mesh.worknode.names import WorknodeRef, path_of, reference
 from mesh.worknode.text import id_text, iso
 
@@ -49,9 +53,9 @@ def swarm_ref(context: Context, swarm: WorknodeId) -> SwarmRef:
 
 
 async def unserved_swarms(
-    context: Context, waits: Waits, tasks: Iterable[WorknodeId]
+    context: Context, waits: Waits, tasks: Iterable[WorknodeId], unread: Counter[WorknodeId]
 ) -> list[UnservedSwarm]:
-    """Return the swarms of those *tasks* that are ready and have no worker."""
+    """Return the swarms of those *tasks* that are ready and have no worker; see `Survey.unread`."""
     slices = query_slices(context.node)
     created_ms = dict[WorknodeId, list[int]]()
     for task in tasks:
@@ -59,7 +63,11 @@ async def unserved_swarms(
             created_ms.setdefault(swarm, []).append(row.since_ms)
         await slices.next()
     return [
-        {**swarm_ref(context, swarm), "ready": len(times_ms), "since": iso(min(times_ms))}
+        {
+            **swarm_ref(context, swarm),
+            "ready": len(times_ms) + unread[swarm],
+            "since": iso(min(times_ms)),
+        }
         for swarm, times_ms in created_ms.items()
     ]
 
@@ -111,6 +119,9 @@ def outage_alerts(context: Context) -> Iterator[Found]:
 
 def _is_unserved(context: Context, takers: Takers, swarm: WorknodeId) -> bool:
     node = context.node
-    ready = islice(node.tasks.ready(node.now().wall_ms, under=swarm), LOOKED_AT_MAX)
+    # A tenant at its limit is no backlog.
+    shortcuts = Shortcuts(is_barred=partial(rest_if_at_limit, node), skips_resting=True)
+    ready = node.tasks.ready(node.now().wall_ms, under=swarm, shortcuts=shortcuts)
+    ready = islice(ready, LOOKED_AT_MAX)
     unassigned = [task for task in ready if not assignees(node.replica, task)]
     return any(takers.refusals(task) is not None for task in unassigned)

@@ -77,7 +77,8 @@ async def listing(context: Context, args: WorkerListArgs) -> list[WorkerView]:
 
 def all_workers(context: Context, root: WorknodeId) -> list[WorkerView]:
     """Return the workers that may take tasks below *root*. Cost: O(workers + their claims)."""
-    return [machine.view(worker) for machine, worker in workers_for(context, root)]
+    tenant = context.node.tasks.tenant_of(root)
+    return [machine.view(worker, tenant) for machine, worker in workers_for(context, root)]
 
 
 def workers_for(context: Context, root: WorknodeId) -> Iterator[tuple[Machine, ListedWorker]]:
@@ -137,7 +138,8 @@ class Machine:
     def _pause_reason(self, worker: ListedWorker) -> str | None:
         return reason_of((worker.process, worker.number), self._pauses)
 
-    def view(self, worker: ListedWorker) -> WorkerView:
+    def view(self, worker: ListedWorker, tenant: WorknodeId | None = None) -> WorkerView:
+        """Describe a worker. For a *tenant*, leave out the other customers' tasks and errors."""
         context = self._context
         replica = self._node.replica
         status = worker.status
@@ -147,6 +149,8 @@ class Machine:
         is_current = self._is_own and not worker.is_frozen
         busy = status.busy if is_current else min(len(claims), status.jobs or len(claims))
         reason = self._pause_reason(worker)
+        shown = tenant or replica.store.root
+        runs = [claim for claim in claims if is_within(replica.store, claim[1], shown)]
         state = state_of(is_frozen=worker.is_frozen, is_paused=bool(reason), busy=busy)
         return {
             "name": name,
@@ -158,17 +162,19 @@ class Machine:
             "skills": None if status.skills is None else [*filter(None, status.skills.split(","))],
             "state": "away" if self.is_away else state,
             # The reason may quote the error of any task, so it needs a view of the whole tree.
-            "reason": reason if context.can_see(replica.store.root) else None,
-            "paused_groups": self._paused_groups(worker),
+            "reason": reason if context.can_see(replica.store.root) and not tenant else None,
+            "paused_groups": self._paused_groups(worker, shown),
             "jobs": status.jobs,
             "busy": busy,
             "version": status.version,
-            "runs": [self._run(worker, *claim) for claim in claims[:RUNS_MAX]],
+            "runs": [self._run(worker, *claim) for claim in runs[:RUNS_MAX]],
         }
 
-    def _paused_groups(self, worker: ListedWorker) -> list[str]:
+    def _paused_groups(self, worker: ListedWorker, root: WorknodeId) -> list[str]:
+        store = self._node.replica.store
         swarms = ((key, swarm_in(key)) for key in worker.status.paused_groups)
-        visible = (key for key, swarm in swarms if swarm and self._context.can_see(swarm))
+        inside = ((key, it) for key, it in swarms if it and is_within(store, it, root))
+        visible = (key for key, swarm in inside if self._context.can_see(swarm))
         return sorted(filter(None, (name_of_group(self._node, key) for key in visible)))
 
     def free_jobs(self, worker: ListedWorker) -> int:

@@ -196,6 +196,34 @@ _SWARM_SUMMARY: Final = Operation(
     may="read",
 )
 
+_FIRST: Final = Argument("limit", "int", default=20, least=1, most=1_000, help="The most to list.")
+
+_SWARM_LIST: Final = Operation(
+    "swarm_list",
+    "mesh.features.reporting.swarm_list:swarms",
+    (_UNDER, _FIRST),
+    effect="read",
+    is_command=False,
+    help="List the first swarms, without their tenants.",
+    answer="a list of `id, short, title, has_tenants`",
+    errors=(MISSING,),
+    may="read",
+    subtree=("under",),
+)
+
+_TENANT_LIST: Final = Operation(
+    "tenant_list",
+    "mesh.features.reporting.swarm_list:tenants",
+    (_UNDER, Argument("text", help="A part of the name, in any letter case."), _FIRST),
+    effect="read",
+    is_command=False,
+    help="Find a swarm's tenants by a part of their names.",
+    answer="their `count`, and the closest `tenants`, each with `id, short, title`",
+    errors=(MISSING, (5, "the swarm has no tenants")),
+    may="read",
+    subtree=("under",),
+)
+
 _PAGE_RIGHTS: Final = Operation(
     "page_rights",
     "mesh.features.reporting.page_context:rights",
@@ -290,6 +318,8 @@ WEB: Final = Family(
         _BOARD,
         _SUMMARY,
         _SWARM_SUMMARY,
+        _SWARM_LIST,
+        _TENANT_LIST,
         _PAGE_RIGHTS,
         _PAGE_CONTEXT,
         _CAUSES,

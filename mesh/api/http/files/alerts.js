@@ -2,7 +2,7 @@
 
 import { button, h } from './dom.js';
 import { duration, sentence, time } from './format.js';
-import { background, perform, toTask } from './router.js';
+import { background, perform, route, toTask } from './router.js';
 
 const ALERTS_MAX = 50;
 /** A region's data may be stale after this long without a heartbeat. */
@@ -17,14 +17,19 @@ export const staleLine = (stale) => stale && h('p.alerts.stale', { 'data-key': '
   h('b', {}, `${sentence(stale.message)}.`),
   stale.as_of && [' Latest news from another machine: ', time(stale.as_of), '.']);
 
+/** The line of the whole mesh. A tenant's page has only its own alerts. */
 export function alertLine() {
-  const raised = background('alerts', 'list', { kind: 'alert', status: 'raised', limit: ALERTS_MAX }) ?? [];
+  const { under } = route();
+  const scope = under && background('scope', 'show', { node: under, answer: 'short' });
+  if (under && !scope) return null;
+  const tenant = scope?.tenant && under;
+  const raised = background('alerts', 'list', { under: tenant || undefined, kind: 'alert', status: 'raised', limit: ALERTS_MAX }) ?? [];
   const problems = [
     // Questions are in the inbox, and an unreachable peer raises an alert of its own.
     ...raised.filter(({ title }) => !title.startsWith('Question on ')).map(({ id, title, fields }) =>
       ({ id, found: title, remedy: fields.remedy, task: fields.related?.[0] })),
-    ...healthProblems((check) => check !== 'peers'),
-    ...(background('regions', 'regions') ?? []).filter((region) => region.heard_s > QUIET_S).map((region) => ({
+    ...healthProblems((check) => !tenant && check !== 'peers'),
+    ...(background('regions', 'regions') ?? []).filter((region) => !tenant && region.heard_s > QUIET_S).map((region) => ({
       found: `no news from ${region.region || 'the default region'} for ${duration(region.heard_s)}`,
       remedy: 'claims there may have changed',
     })),

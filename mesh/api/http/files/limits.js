@@ -25,7 +25,7 @@ const period = (seconds) => (seconds == null ? 'in total' : seconds === DAY_S ? 
 export const actions = {
   async openBudget(anchor) {
     const item = await call('show', { node: route().under ?? await defaultProject() ?? '/' });
-    const budget = (await call('budget_show', { node: item.id })).find(({ of }) => of.id === item.id);
+    const budget = (await call('budget_show', { node: item.id })).find(({ of, each_tenant: isEach }) => of.id === item.id && !isEach);
     edited = { node: item.id, budget };
     const per = period(budget ? budget.period_s : DAY_S);
     const limit = (text, name, value, step) => h('label', {}, `${text} ${per}`,

@@ -28,6 +28,7 @@ import * as search from './search.js';
 import * as selection from './selection.js';
 import * as sidebar from './sidebar.js';
 import * as task from './task.js';
+import * as tenants from './tenants.js';
 import * as tree from './tree.js';
 
 const VIEWS = {
@@ -41,10 +42,11 @@ const VIEWS = {
   agents: mesh,
   tree: tree.tree,
   search: search.search,
+  tenants: tenants.tenants,
 };
 const ACTIONS = Object.assign({}, ...[
   alerts, attachments, batch, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard, limits,
-  log, notes, overview, search, selection, sidebar, task, tree,
+  log, notes, overview, search, selection, sidebar, task, tenants, tree,
 ].map((module) => module.actions));
 
 const main = document.getElementById('main');

@@ -20,13 +20,14 @@ import { pullRow } from './queue.js';
 import { may } from './rights.js';
 import { background, perform, refresh, to, toTask } from './router.js';
 import { service, trouble } from './service.js';
+import { tenantTable } from './tenants.js';
 
 /** Items of one sort in the inbox. The rest appear as these are dealt with. */
 const SHOWN_MAX = 10;
 /** Tasks that are named under one cause. */
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
-const CAUSES = { stray_handler: 'Done with no change', unread_message: 'Unread message', pruned_reopened: 'Reopened after a pruning', pruned_written: 'Late writes', outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', old_check_failed: 'Changed check', check_failed: 'Failing work on the target' };
+const CAUSES = { stray_handler: 'Done with no change', unread_message: 'Unread message', pruned_reopened: 'Reopened after a pruning', pruned_written: 'Late writes', erased_written: 'Late writes', outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', old_check_failed: 'Changed check', check_failed: 'Failing work on the target' };
 /** What a review is about, unless it is a delivery or a breakdown. */
 const UNTAKEN = new Set(['outside', 'untaken', 'no_worker', 'file_away']);
 const SUBJECTS = { goal: 'goal not met', follow_up: 'proposed follow-up', files: 'asks for more' };
@@ -83,12 +84,14 @@ export async function overview({ under, since }) {
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
     staleLine(summary?.stale),
     alertLine(),
+    report?.tenant?.wait && h('p.alerts.stale', { 'data-key': 'tenant', role: 'status' }, `This tenant starts no further task: ${report.tenant.wait.message}.`),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
       h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', hasRepositories() ? 'in review or landing' : 'in review'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', may('retry', under ?? '/') ? 'for you' : 'for a person']]
         .filter(([name]) => shownColumns(columns).includes(name))
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
       swarm && service(swarm),
+      report?.tenants?.map(tenantTable),
       // A service's tasks never run out, so the share of finished tasks says nothing.
       report && !(isSwarm && !report.batches.length) && progress(report),
       !isSwarm && report && trouble(report),

@@ -19,7 +19,8 @@ const runLine = ({ task, since: began, step }) => h('div', { 'data-key': task.id
 export const workerTable = (workers, title = 'Workers') => table(title, ['Worker', 'Takes from', 'State', 'Busy', 'Version', 'Running'], workers.map((worker) => [
   `${worker.name} on ${worker.node}`,
   [worker.swarm, worker.skills?.length > 0 && h('span.meta', {}, ` with ${worker.skills.join(', ')}`)],
-  [tag(worker.state, TONES[worker.state]), worker.reason && h('div.meta', {}, worker.reason)],
+  [tag(worker.state, TONES[worker.state]), worker.reason && h('div.meta', {}, worker.reason),
+    worker.paused_groups?.length > 0 && h('div.meta', {}, `has paused the tasks of ${worker.paused_groups.join(', ')}`)],
   worker.jobs == null ? String(worker.busy) : `${worker.busy} of ${worker.jobs}`,
   worker.version,
   worker.runs.length > 0 && [worker.runs.slice(0, RUNS_MAX).map(runLine), worker.busy > RUNS_MAX && h('div.meta', {}, `and ${worker.busy - RUNS_MAX} more`)],

@@ -7,6 +7,7 @@ import { isObstacle } from './outcomes.js';
 import { icon } from './parts.js';
 import { may, mayAnswer } from './rights.js';
 import { background, refresh, to } from './router.js';
+import { tenantSearch } from './tenants.js';
 
 /** Each view with its name, its key after `g`, and its icon. */
 export const NAVIGATION = {
@@ -31,14 +32,15 @@ const currentView = () => to({ task: null, tab: null, attempt: null, log: null, 
 export function drawSidebar({ view, under, key }) {
   const root = background('root', 'show', { node: '/', answer: 'short' });
   const projects = background('projects', 'list', { kind: 'project', limit: PROJECTS_MAX, answer: 'short' }) ?? [];
-  const swarms = background('swarms', 'list', { kind: 'swarm', limit: PROJECTS_MAX, answer: 'short' }) ?? [];
+  const swarms = background('swarms', 'swarm_list', { limit: PROJECTS_MAX }) ?? [];
   const decisions = waitingDecisions();
   const saved = savedViews();
   const scopedView = view in NAVIGATION && view !== 'mesh' ? view : 'board';
-  const scope = ({ id, title }) => h('li', { 'data-key': `scope ${id}` },
-    h('a', { href: to({ view: scopedView, under: id }, {}), 'aria-current': id === under && 'true' }, h('span', {}, title)));
+  const scope = ({ id, title, has_tenants: hasTenants }) => h('li', { 'data-key': `scope ${id}` },
+    h('a', { href: to({ view: scopedView, under: id }, {}), 'aria-current': id === under && 'true' }, h('span', {}, title)),
+    hasTenants && tenantSearch({ id, title }));
   if (root) document.getElementById('name').textContent = root.title;
-  document.title = `${decisions ? `(${decisions}) ` : ''}${NAVIGATION[view]?.[0] ?? (view === 'batch' ? key : 'Search')} · ${root?.title ?? 'Mesh'}`;
+  document.title = `${decisions ? `(${decisions}) ` : ''}${NAVIGATION[view]?.[0] ?? { batch: key, tenants: 'Tenants' }[view] ?? 'Search'} · ${root?.title ?? 'Mesh'}`;
   draw(document.getElementById('sidebar'), [
     h('ul', {}, views(view).map(([name, [title, , path]]) => h('li', {},
       h('a', { href: to({ view: name, under }, {}), 'aria-current': name === view && 'page' },

@@ -235,7 +235,7 @@ class Eligibility:
             return True
         is_reached = self._rates is not None and self._rates.on(container) is not None
         is_barred = is_reached or over_budget(self.context, container) is not None
-        if is_barred and self.context.node.tasks.is_tenant(container):
+        if is_barred:
             rest_if_at_limit(self.context.node, container)
         return is_barred
 

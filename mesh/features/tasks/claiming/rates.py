@@ -15,17 +15,19 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from itertools import chain
 
 import trio
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.policy.rates import rate_text
-from mesh.features.policy.starts import Rate, Starts, rates_on
+from mesh.features.policy.starts import Rate, Starts, rate_of, rates_on
 from mesh.features.tasks.claiming.hard_budgets import is_free
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import Obstacle, WaitReason
 
 
@@ -40,8 +42,8 @@ def unwritten_claims(node: Node, subtree: WorknodeId) -> int:
     return count
 
 
-def _room(node: Node, rate: Rate) -> int:
-    return rate.starts - Starts.of(node).count(rate) - unwritten_claims(node, rate.subtree)
+def _room(node: Node, rate: Rate, covered: set[int] | None = None) -> int:
+    return rate.starts - Starts.of(node).count(rate, covered) - unwritten_claims(node, rate.subtree)
 
 
 @define(eq=False)
@@ -77,19 +79,29 @@ class ReachedRates:
     heeds_turns: bool = True
     _rooms: dict[Rate, int] = field(factory=dict)
     _by_item: dict[WorknodeId, Rate | None] = field(factory=dict)
+    _covered: set[int] = field(factory=set)
 
     def on(self, item: WorknodeId) -> Rate | None:
         """Return the nearest rate without room, on *item* or an ancestor."""
-        if item not in self._by_item:
-            rates = rates_on(self.context.node.replica.store, item)
-            self._by_item[item] = next(filter(self._is_reached, rates), None)
-        return self._by_item[item]
+        store = self.context.node.replica.store
+        unknown = []
+        found = None
+        for subtree in chain((item,), ancestors_of(store, item)):
+            if subtree in self._by_item:
+                found = self._by_item[subtree]
+                break
+            unknown.append(subtree)
+            if (rate := rate_of(store, subtree)) is not None and self._is_reached(rate):
+                found = rate
+                break
+        self._by_item.update(dict.fromkeys(unknown, found))
+        return found
 
     def _is_reached(self, rate: Rate) -> bool:
         if self.heeds_turns and self.context.node.services.get(Turns).awaits(rate):
             return True
         if rate not in self._rooms:
-            self._rooms[rate] = _room(self.context.node, rate)
+            self._rooms[rate] = _room(self.context.node, rate, self._covered)
         return self._rooms[rate] <= 0
 
     def obstacle(self, task: WorknodeId) -> Obstacle | None:

@@ -29,6 +29,7 @@ from mesh.features.tasks.claiming.eligibility import ALL_TASKS, Eligibility, Tas
 from mesh.features.tasks.claiming.outside_project import warn_of_outsiders
 from mesh.features.tasks.claiming.parked_claims import parked_obstacle
 from mesh.features.tasks.claiming.rates import ReachedRates
+from mesh.features.tasks.claiming.tenant_rests import waits_for_tenant_budget
 from mesh.features.tasks.goals.breakdown import is_settling
 from mesh.node.first_sync import missing_entries, why_claims_wait
 from mesh.operations.args import BacklogArgs
@@ -177,7 +178,8 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     Count the unfinished tasks by state: ready, claimed, later (deferred), waiting or stuck.
 
     With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
-    waits only for a rate, a parked entry, or an absent member or file is counted as `later`.
+    waits only for a rate, a parked entry, or an absent member or file is counted as `later`. One
+    whose tenant has used up its budget is `waiting` for every caller, since that is no backlog.
     """
     return counts_of(columns(context, task_filter))
 
@@ -197,6 +199,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
     rates = ReachedRates(context)
     away = absences(context.node)
     free = set(backlog.ready(now_ms))
+    is_at_budget = waits_for_tenant_budget(context.node)
     by_task: dict[WorknodeId, Column] = {}
     for task_id in filter(eligibility.selects, backlog.open()):
         row = backlog.row(task_id)
@@ -208,7 +211,7 @@ def columns(context: Context, task_filter: TaskFilter | None = None) -> dict[Wor
         if task_id in free and is_settling(context, task_id):
             column = "claimed"
         elif task_id in free or (is_held and is_lease_expired(context, task_id)):
-            if task_filter is None or eligibility.accepts(task_id):
+            if not is_at_budget(task_id) and (task_filter is None or eligibility.accepts(task_id)):
                 is_later = (
                     rates.obstacle(task_id)
                     or parked_obstacle(context, task_id)

@@ -1,11 +1,13 @@
-"""How long workers pass over a tenant that has used up its budget or its rate, without a look."""
+"""Tenants that have used up their budget or rate: how searches and counts pass over them."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import cache, partial
 from typing import Final
 
 from capability.ids import WorknodeId
-from mesh.features.policy.spending import spending_on
+from mesh.features.policy.spending import spending_on, tenants_at_budget
 from mesh.features.policy.starts import Starts, rate_of
 from mesh.node.node import Node
 
@@ -16,8 +18,27 @@ REST_MS_MIN: Final = 1_000
 REST_MS_MAX: Final = 60_000
 
 
-def rest_if_at_limit(node: Node, tenant: WorknodeId) -> None:
-    """Let a tenant rest if only time, or a change in it or in its swarm, can give it room."""
+def waits_for_tenant_budget(node: Node) -> Callable[[WorknodeId], bool]:
+    """Return a test of whether a free task's tenant has used up its budget, for one moment."""
+    at_budget = cache(partial(tenants_at_budget, node))
+
+    def waits(task: WorknodeId) -> bool:
+        queued = node.tasks.tenant_queues.queued(task)
+        if queued is None or queued.line.is_exempt:
+            return False
+        return queued.tenant in at_budget(queued.line.swarm)
+
+    return waits
+
+
+def rest_if_at_limit(node: Node, tenant: WorknodeId) -> bool:
+    """
+    Let a tenant rest if only time, or a change in it or in its swarm, can give it room.
+
+    Return whether it is such a tenant. Any other item is none.
+    """
+    if not node.tasks.is_tenant(tenant):
+        return False
     rate = rate_of(node.replica.store, tenant)
     until_ms = 0 if rate is None else Starts.of(node).room_at_ms(rate)
     for spending in spending_on(node, tenant)[:1]:
@@ -28,3 +49,4 @@ def rest_if_at_limit(node: Node, tenant: WorknodeId) -> None:
             until_ms = max(until_ms, node.now().wall_ms + rest_ms)
     if until_ms:
         node.tasks.tenant_queues.rest(tenant, until_ms)
+    return bool(until_ms)
