@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
         "resume-and-approve",
         "run-a-batch",
         "run-a-fleet",
+        "serve-many-customers",
         "steal-work",
         "work-offline",
     ],
