@@ -8,14 +8,19 @@ it in `FEATURES`. Its page of the manual must have each `reason` of its table, w
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import count
 from typing import Any, NamedTuple
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER
 from mesh.api.embedded import Node
 from mesh.replica.state.eviction import prepare_snapshot
+from mesh.worknode.locks import LOCK
 from mesh.worknode.parts import has_ever_restarted
 from mesh.worknode.steps import STEPS
 from mesh.worknode.store import Store
+from mesh.worknode.tenants import tenant_of
 
 #: The plain twin sleeps for this long between two rounds of its work.
 PAUSE_S = 20
@@ -188,5 +193,47 @@ class Linger(Feature):
         super().serve(m, handler, linger="5s", **options)
 
 
+class Tenants(Feature):
+    """The work is in a tenant, where the plain twin has it in an ordinary swarm."""
+
+    name = "tenants"
+    section = ("reference/tasks/tenants.md", "## What differs in a tenant")
+    may_differ = (
+        MayDiffer("The key `tenant` names the tenant", "*.tenant report.tenant.*"),
+        MayDiffer(
+            "Tasks of equal priority start in the order of their creation",
+            "audit.entries.* history.value.fork history.value.run steps_load.fork",
+        ),
+        MayDiffer("A loop counts failures for the tenant", "loop_outlook.group.*"),
+        MayDiffer("The swarm above has the setting", 'metrics.*name="update"*'),
+    )
+
+    def prepare(self, m: Any, swarm: str) -> None:
+        m.set_tenants(m.ask("show", node=swarm)["parent"], running=1_000)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return tenant_of(store, task) is not None
+
+
+class Locks(Feature):
+    """Each task has a lock of its own, so that none waits."""
+
+    name = "locks"
+    section = ("reference/tasks/tenants.md", "## What differs with a lock")
+    may_differ = (
+        MayDiffer("The key `lock` names the lock", "*.lock"),
+        MayDiffer("The task has one more field", "audit.entries.did.* history.*"),
+    )
+
+    def __init__(self) -> None:
+        self._numbers = count()
+
+    def create(self, m: Any, title: str, **options: Any) -> str:
+        return super().create(m, title, lock=f"order {next(self._numbers)}", **options)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return store.cell(task, (NS_PLAIN, LOCK, REGISTER)) is not None
+
+
 PLAIN = Feature()
-FEATURES = (Restart(), Eviction(), Streams(), Linger())
+FEATURES = (Restart(), Eviction(), Streams(), Linger(), Tenants(), Locks())

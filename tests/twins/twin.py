@@ -120,7 +120,7 @@ def open_twin(feature: Feature, *, rounds: int, round_s: float) -> Iterator[Twin
     logging.disable(logging.ERROR)
     try:
         with Cluster([NODE], virtual=True) as cluster, cluster.connect(NODE) as m:
-            swarm = m.create("Work", kind="swarm").id
+            swarm = m.create("Work", kind="swarm", under=m.create("Service", kind="swarm")).id
             feature.prepare(m, swarm)
             yield Twin(feature, cluster, m, swarm, rounds, round_s)
     finally:
