@@ -25,7 +25,7 @@ from tests.ports import free_port
 TOKENS_PER_S = 50
 MEASURED_S = 6
 READERS = 500
-WAVES = 4
+WAVES = 20
 #: In this time the tasks have started, and their readers have connected.
 _START_S = 3
 
@@ -119,11 +119,16 @@ class Bench:
             reading = asyncio.gather(*map(read, counts))
             while not all(counts.values()):  # noqa: ASYNC110 - a count has no event
                 await asyncio.sleep(0.5)
-            busy = await self._share()
-            memory = rss_bytes(self.pids["reading node"]) / 2**20
-            rows.append(Row(f"memory in wave {wave}", "mesh", f"{READERS} readers", memory, "MiB"))
+            if wave == 1 or wave % 4 == 0:
+                memory = rss_bytes(self.pids["reading node"]) / 2**20
+                size = f"{READERS} readers"
+                rows.append(Row(f"memory in wave {wave}", "mesh", size, memory, "MiB"))
+            if wave == WAVES:
+                busy = await self._share()
             reading.cancel()
             await asyncio.gather(reading, return_exceptions=True)
+            # The node must learn that these readers have gone, or the next would exceed its limit.
+            await asyncio.sleep(0.5)
         await asyncio.sleep(2)
         return [
             *rows,
