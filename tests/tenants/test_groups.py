@@ -5,14 +5,13 @@ import pytest
 
 from tests.tenants.service import NODES, Refused, service
 
-pytestmark = pytest.mark.full
-
 
 def workers(app):
     return app.m.ask("worker_list")
 
 
 @pytest.mark.parametrize(("status", "has_tenants"), [(401, True), (429, True), (401, False)])
+@pytest.mark.full
 def test_one_customers_failures_pause_only_that_customer(status, has_tenants):
     calls = []
     waits = []
@@ -50,6 +49,7 @@ def test_one_customers_failures_pause_only_that_customer(status, has_tenants):
         assert (workers(app)[0]["state"], workers(app)[0]["paused_groups"]) == ("idle", [])
 
 
+@pytest.mark.slow
 def test_a_paused_group_without_tasks_is_forgotten_once_others_succeed():
     async def handler(task):
         if task.input == "bad":
@@ -66,6 +66,7 @@ def test_a_paused_group_without_tasks_is_forgotten_once_others_succeed():
         app.until(lambda: workers(app)[0]["state"] == "idle", 100)
 
 
+@pytest.mark.slow
 def test_five_broken_customers_delay_a_sound_one_only_once():
     waits = []
 
@@ -85,6 +86,7 @@ def test_five_broken_customers_delay_a_sound_one_only_once():
     assert max(waits) <= 31 and max(waits[2:]) <= 1
 
 
+@pytest.mark.slow
 def test_an_outage_pauses_the_whole_loop_and_fails_no_task():
     calls = []
     done = set()
@@ -107,6 +109,7 @@ def test_an_outage_pauses_the_whole_loop_and_fails_no_task():
         app.until(lambda: len(done) == 60, 120)
 
 
+@pytest.mark.slow
 def test_the_holder_of_a_lock_waits_out_an_outage():
     calls = []
     is_down = True
@@ -126,6 +129,7 @@ def test_the_holder_of_a_lock_waits_out_an_outage():
     assert calls[-25:] == list(range(25))
 
 
+@pytest.mark.slow
 def test_a_broken_worker_leaves_all_tenants_to_the_sound_ones():
     calls = []
     done = set()

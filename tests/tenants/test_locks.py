@@ -8,8 +8,6 @@ import pytest
 import mesh
 from tests.tenants.service import NODES, service
 
-pytestmark = pytest.mark.full
-
 WAYS = ("sleep", "retry", "children", "restart", "receive", "fail", "plain", "slow")
 
 
@@ -33,6 +31,7 @@ async def go_on(task, *, is_first_run):
         await waits[way]()
 
 
+@pytest.mark.full
 def test_a_task_keeps_its_lock_through_every_wait_and_a_takeover():
     ledger = defaultdict(list)
 
@@ -74,6 +73,7 @@ def test_a_task_keeps_its_lock_through_every_wait_and_a_takeover():
     assert len({node for way, node in ledger["x"] if way == "slow"}) == 2
 
 
+@pytest.mark.slow
 def test_tasks_that_three_nodes_create_at_once_do_not_mix():
     seen = defaultdict(str)
 
@@ -100,6 +100,7 @@ def test_tasks_that_three_nodes_create_at_once_do_not_mix():
     assert all(node * 3 in log for log in seen.values() for node in NODES)
 
 
+@pytest.mark.full
 def test_no_task_that_cannot_begin_blocks_the_lock_and_none_that_returns_takes_it():
     seen = []
 
@@ -139,6 +140,7 @@ def test_no_task_that_cannot_begin_blocks_the_lock_and_none_that_returns_takes_i
     ]
 
 
+@pytest.mark.slow
 def test_a_task_that_expires_in_its_sleep_passes_the_lock_on():
     starts = {}
 

@@ -6,9 +6,8 @@ import pytest
 
 from tests.tenants.service import NODES, peak, service
 
-pytestmark = pytest.mark.full
 
-
+@pytest.mark.full
 def test_quiet_tenants_pass_a_flood_that_is_a_day_old():
     starts = []
 
@@ -28,6 +27,7 @@ def test_quiet_tenants_pass_a_flood_that_is_a_day_old():
     assert starts[-1] == "idle"
 
 
+@pytest.mark.slow
 def test_a_task_that_no_worker_takes_costs_its_tenant_no_turn():
     starts = []
 
@@ -44,6 +44,7 @@ def test_a_task_that_no_worker_takes_costs_its_tenant_no_turn():
     assert starts[:5].count("quiet") == 2
 
 
+@pytest.mark.slow
 def test_three_nodes_make_each_tenant_once_and_keep_its_limit():
     spans = defaultdict(list)
 
@@ -67,6 +68,7 @@ def test_three_nodes_make_each_tenant_once_and_keep_its_limit():
     assert {name: peak(it) for name, it in spans.items()} == {"big": 4, "x": 2, "y": 2}
 
 
+@pytest.mark.slow
 def test_a_limit_of_one_keeps_the_order_on_two_nodes_and_is_no_lock():
     seen = []
 
@@ -87,6 +89,7 @@ def test_a_limit_of_one_keeps_the_order_on_two_nodes_and_is_no_lock():
     assert seen == list(range(12))
 
 
+@pytest.mark.full
 def test_each_tenant_has_the_budget_of_its_swarm_unless_it_has_its_own():
     spent = Counter()
 
@@ -117,6 +120,7 @@ def test_each_tenant_has_the_budget_of_its_swarm_unless_it_has_its_own():
         app.until(lambda: spent["endless"] == 4, 15)
 
 
+@pytest.mark.full
 def test_the_limit_per_task_applies_in_a_tenant():
     spent = []
 
@@ -135,6 +139,7 @@ def test_the_limit_per_task_applies_in_a_tenant():
         assert app.m.show(task)["wait"]["code"] == "whole_budget"
 
 
+@pytest.mark.slow
 def test_each_tenant_has_the_rate_of_its_swarm_on_all_nodes():
     starts = defaultdict(list)
 
@@ -152,6 +157,7 @@ def test_each_tenant_has_the_rate_of_its_swarm_on_all_nodes():
     assert peaks == {"x": 3, "y": 3, "z": 5}
 
 
+@pytest.mark.full
 def test_a_paused_tenant_goes_on_as_soon_as_it_is_resumed():
     starts = []
 
