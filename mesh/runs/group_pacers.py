@@ -72,6 +72,14 @@ class GroupPacers:
         paced = self._failing.get(group.key)
         return None if paced is None else paced.pacer.pause
 
+    def pauses_over(self, group: Group) -> list[Pause | None]:
+        """Return the pauses of the whole, of *group*, and of its wider group if it has one."""
+        return [self.whole.pause, *map(self.pause_of, group.with_wider())]
+
+    def failing_within(self, key: str) -> list[str]:
+        """Return the keys of the tenants' failing groups whose wider group has this *key*."""
+        return [it.key for it in self.failing() if it.wider is not None and it.wider.key == key]
+
     def begin_tries(self, now_s: float) -> Tries:
         """Give the tries that are due to one request for tasks, which must call `end_tries`."""
         tries = Tries()
@@ -108,14 +116,14 @@ class GroupPacers:
     def note_success(self, group: Group, task: str, *, began_s: float, now_s: float) -> None:
         self._succeeded_s = now_s
         self.whole.note_success(task, began_s=began_s, now_s=now_s)
-        if (paced := self._known(group)) is not None:
+        for paced in filter(None, map(self._known, group.with_wider())):
             paced.pacer.note_recovery(task, began_s=began_s)
             if paced.pacer.pause is None:
-                self._failing.pop(group.key, None)
+                self._failing.pop(paced.group.key, None)
 
     def note_no_verdict(self, group: Group, *, began_s: float, now_s: float) -> None:
         self.whole.note_no_verdict(began_s=began_s, now_s=now_s)
-        if (paced := self._known(group)) is not None:
+        for paced in filter(None, map(self._known, group.with_wider())):
             paced.pacer.note_no_verdict(began_s=began_s, now_s=now_s)
 
     def note_failure(
@@ -130,22 +138,33 @@ class GroupPacers:
         """Return whether the task is spared. Each outlook counts its own tasks."""
         if self.whole.is_off:
             return False
-        is_news = self.whole.pause is not None or group.is_new_among(self.failing())
+        failing = self.failing()
+        is_news = all(it.is_new_among(failing) for it in group.with_wider())
+        is_first = group.key not in self._failing
+        is_spared = self._note_in(group, failure, of_group, now_s)
+        # One task's last retry is a reason to pause only its group.
+        of_loop = of_loop and evolve(of_loop, is_last_retry=False)
+        has_slowed_loop = not group.is_tenant
+        if (wider := group.wider) is not None and (is_first or self.pause_of(wider)):
+            is_spared |= self._note_in(wider, failure, of_loop, now_s)
+            has_slowed_loop = True
+        if not is_news and self.whole.pause is None:
+            return is_spared
+        if failure.source is Source.RATE_LIMIT and has_slowed_loop:
+            failure = evolve(failure, source=Source.OUTAGE)
+        return self.whole.note_failure(failure, of_loop, now_s) or is_spared
+
+    def _note_in(
+        self, group: Group, failure: Failure, outlook: Outlook | None, now_s: float
+    ) -> bool:
         paced = self._known(group)
         if paced is None:
             paced = PacedGroup(group, self.whole.for_group(is_tenant=group.is_tenant))
         put_newest(self._groups, group.key, paced, GROUPS_MAX)
-        is_spared = paced.pacer.note_failure(failure, of_group, now_s)
+        is_spared = paced.pacer.note_failure(failure, outlook, now_s)
         if paced.pacer.is_failing:
             put_newest(self._failing, group.key, paced, GROUPS_MAX)
-        if not is_news:
-            return is_spared
-        if failure.source is Source.RATE_LIMIT and not group.is_tenant:
-            # The group's pacer has slowed the loop already.
-            failure = evolve(failure, source=Source.OUTAGE)
-        # One task's last retry is a reason to pause only its group.
-        of_loop = of_loop and evolve(of_loop, is_last_retry=False)
-        return self.whole.note_failure(failure, of_loop, now_s) or is_spared
+        return is_spared
 
     def _known(self, group: Group) -> PacedGroup | None:
         return self._failing.get(group.key) or self._groups.get(group.key)

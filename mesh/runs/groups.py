@@ -4,7 +4,11 @@ Groups: the sets of tasks whose failures a worker keeps apart.
 A group is the tasks of one tenant, or else of one swarm, that have the same declared handler. One
 customer's revoked key, or one kind's bug, then pauses only its group. A broken worker or an outage
 fails in every group, so the worker pauses as a whole when three groups newly fail. The groups of
-one tenant count as one for that.
+one tenant count as one for that, and so do those of one handler.
+
+A handler's tasks in all tenants are a further, *wider* group. It stands between a tenant's group
+and the whole, and pauses when three tenants newly fail. So a bug in one handler of a service
+pauses that handler, and neither each of ten thousand tenants in turn nor the other handlers.
 
 `group_pacers` applies this to a Python loop, and `group_breakers` to `mesh work`.
 """
@@ -31,16 +35,18 @@ class Group(NamedTuple):
         swarm: The id of the tenant or nearest swarm, or else of the root.
         handler: The name of the declared handler; empty for other tasks.
         path: The path of *swarm*, for people.
+        app: If *swarm* is a tenant: the id of its parent.
     """
 
     swarm: str = ""
     handler: str = ""
     is_tenant: bool = False
     path: str = ""
+    app: str = ""
 
     @classmethod
     def of(cls, view: Mapping[str, Any] | None) -> Group:
-        return cls(*(view[name] for name in cls._fields)) if view else cls()
+        return cls(**{name: view[name] for name in cls._fields if name in view}) if view else cls()
 
     @property
     def key(self) -> str:
@@ -49,6 +55,16 @@ class Group(NamedTuple):
     @property
     def name(self) -> str:
         return group_name(self.path, self.handler)
+
+    @property
+    def wider(self) -> Group | None:
+        """The group of this handler's tasks in all tenants; None unless it is a tenant's."""
+        if not (self.is_tenant and self.handler):
+            return None
+        return Group(self.app, self.handler, path=self.path.rpartition("/")[0])
+
+    def with_wider(self) -> list[Group]:
+        return [self] if self.wider is None else [self, self.wider]
 
     def is_new_among(self, failing: Iterable[Group]) -> bool:
         """Whether this group's failure is news for the worker as a whole."""

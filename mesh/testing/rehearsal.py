@@ -18,6 +18,7 @@ import anyio
 from crdt.classes import define
 from mesh.api.embedded import with_services
 from mesh.api.node_thread import NodeThread
+from mesh.api.sdk.app.handlers import Handler as DeclaredHandler
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
@@ -54,9 +55,10 @@ class _Script:
             event loop that has opened them.
     """
 
-    handler: Handler
+    handler: Handler | DeclaredHandler[Any, Any]
     input: Any
     title: str
+    tenant: str | None
     answer: Callable[[str], str | None]
     messages: list[Any]
     error: Callable[[], Exception] | None
@@ -75,7 +77,7 @@ class _Script:
 
 
 def rehearsals(
-    handler: Handler,
+    handler: Handler | DeclaredHandler[Any, Any],
     *,
     input: Any = None,  # noqa: A002 - as `task.input`
     title: str = "Rehearsal",
@@ -88,6 +90,7 @@ def rehearsals(
     timeout: Duration = 60,
     virtual: bool = False,
     renew_retries: bool = False,
+    tenant: str | None = None,
 ) -> Iterator[Rehearsal]:
     """
     Yield a rehearsal without an interruption, and then one for each point that it has passed.
@@ -102,7 +105,7 @@ def rehearsals(
     Sleeps, timeouts and retries take no time.
 
     Args:
-        handler: As for `serve`.
+        handler: As for `serve`; or a handler of a `mesh.App`, which is then served whole.
         input: The task's input.
         title: The task's title.
         answer: The answer to each question, or a function from a question's text to its answer.
@@ -119,9 +122,11 @@ def rehearsals(
         virtual: Whether each rehearsal runs in virtual time, from now on. The program's clock then
             advances with each wait, and `time.sleep` takes no time either.
         renew_retries: As for `serve`.
+        tenant: For a handler of an app: the tenant of its task.
     """
     for each in (handler, *(workers or {}).values()):
-        check_handler(each, jobs=1)
+        if not isinstance(each, DeclaredHandler):
+            check_handler(each, jobs=1)
     if limit is not None and (type(limit) is not int or limit < 1):
         raise UsageError(f"invalid limit: {limit!r:.40}", hint="pass a number above 0")
     if isinstance(messages, str | bytes | Mapping):
@@ -132,6 +137,7 @@ def rehearsals(
         handler=handler,
         input=input,
         title=title,
+        tenant=tenant,
         answer=partial(_answer_to, answer),
         messages=list(messages),
         error=None if error is None else _error_factory(error),
@@ -258,15 +264,15 @@ class Rehearsal:
 
     async def _play(self, node: NodeThread, session: Session, turns: Turns | None) -> Any:
         script = self._script
-        swarm = await session.create("Rehearsals", kind="swarm")
-        task = await session.create(script.title, under=swarm, input=script.input)
+        handler = script.handler
+        serve = partial(session.serve, patience=0, replay=True, renew_retries=script.renew_retries)
+        task, loop = await self._submit(session, serve)
         for message in script.messages:
             await session.send(task, message)
         interrupter = Interrupter(task.id, self._point, script.error() if script.error else None)
         session.state.points = interrupter
         self._interrupter = interrupter
-        serve = partial(session.serve, patience=0, replay=True, renew_retries=script.renew_retries)
-        loops = [partial(serve, script.handler, under=swarm)]
+        loops = [loop]
         for path, worker in script.workers.items():
             under = await _swarm_at(session, path)
             loops.append(partial(serve, worker, under=under, jobs=_WORKERS_JOBS))
@@ -277,7 +283,24 @@ class Rehearsal:
         for flag in (flag for view in views for flag in view.get("flags") or ()):
             if not script.allows(flag["code"]):
                 raise RehearsalFailed("flagged", f"{flag['code']}: {flag['message']}")
+        if isinstance(handler, DeclaredHandler):
+            return await handler.result(session, task)
         return await session.result(task)
+
+    async def _submit(self, session: Session, serve: partial[Any]) -> tuple[Worknode, partial[Any]]:
+        """Create the rehearsal's task, and return it with the loop that serves it."""
+        script = self._script
+        handler = script.handler
+        if not isinstance(handler, DeclaredHandler):
+            swarm = await session.create("Rehearsals", kind="swarm")
+            task = await session.create(script.title, under=swarm, input=script.input)
+            return task, partial(serve, handler, under=swarm)
+        if script.tenant is not None:
+            await session.set_tenants(await handler.app.swarm(session))
+        created = await handler.submit(session, script.input, tenant=script.tenant)
+        # A run that lingers would take real time for each `receive`.
+        loop = partial(handler.app.serve, session, patience=0, linger=0, jobs=_WORKERS_JOBS)
+        return await session.show(created), loop
 
     async def _attend(self, attendant: Attendant, loops: list[partial[Any]]) -> Worknode:
         """Return the finished task. An error is raised without an exception group."""

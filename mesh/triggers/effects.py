@@ -27,10 +27,12 @@ from capability.ids import (
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from crdt.classes import frozen
+from mesh.core.handler_names import ON_FAILURE
 from mesh.core.writes import AddToSet, Create, Move, SetRegister, Write
 from mesh.triggers.control import Program
 from mesh.triggers.cron import zone_of
 from mesh.triggers.trigger import Trigger
+from mesh.worknode import declared
 from mesh.worknode.compose import create_writes
 from mesh.worknode.folders import folder_named
 from mesh.worknode.fuzzy_match import searchable
@@ -38,11 +40,12 @@ from mesh.worknode.inputs import INPUT
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.locks import lock_writes
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
-from mesh.worknode.overlaps import CREATE_WITHOUT_OVERLAP, CREATED_BY
+from mesh.worknode.overlaps import CREATE_WITHOUT_OVERLAP, CREATED_BY, is_without_overlap
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
+from mesh.worknode.tenants import tenant_of
 from mesh.worknode.text import Json, id_text, node_of, node_value
 
 _KEY: Final = b"worknode-mesh firing"
@@ -58,7 +61,9 @@ PERSON: Final = "@"
 PROJECTS: Final = "_projects"
 #: An action of its own, so that an older node creates nothing rather than a task without its input.
 CREATE_WITH_INPUT: Final = "create_with_input"
+_CREATIONS: Final = (declared.CREATE_DECLARED, CREATE_WITHOUT_OVERLAP, CREATE_WITH_INPUT, "create")
 _TITLE_CHARACTERS: Final = 120
+_SHORT_CHARACTERS: Final = 8
 _GENERATION: Final = "_generation"
 
 
@@ -102,6 +107,8 @@ def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effec
     action = trigger.action
     if (create := _creation_spec(trigger)) is not None:
         yield _create(replica, trigger, cause, create)
+    if trigger.hooked_handler and cause.about is not None:
+        yield _hook(replica, trigger, cause, cause.about)
     if isinstance(notify := action.get("notify"), dict):
         yield _notify(replica, trigger, cause, notify)
     if isinstance(escalate := action.get("escalate"), dict):
@@ -117,7 +124,7 @@ def creates_tasks(trigger: Trigger) -> bool:
 
 def forbids_overlap(trigger: Trigger) -> bool:
     """Whether a trigger creates no task while one of its earlier tasks is active."""
-    return bool(trigger.action.get(CREATE_WITHOUT_OVERLAP))
+    return is_without_overlap(trigger.action)
 
 
 def task_id_of(trigger: Trigger, cause: Cause) -> WorknodeId:
@@ -126,10 +133,7 @@ def task_id_of(trigger: Trigger, cause: Cause) -> WorknodeId:
 
 
 def _creation_spec(trigger: Trigger) -> dict[str, Json] | None:
-    action = trigger.action
-    spec = (
-        action.get(CREATE_WITHOUT_OVERLAP) or action.get(CREATE_WITH_INPUT) or action.get("create")
-    )
+    spec = next(filter(None, map(trigger.action.get, _CREATIONS)), None)
     return spec if isinstance(spec, dict) else None
 
 
@@ -180,11 +184,34 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, J
         writes.append(SetRegister(composed.node, NS_PLAIN, INPUT, text))
     if isinstance(lock := spec.get("lock"), str):
         writes += lock_writes(composed.node, lock)
+    if isinstance(handler := spec.get("handler"), str):
+        is_exempt = bool(spec.get("is_exempt")) and declared.CREATE_DECLARED in trigger.action
+        writes += declared.declaration_writes(composed.node, handler, is_exempt=is_exempt)
     # An id depends on the first parent. Older nodes know no projects, so a task that was created
     # in its project would get a twin from them.
     if (project := _project_for(replica, trigger, cause)) is not None:
         writes.append(Move(composed.node, project))
     return Effect(composed.node, trigger.place, _backdate(trigger, writes))
+
+
+def _hook(replica: Readable, trigger: Trigger, cause: Cause, task: WorknodeId) -> Effect:
+    """Build the task of `on_failure`. It is in the failed task's tenant, or else in the app."""
+    store = replica.store
+    tenant = tenant_of(store, task)
+    parent = tenant if tenant and store.parent(tenant) == trigger.place else trigger.place
+    key = key_of(trigger, cause, "on_failure")
+    hook = worknode_id(parent, CLASS_SHARED, key)
+    handler = trigger.hooked_handler + ON_FAILURE
+    writes: list[Write] = [
+        Create(parent, "task", shared_key=key),
+        SetRegister(hook, NS_PLAIN, "title", f"{handler} {id_text(task)[:_SHORT_CHARACTERS]}"),
+        *declared.declaration_writes(hook, handler, is_exempt=parent != trigger.place),
+        *declared.hook_writes(store, hook, task),
+        *_origin_writes(replica, trigger, cause, hook),
+    ]
+    if (priority := read_fields(replica, task).register(NS_PLAIN, "priority")) is not None:
+        writes.append(SetRegister(hook, NS_PLAIN, "priority", priority))
+    return Effect(hook, parent, _backdate(trigger, writes))
 
 
 def projects_of(replica: Readable, trigger: WorknodeId) -> list[WorknodeId]:

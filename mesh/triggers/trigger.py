@@ -12,6 +12,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from attrs import evolve
+
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from capability.values import TAG_PAIRS, Value
@@ -19,6 +21,7 @@ from crdt.cells import REGISTER, SET, RegisterCell, dot_entry
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
 from mesh.triggers.cron import Firing
+from mesh.worknode.declared import CREATE_ON_FAILURE
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
@@ -68,6 +71,7 @@ class Trigger:
         program: The command and time limit of the program that it starts; usually empty.
         owed: A time from before the last change for which a schedule has yet to fire.
         stages_since_ms: From when its condition reads stages; None if that is not recorded.
+        hooked_handler: The handler whose `on_failure` it starts; usually empty.
     """
 
     node: WorknodeId
@@ -86,6 +90,7 @@ class Trigger:
     changed_ms: int | None = None
     owed: Firing | None = None
     stages_since_ms: int | None = None
+    hooked_handler: str = ""
 
     @property
     def start_ms(self) -> int:
@@ -119,7 +124,7 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     stamp = max(creation[1].hlc, *stamps)
     changed_ms = _recorded_with_change(replica, node, CHANGED_AT, stamp)
     stage_times = reader.members(NS_PLAIN, STAGES_SINCE, SET)
-    return Trigger(
+    trigger = Trigger(
         node=node,
         place=origin.parent,
         title=text["title"],
@@ -137,6 +142,10 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
         owed=_owed_firing(_recorded_with_change(replica, node, OWED, stamp)),
         stages_since_ms=min((ms for ms in stage_times if type(ms) is int), default=None),
     )
+    match trigger.action.get(CREATE_ON_FAILURE):
+        case {"handler": str(handler), "since_ms": int(since_ms)} if trigger.type == "event":
+            return evolve(trigger, hooked_handler=handler, since_ms=min(since_ms, trigger.since_ms))
+    return trigger
 
 
 def _recorded_with_change(replica: Readable, node: WorknodeId, name: str, stamp: int) -> Value:

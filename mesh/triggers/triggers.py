@@ -9,7 +9,7 @@ merge into one.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Final
 
@@ -17,6 +17,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
+from mesh.core.handler_names import names_in
 from mesh.core.inputs import Now
 from mesh.core.writes import AddToSet
 from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
@@ -25,9 +26,11 @@ from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.cron import next_firing
 from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
+from mesh.triggers.failures import EndingSwarms, ending_of
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.stages import StageFollower, next_stage_ms, stage_changed_ms
 from mesh.triggers.trigger import KIND, STAGES_SINCE, Trigger, names_stage, read_trigger
+from mesh.worknode import declared
 from mesh.worknode.markers import OF_RESTART, marker_kind
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.parts import address_of, current_part
@@ -35,7 +38,7 @@ from mesh.worknode.pruned import is_stub
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
-from mesh.worknode.task_state import FREE, is_status_change
+from mesh.worknode.task_state import COMPLETED, FREE, is_status_change
 from mesh.worknode.text import id_text
 from mesh.worknode.unfinished import unfinished_below
 from mesh.worknode.view import kind_of
@@ -80,6 +83,7 @@ class Triggers:
     #: Active tasks that delay the next task of a trigger without overlaps, and that trigger's item.
     _awaited: dict[WorknodeId, Item] = field(factory=dict)
     _stages: StageFollower = field(factory=StageFollower, repr=False)
+    _ending_swarms: EndingSwarms = field(factory=EndingSwarms, repr=False)
     #: When this node first saw each stored trigger on `stage` that lacks `STAGES_SINCE`.
     _first_seen_ms: dict[WorknodeId, int] = field(factory=dict)
     _last_step_ms: int = 0
@@ -125,6 +129,8 @@ class Triggers:
         """Reload the triggers that have changed, and queue other changed items for matching."""
         is_watched = any(trigger.type != "cron" for trigger in self.known.values())
         are_stages_watched = any(names_stage(it.condition) for it in self.known.values())
+        has_hooks = any(it.hooked_handler for it in self.known.values())
+        backlog = self._evaluator.view.backlog
         for _ in range(min(len(self._changed), 10 * EVALUATIONS_MAX)):
             node = self._changed.pop()
             if self._awaited and (item := self._awaited.pop(address_of(self.store, node), None)):
@@ -133,8 +139,9 @@ class Triggers:
                 if is_watched:
                     self._candidates.add(node)
                 if are_stages_watched:
-                    backlog = self._evaluator.view.backlog
                     self._candidates.update(self._stages.affected(backlog, node))
+                if has_hooks:
+                    self._candidates.update(self._ending_swarms.affected(backlog, node))
                 continue
             trigger = read_trigger(self._evaluator.view.replica, node)
             if trigger == self.known.get(node) or len(self.known) >= TRIGGERS_MAX:
@@ -173,13 +180,15 @@ class Triggers:
         if self._history and not self._candidates and (due_ms is None or due_ms > wall_ms):
             self._candidates.update(islice(self._history, EVALUATIONS_MAX))
             self._history = self._history if self._candidates else None
-        watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
+        by_handler = self._watching_by_handler()
+        watching = by_handler.pop("", [])
         for _ in range(min(len(self._candidates), EVALUATIONS_MAX)):
             node = self._candidates.pop()
             # A restarted task is one task, so a change of a part counts as a change of its address.
             node = address_of(self.store, node)
             if marker_kind(self.store, node) == OF_RESTART:
                 continue
+            self._schedule_hooks(by_handler, node, wall_ms)
             ancestors = set(ancestors_of(self.store, node))
             updated_ms = self._updated_ms(node)
             for trigger in watching:
@@ -192,6 +201,29 @@ class Triggers:
                     self._note_work(trigger, node, wall_ms)
                 else:
                     self._agenda.put((trigger.node, node), wall_ms)
+
+    def _watching_by_handler(self) -> dict[str, list[Trigger]]:
+        """Return the triggers that watch items, by the handler whose `on_failure` they start."""
+        found: dict[str, list[Trigger]] = {}
+        for trigger in self.known.values():
+            if trigger.type != "cron":
+                found.setdefault(trigger.hooked_handler, []).append(trigger)
+        return found
+
+    def _schedule_hooks(
+        self, by_handler: Mapping[str, list[Trigger]], task: WorknodeId, wall_ms: int
+    ) -> None:
+        if not by_handler or kind_of(self.store, task) not in CLAIMABLE:
+            return
+        backlog = self._evaluator.view.backlog
+        backlog.refresh()
+        row = backlog.row(task)
+        if row is None or row.status == COMPLETED or (row.holder is not None and row.is_open):
+            return
+        for name in [row.handler] if row.handler else names_in(row.skills)[:1]:
+            for trigger in by_handler.get(name, ()):
+                if trigger.place in ancestors_of(self.store, task):
+                    self._agenda.put((trigger.node, task), wall_ms)
 
     def _note_work(self, trigger: Trigger, node: WorknodeId, wall_ms: int) -> None:
         if kind_of(self.store, node) in CLAIMABLE and not is_created_by(
@@ -215,6 +247,8 @@ class Triggers:
                 causes = self._cron_causes(trigger, item)
             elif trigger.type == "idle":
                 causes = self._idle_causes(trigger, item)
+            elif item[1] and trigger.hooked_handler:
+                causes = self._failure_causes(trigger, item)
             elif item[1]:
                 causes = self._worknode_causes(trigger, item)
             else:
@@ -297,6 +331,20 @@ class Triggers:
         ):
             # Partitions see different last changes, but these usually fall in the same period.
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
+
+    def _failure_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
+        """Fire once in each round in which a task has ended without a result."""
+        task = item[1]
+        backlog = self._evaluator.view.backlog
+        wall_ms = self._evaluator.wall_ms
+        if is_archived(self.store, task) or declared.handled_by(self.store, task) is not None:
+            return
+        if (ending := ending_of(backlog, task, wall_ms)) is None:
+            if (expires_ms := backlog.expires_ms(task)) is not None and wall_ms < expires_ms:
+                self._agenda.put(item, expires_ms)
+        elif ending.at_ms >= trigger.since_ms:
+            name = f"{id_text(task)} {declared.round_of(self.store, task)}"
+            yield Cause(name, min(ending.at_ms, wall_ms), task)
 
     def _worknode_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """Yield the reason, if any, why an event or deadline trigger fires for one item."""

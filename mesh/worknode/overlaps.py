@@ -8,16 +8,18 @@ others wait for it. Like every rule of the backlog, this is advice: a claim by i
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER, RegisterCell
+from mesh.worknode.declared import CREATE_DECLARED
 from mesh.worknode.lifecycle.status import status_of
 from mesh.worknode.record import Worknode
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import ENDED, FREE, TaskState, is_status_change, sort_key
-from mesh.worknode.text import node_of, to_json
+from mesh.worknode.text import Json, node_of, to_json
 
 #: The field that names the trigger that created an item.
 CREATED_BY: Final = "trigger"
@@ -47,7 +49,13 @@ def is_created_beside(store: Store, task: WorknodeId, trigger: WorknodeId) -> bo
 def has_action_without_overlap(record: Worknode) -> bool:
     cell = record.cells.get((NS_PLAIN, "action", REGISTER))
     action = to_json(cell.value) if isinstance(cell, RegisterCell) else None
-    return isinstance(action, dict) and bool(action.get(CREATE_WITHOUT_OVERLAP))
+    return isinstance(action, dict) and is_without_overlap(action)
+
+
+def is_without_overlap(action: Mapping[str, Json]) -> bool:
+    if isinstance(spec := action.get(CREATE_DECLARED), dict):
+        return not spec.get("overlap")
+    return bool(action.get(CREATE_WITHOUT_OVERLAP))
 
 
 def revived_hlc(store: Store, task: WorknodeId) -> int:

@@ -40,6 +40,7 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER, SET, CellKey, DotCell, RegisterCell
 from mesh.core import step_keys
+from mesh.core.handler_names import HANDLER
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.markers import OF_RESTART, marker_id, marker_writes
@@ -60,7 +61,7 @@ _CLOSING: Final[CellKey] = (NS_PLAIN, "_closing", SET)
 #: The era of a part's own steps until it starts afresh.
 _FIRST_ERA: Final = "0"
 #: The fields that decide who runs a task and how. A part has a copy of its address's.
-COPIED_REGISTERS: Final = ("title", "priority", "max_retries", "max_duration")
+COPIED_REGISTERS: Final = ("title", "priority", "max_retries", "max_duration", HANDLER)
 COPIED_SETS: Final = ("skills", "assignees", "labels")
 
 

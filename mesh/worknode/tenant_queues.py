@@ -33,12 +33,14 @@ class Line(NamedTuple):
     Attributes:
         swarm: The parent of the tenants.
         is_exempt: Whether the tasks go on at their tenant's budget and rate.
+        handler: Their declared handler, if they have one.
     """
 
     swarm: WorknodeId
     region: str
     skills: frozenset[str]
     is_exempt: bool
+    handler: str = ""
 
 
 class Queued(NamedTuple):
@@ -236,7 +238,7 @@ def _with_line(tenants: list[Ranked], line: Line) -> Iterator[_Entry]:
     return ((key, tenant, line) for key, tenant in tenants)
 
 
-def _order(entry: _Entry) -> tuple[int, WorknodeId, str, list[str], bool]:
+def _order(entry: _Entry) -> tuple[int, WorknodeId, str, list[str], bool, str]:
     """Order a tenant's lines too, and in the same way on all nodes."""
     key, tenant, line = entry
-    return key, tenant, line.region, sorted(line.skills), line.is_exempt
+    return key, tenant, line.region, sorted(line.skills), line.is_exempt, line.handler

@@ -14,12 +14,13 @@ from typing import Final, NotRequired, TypedDict, cast
 from attrs import evolve
 
 from capability.ids import TRASH, NodeKey, WorknodeId
-from capability.ops import NS_CONFIG
+from capability.ops import NS_CONFIG, NS_PLAIN
 from capability.values import TAG_PAIRS, Value
 from crdt.cells import COUNTER, LOG, REGISTER, CellKey, dot_entry
 from crdt.classes import define, field
 from crdt.codec import encode
 from crdt.hlc import milliseconds
+from mesh.core.handler_names import HANDLER
 from mesh.worknode.kinds import ROOT_KIND, KindRegistry
 from mesh.worknode.names import PathInfo, name_of, path_info, short_id, title_of
 from mesh.worknode.reading import FieldReader, Gossiped, Readable, log, read_fields
@@ -52,6 +53,8 @@ class WorknodeSummary(TypedDict):
     kind: str
     title: str
     status: str | None
+    #: Of a declared task.
+    handler: NotRequired[str]
 
 
 class WorknodeView(WorknodeSummary):
@@ -66,6 +69,18 @@ class WorknodeView(WorknodeSummary):
     updated: Authorship
     children: int
     stage: NotRequired[Stage | None]
+
+
+class OfHandler(TypedDict, total=False):
+    """The key `handler`, if the item has it."""
+
+    handler: str
+
+
+def handler_key(reader: FieldReader) -> OfHandler:
+    """Return the key that a declared task has in every response."""
+    name = reader.register(NS_PLAIN, HANDLER)
+    return {"handler": name} if isinstance(name, str) else {}
 
 
 def kind_of(store: Store, node: WorknodeId) -> str:
@@ -130,6 +145,7 @@ class Views:
             "kind": name,
             "title": title_of(self.replica, node, reader),
             "status": status_of(reader, self.kinds.get(name)),
+            **handler_key(reader),
         }
 
     def path_of(self, node: WorknodeId, name: str) -> PathInfo:
@@ -283,7 +299,7 @@ class LazyView(Mapping[str, Json]):
 
     def as_dict(self) -> WorknodeView:
         """Return all keys, as a plain document."""
-        return cast("WorknodeView", {name: self[name] for name in self})
+        return cast("WorknodeView", {**self, **handler_key(self.reader)})
 
     @property
     def place(self) -> PathInfo:

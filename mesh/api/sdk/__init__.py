@@ -29,6 +29,11 @@ Submitting tasks:
 - `results` waits for tasks to end, and reads their results.
 - `values` converts inputs and results to JSON.
 
+Applications:
+
+- `app` has `mesh.App`, its handlers and `mesh.step`, as a layer on the modules below.
+  `step_bodies` lets `task.step` recognize such a step.
+
 Taking tasks:
 
 - `work` has `m.work()`, and the task object that a block or a handler gets.

@@ -94,7 +94,7 @@ class BlockingVerbs:
             "priority": None if priority is None else str(priority),
             "due": as_json(due),
             "set": pairs(fields or set),
-            "attach": _absolute_paths(attach) or None,
+            "attach": absolute_paths(attach) or None,
             "after": [name_of(other) for other in after],
             "key": key,
             **tenant_and_lock(tenant, lock),
@@ -129,6 +129,7 @@ class BlockingVerbs:
         past: Named | None = None,
         limit: int | None = None,
         batch: str | None = None,
+        handler: str | None = None,
     ) -> Worknodes:
         """List items in tree order. For the next page, pass the last item received as *past*."""
         result = self.ask(
@@ -141,6 +142,7 @@ class BlockingVerbs:
             past=name_of(past),
             limit=limit,
             batch=batch,
+            handler=handler,
         )
         return [Worknode(view) for view in result]
 
@@ -311,6 +313,10 @@ class BlockingVerbs:
         input: Any = None,  # noqa: A002 - as `task.input`
         timezone: str | None = None,
         overlap: bool = True,
+        timeout: Duration | None = None,
+        retries: int | None = None,
+        priority: int | str | None = None,
+        set: Fields | None = None,  # noqa: A002 - as for `create`
         tenant: str | None = None,
         lock: str | None = None,
     ) -> Worknode:
@@ -319,12 +325,15 @@ class BlockingVerbs:
 
         This returns the trigger. A later call with the same *under* and *key* replaces it.
         *timezone*, such as `"Europe/Berlin"`, is by default that of the node. With *overlap* false,
-        no task is created while an earlier task of this schedule may still run. *tenant* and
-        *lock* are as for `create`.
+        no task is created while an earlier task of this schedule may still run. The other options
+        are those of `create`.
         """
         given = masked({"input": None if input is None else json_text(input, "the input")})
         arguments = {"cron": cron, "title": title, "key": key, "timezone": timezone, **given}
-        arguments |= tenant_and_lock(tenant, lock)
+        fields = task_fields(timeout=timeout, retries=retries, fields=set)
+        if priority is not None:
+            fields["priority"] = str(priority)
+        arguments |= tenant_and_lock(tenant, lock) | masked({"set": pairs(fields)})
         # Nodes up to 0.9.0 refuse this argument, so it is sent only if it is false.
         if not overlap:
             arguments["overlap"] = False
@@ -359,7 +368,7 @@ class BlockingVerbs:
         pin: bool = False,
     ) -> Documents:
         """Attach one or more local files to a task."""
-        absolute = _absolute_paths(files)
+        absolute = absolute_paths(files)
         result: Documents = self.ask(
             "attach", node=name_of(node), files=absolute, name=name, role=role, pin=pin
         )
@@ -401,7 +410,7 @@ class BlockingVerbs:
         return result
 
 
-def _absolute_paths(files: Iterable[str | Path] | str | Path) -> list[str]:
+def absolute_paths(files: Iterable[str | Path] | str | Path) -> list[str]:
     if isinstance(files, bytes | bytearray | memoryview):
         raise UsageError("bytes are no path", hint="pass them as m.attach(task, data=…, name=…)")
     return [_absolute(path) for path in ([files] if isinstance(files, str | Path) else files)]

@@ -7,12 +7,13 @@ call finds the same tasks, and the submitter has nothing to store.
 
 from __future__ import annotations
 
+import hashlib
 import math
 import os
 import shutil
 import sys
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sized
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Self
@@ -21,7 +22,7 @@ import anyio
 
 from crdt.classes import field, frozen
 from mesh.api.sdk.documents import pairs
-from mesh.api.sdk.errors import Unsupported, error_of, log_warning
+from mesh.api.sdk.errors import TaskFailed, Unsupported, error_of, log_warning
 from mesh.api.sdk.helpers import RETRY_S, masked
 from mesh.api.sdk.link import Link
 from mesh.api.sdk.reruns import InputKeys, Rerun
@@ -40,7 +41,7 @@ OPEN_CHARACTERS_MAX: Final = 64 * 1024 * 1024
 #: The inputs read so far are sent to the node once they reach this number or this size, or once
 #: reading them has taken this long.
 BATCH_TASKS: Final = 100
-_BATCH_CHARACTERS: Final = 150_000
+BATCH_CHARACTERS: Final = 150_000
 _BATCH_S: Final = 0.2
 _TITLE_CHARACTERS_MAX: Final = 80
 #: A map that ends sooner shows no progress.
@@ -73,6 +74,13 @@ class Outcome:
         """The task's result. Raises TaskFailed if it has failed or was cancelled."""
         return value_of(self._end)
 
+    def result_or_error(self) -> Any:
+        """Return the task's result, or the TaskFailed that `result` raises."""
+        try:
+            return self.result
+        except TaskFailed as error:
+            return error
+
 
 class _Input(NamedTuple):
     position: int
@@ -96,13 +104,13 @@ class Batch:
         options: Mapping[str, Any],
         by_input: bool = False,
         name: str | None = None,
-        number_of: Callable[[str], int] | None = None,
+        key_of: Callable[[str], str] | None = None,
     ) -> None:
         """
         Prepare a batch; *options* are from `task_options`.
 
-        *name* replaces the key in its titles. *number_of* gives the number in a task's key from
-        its input as JSON; by default, that is the input's position.
+        *name* replaces the key in its titles. *key_of* gives a task's key from its input as JSON,
+        and the batch is then not recorded.
         """
         self._is_unused = False
         self._awaited = Awaited(waits, _warn)
@@ -124,12 +132,12 @@ class Batch:
         self._options = dict(options)
         #: The name of the tenant, until its item has replaced `_under`.
         self._tenant: str | None = self._options.pop("tenant", None)
-        self._number_of = number_of
+        self._key_of = key_of
         self._key = str(key or "") or os.urandom(12).hex()
         self._input_keys = InputKeys() if by_input else None
         # The children of `task.map` need no recorded batch, since they are shown and cancelled with
         # the task that has created them.
-        self._rerun = None if number_of else Rerun(link, self._key, _warn, by_input=by_input)
+        self._rerun = None if key_of else Rerun(link, self._key, _warn, by_input=by_input)
         #: Whether some input may not have a task yet.
         self._is_creating = True
         #: How many tasks were already completed before this call.
@@ -170,7 +178,7 @@ class Batch:
 
     @property
     def wants_input(self) -> bool:
-        is_full = len(self._unsent) >= BATCH_TASKS or self._unsent_characters >= _BATCH_CHARACTERS
+        is_full = len(self._unsent) >= BATCH_TASKS or self._unsent_characters >= BATCH_CHARACTERS
         is_late = bool(self._unsent) and time.monotonic() > self._stepped_s + _BATCH_S
         return self._has_room and not (self.is_read or is_full or is_late)
 
@@ -193,10 +201,8 @@ class Batch:
     def _task_key(self, text: str) -> str:
         if self._input_keys is not None:
             return f"input:{self._key}:{self._input_keys.next(text)}"
-        if self._number_of is not None:
-            # With the prefix `map` and no recorded batch, a pruning would mistake these tasks for a
-            # map of 0.6.0, whose tasks it only removes together.
-            return f"step:{self._key}:{self._number_of(text)}"
+        if self._key_of is not None:
+            return self._key_of(text)
         return f"map:{self._key}:{self._read}"
 
     async def step(self) -> None:
@@ -282,7 +288,11 @@ class Batch:
         is_recorded = self._rerun is not None and await self._link.node_is_at_least(0, 7)
         batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
         tasks = [self._creation(it, batch) for it in self._unsent]
-        create = partial(self._link.repeated, "values_create", tasks=tasks, answer="short")
+        # An older node refuses this argument, and it knows no locks.
+        awaited = "lock" in self._options or None
+        create = partial(
+            self._link.repeated, "values_create", tasks=tasks, awaited=awaited, answer="short"
+        )
         response = await (create() if (run := CURRENT.get()) is None else run.patiently(create))
         created = response["created"]
         if any(task["kind"] == "pruned_task" for task in created):
@@ -320,10 +330,8 @@ class Batch:
 
     def _creation(self, sent: _Input, batch: Mapping[str, Any]) -> list[Any]:
         arguments = masked({"input": sent.text})
-        title = f"{self._name[:30]} {sent.position}: {arguments['input'][:_TITLE_CHARACTERS_MAX]}"
-        title = "".join(c if c.isprintable() else " " for c in title).strip()
-        if len(title) > _TITLE_CHARACTERS_MAX:
-            title = title[: _TITLE_CHARACTERS_MAX - 1] + "…"
+        start = arguments["input"][:_TITLE_CHARACTERS_MAX]
+        title = title_of(f"{self._name[:30]} {sent.position}: {start}")
         place = {"under": self._under, "key": sent.key}
         return [title, {**self._options, **batch, **arguments, **place}]
 
@@ -348,6 +356,30 @@ class Batch:
             line += f", {self._failed:,} without a result"
         _draw("; ".join(filter(None, (line, self._awaited.why))))
         return True
+
+
+def title_of(text: str) -> str:
+    """Return the start of *text*, as the title of a task."""
+    start = text[: 2 * _TITLE_CHARACTERS_MAX]
+    title = "".join(c if c.isprintable() else " " for c in start).strip()
+    return (
+        title if len(title) <= _TITLE_CHARACTERS_MAX else f"{title[: _TITLE_CHARACTERS_MAX - 1]}…"
+    )
+
+
+def keys_by_value(prefix: str) -> Callable[[str], str]:
+    """Return a function that keys the inputs of one call by their JSON, not by their positions."""
+    seen = Counter[str]()
+
+    def key_of(text: str) -> str:
+        seen[text] += 1
+        return f"{prefix}:{int(short_digest(f'{seen[text]} {text}'), 16)}"
+
+    return key_of
+
+
+def short_digest(text: str) -> str:
+    return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
 
 
 def _is_terminal() -> bool:

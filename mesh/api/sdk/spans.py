@@ -202,6 +202,8 @@ class RunSpan:
         attributes = _messaging("process")
         attributes["messaging.message.id"] = view["id"]
         attributes["mesh.attempt"] = view["claim"]["attempt"]
+        if "handler" in view:
+            attributes["mesh.handler"] = view["handler"]
         if swarm:
             attributes["messaging.destination.name"] = swarm
         self.has_failed = False

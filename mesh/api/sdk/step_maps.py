@@ -2,24 +2,44 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
-from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any
 
 import anyio
 
-from mesh.api.sdk.errors import Fail
+from crdt.classes import frozen
+from mesh.api.sdk.errors import Fail, TaskFailed
 from mesh.api.sdk.helpers import RETRY_S
-from mesh.api.sdk.mapping import Batch, Map
+from mesh.api.sdk.mapping import Batch, Map, Outcome, keys_by_value, short_digest
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.results import ResultWaits
 from mesh.api.sdk.run import RELEASE_S_MAX, Run
 from mesh.api.sdk.steps import Steps
 from mesh.core.errors import MeshError
+from mesh.core.step_keys import CHILD_KEY
+
+
+@frozen
+class Children:
+    """
+    The tasks that one map creates.
+
+    Attributes:
+        options: The other arguments of `create`.
+        return_exceptions: Whether a TaskFailed is stored and returned in place of a result.
+        key_of: Gives each task a key of the program's own, from its input as JSON.
+        prepare: Is called before the first task is created.
+    """
+
+    inputs: list[Any]
+    under: str
+    options: Mapping[str, Any]
+    return_exceptions: bool = False
+    key_of: Callable[[str], str] | None = None
+    prepare: Callable[[], Awaitable[object]] | None = None
 
 
 class Maps:
@@ -31,22 +51,21 @@ class Maps:
         self._waits = waits
         self._waiting_maps = 0
 
-    async def results(
-        self, scope: Scope, inputs: list[Any], under: str, options: Mapping[str, Any]
-    ) -> list[Any]:
+    async def results(self, scope: Scope, children: Children) -> list[Any]:
         """Return the stored results of a map, or else those of its children, in their order."""
+        stored = await self._stored_form(scope, children)
+        return list(map(_unpacked, stored)) if children.return_exceptions else stored
+
+    async def _stored_form(self, scope: Scope, children: Children) -> list[Any]:
         steps = self._steps
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
                 scope.era = steps.line.era
                 scope.function_name = "task.map"
                 with self._run.observer.computing(scope):
-                    async with self._waiting(scope, under):
-                        batch = self._batch(scope, inputs, under, options)
-                        outcomes = [done async for done in Map(batch, inputs)]
-                    if any(done.stage == "cancelled" for done in outcomes):
-                        await self._raise_if_cancelled_too()
-                    results = [done.result for done in sorted(outcomes, key=lambda it: it.index)]
+                    outcomes = await self._outcomes(scope, children)
+                    is_packed = children.return_exceptions
+                    results = [_packed(done) if is_packed else done.result for done in outcomes]
                 try:
                     text = steps.result_text(scope, results)
                 except Fail:
@@ -57,30 +76,37 @@ class Maps:
         stored: list[Any] = json.loads(text)
         return stored
 
+    async def _outcomes(self, scope: Scope, children: Children) -> list[Outcome]:
+        if children.prepare is not None:
+            await children.prepare()
+        async with self._waiting(scope, children.under):
+            outcomes = [done async for done in Map(self._batch(scope, children), children.inputs)]
+        if any(done.stage == "cancelled" for done in outcomes):
+            await self._raise_if_cancelled_too()
+        return sorted(outcomes, key=lambda it: it.index)
+
     async def _raise_if_cancelled_too(self) -> None:
         """The children's cancellation may come from the task's own, and be reported first."""
         await self._run.send_steps([], is_alone=False)
         self._run.raise_if_stopped()
 
-    def _batch(
-        self, scope: Scope, inputs: list[Any], under: str, options: Mapping[str, Any]
-    ) -> Batch:
-        """Return a batch whose tasks are keyed by their inputs' values, not their positions."""
-        seen = Counter[str]()
+    def place_of(self, scope: Scope) -> str:
+        """Return a text that is the same for this step in each run, and differs from all others."""
+        return short_digest(f"{self._run.id} {self._steps.line.era} {scope.key}")
 
-        def number_of(text: str) -> int:
-            seen[text] += 1
-            return int(_digest(f"{seen[text]} {text}"), 16)
-
+    def _batch(self, scope: Scope, children: Children) -> Batch:
+        place = self.place_of(scope)
         return Batch(
             self._waits,
             self._run.link,
-            inputs,
-            under,
-            _digest(f"{self._run.id} {scope.era} {scope.key}"),
-            options=options,
+            children.inputs,
+            children.under,
+            place,
+            options=children.options,
             name=scope.given_name,
-            number_of=number_of,
+            # With the prefix `map` and no recorded batch, a pruning would mistake these tasks for a
+            # map of 0.6.0, whose tasks it only removes together.
+            key_of=children.key_of or keys_by_value(CHILD_KEY + place),
         )
 
     @asynccontextmanager
@@ -106,5 +132,12 @@ class Maps:
             self._steps.traffic.resume(scope)
 
 
-def _digest(text: str) -> str:
-    return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
+def _packed(outcome: Outcome) -> dict[str, Any]:
+    """Return the stored form of a result under `return_exceptions`."""
+    if isinstance(result := outcome.result_or_error(), TaskFailed):
+        return {"failure": [outcome.id, result.stage, result.reason]}
+    return {"result": result}
+
+
+def _unpacked(stored: dict[str, Any]) -> Any:
+    return stored["result"] if "result" in stored else TaskFailed.of(*stored["failure"])

@@ -90,7 +90,7 @@ class Verbs:
             "priority": None if priority is None else str(priority),
             "due": as_json(due),
             "set": pairs(fields or set),
-            "attach": _absolute_paths(attach) or None,
+            "attach": absolute_paths(attach) or None,
             "after": [name_of(other) for other in after],
             "key": key,
             **tenant_and_lock(tenant, lock),
@@ -125,6 +125,7 @@ class Verbs:
         past: Named | None = None,
         limit: int | None = None,
         batch: str | None = None,
+        handler: str | None = None,
     ) -> Worknodes:
         """List items in tree order. For the next page, pass the last item received as *past*."""
         result = await self.ask(
@@ -137,6 +138,7 @@ class Verbs:
             past=name_of(past),
             limit=limit,
             batch=batch,
+            handler=handler,
         )
         return [Worknode(view) for view in result]
 
@@ -307,6 +309,10 @@ class Verbs:
         input: Any = None,  # noqa: A002 - as `task.input`
         timezone: str | None = None,
         overlap: bool = True,
+        timeout: Duration | None = None,
+        retries: int | None = None,
+        priority: int | str | None = None,
+        set: Fields | None = None,  # noqa: A002 - as for `create`
         tenant: str | None = None,
         lock: str | None = None,
     ) -> Worknode:
@@ -315,12 +321,15 @@ class Verbs:
 
         This returns the trigger. A later call with the same *under* and *key* replaces it.
         *timezone*, such as `"Europe/Berlin"`, is by default that of the node. With *overlap* false,
-        no task is created while an earlier task of this schedule may still run. *tenant* and
-        *lock* are as for `create`.
+        no task is created while an earlier task of this schedule may still run. The other options
+        are those of `create`.
         """
         given = masked({"input": None if input is None else json_text(input, "the input")})
         arguments = {"cron": cron, "title": title, "key": key, "timezone": timezone, **given}
-        arguments |= tenant_and_lock(tenant, lock)
+        fields = task_fields(timeout=timeout, retries=retries, fields=set)
+        if priority is not None:
+            fields["priority"] = str(priority)
+        arguments |= tenant_and_lock(tenant, lock) | masked({"set": pairs(fields)})
         # Nodes up to 0.9.0 refuse this argument, so it is sent only if it is false.
         if not overlap:
             arguments["overlap"] = False
@@ -357,7 +366,7 @@ class Verbs:
         pin: bool = False,
     ) -> Documents:
         """Attach one or more local files to a task."""
-        absolute = _absolute_paths(files)
+        absolute = absolute_paths(files)
         result: Documents = await self.ask(
             "attach", node=name_of(node), files=absolute, name=name, role=role, pin=pin
         )
@@ -399,7 +408,7 @@ class Verbs:
         return result
 
 
-def _absolute_paths(files: Iterable[str | Path] | str | Path) -> list[str]:
+def absolute_paths(files: Iterable[str | Path] | str | Path) -> list[str]:
     if isinstance(files, bytes | bytearray | memoryview):
         raise UsageError("bytes are no path", hint="pass them as m.attach(task, data=…, name=…)")
     return [_absolute(path) for path in ([files] if isinstance(files, str | Path) else files)]

@@ -14,13 +14,14 @@ from mesh.features.automation.triggers import (
     AddedTrigger,
     all_triggers,
     check_cron,
+    dry_run,
     local_zone,
     require_room,
     require_version,
     trigger_view,
     without_overlap,
 )
-from mesh.features.policy import tenants
+from mesh.features.policy import declarations, tenants
 from mesh.features.policy.trigger_suspension import why_suspended
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.keyed_tasks import warn_of_trigger
@@ -30,6 +31,7 @@ from mesh.triggers.due import due_causes, lacking_effects
 from mesh.triggers.effects import CREATE_WITH_INPUT
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.compose import create_writes, shared_key
+from mesh.worknode.declared import CREATE_DECLARED
 from mesh.worknode.locks import check_name
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import register
@@ -60,6 +62,7 @@ async def schedule(context: Context, args: ScheduleArgs) -> AddedTrigger:
         },
         key=shared_key(f"schedule:{args['key']}"),
     )
+    dry_run(context, composed.node, parent, {"type": "cron", "zone": zone, "action": action})
     if existed := replica.store.exists(composed.node):
         writes = _changes(context, composed.node, parent, list(composed.writes))
         # It is None if it is paused or archived.
@@ -121,10 +124,16 @@ def _action(context: Context, args: ScheduleArgs) -> dict[str, Json]:
     else:
         name = CREATE_WITH_INPUT
         task = {"title": args["title"], "input": _checked_input(context, args["input"])}
+    if args["set"]:
+        task["fields"] = dict(args["set"])
     if args["lock"] is not None:
         check_name(args["lock"])
         require_version(context, tenants.FIRST_VERSION, "a schedule with a lock", "omit the lock")
         task["lock"] = args["lock"]
+    if (handler := declarations.handler_in(args)) is not None:
+        declarations.warn_of_older_nodes(context)
+        task |= {"handler": handler, "is_exempt": not args["tenant_budget"]}
+        return {CREATE_DECLARED: {**task, "overlap": args["overlap"]}}
     return {name: task} if args["overlap"] else without_overlap(context, task)
 
 

@@ -150,7 +150,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
         fields={name: value for name, value in fields.items() if value not in (None, "")},
         nonce=os.urandom(NONCE_BYTES),
     )
-    _dry_run(context, composed.node, parent, fields)
+    dry_run(context, composed.node, parent, fields)
     links = _project_writes(context, composed.node, project) if parent != project else []
     await context.submit([*composed.writes, *links])
     warn_of_trigger(context, composed.node)
@@ -323,7 +323,7 @@ def _name(args: TriggerAddArgs) -> str:
     return f"tell {', '.join(args['notify'])}"[:200] if args["notify"] else "escalate"
 
 
-def _dry_run(
+def dry_run(
     context: Context, node: WorknodeId, parent: WorknodeId, fields: dict[str, Json]
 ) -> None:
     """Simulate a new trigger's action without writing, so that errors show at once."""

@@ -31,8 +31,8 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
+from mesh.worknode.declared import limiting_items
 from mesh.worknode.gates import checked_task, lineage
-from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import LOST
 from mesh.worknode.tenants import TENANT_RATE, stored_value, swarm_of
@@ -77,7 +77,7 @@ def stored_rate(store: Store, subtree: WorknodeId, register: tuple[int, str]) ->
 
 def rates_on(store: Store, item: WorknodeId) -> list[Rate]:
     """Return the rates of an item and its ancestors, nearest first."""
-    subtrees = (item, *ancestors_of(store, item))
+    subtrees = limiting_items(store, item)
     return [rate for subtree in subtrees if (rate := rate_of(store, subtree))]
 
 

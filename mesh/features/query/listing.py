@@ -14,6 +14,7 @@ from attrs import evolve
 from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
 from mesh.core.errors import Precondition, UsageError
+from mesh.core.handler_names import skill_of
 from mesh.features.agents.assignment import name_of, ownership_filter
 from mesh.features.index import text as text_index
 from mesh.features.index.items import State, tag
@@ -39,7 +40,15 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json, id_bytes, id_text, to_json
-from mesh.worknode.view import LazyView, Views, WorknodeSummary, WorknodeView, kind_of, status_of
+from mesh.worknode.view import (
+    LazyView,
+    Views,
+    WorknodeSummary,
+    WorknodeView,
+    handler_key,
+    kind_of,
+    status_of,
+)
 
 #: Views, or lines, to build between checkpoints.
 _CHECKPOINT_VIEWS: Final = 50
@@ -135,6 +144,7 @@ class Query:
     stage: AnyOf = None
     due: str | None = None
     batch: str | None = None
+    handler: AnyOf = None
     brief: bool = False
     sort: str | None = None
     fields: str | None = None
@@ -400,6 +410,7 @@ def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
         each("labels = {}", query.label),
         each("description ~ {}", query.description),
         each("due <= {}", query.due),
+        each("skills = {}", tuple(map(skill_of, any_of(query.handler)))),
         # An item without a type goes by its kind, so `--type task` finds plain tasks.
         each("type = {0} or (not type and kind = {0})", query.type),
     )
@@ -522,6 +533,7 @@ def short_line(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
         "priority": line.priority,
         "stage": views.stage_of(worknode_id) if views.stage_of else None,
         "path": views.path_of(worknode_id, safe_name(line.title) or short).path,
+        **handler_key(read_fields(views.replica, worknode_id)),
     }
 
 

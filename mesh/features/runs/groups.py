@@ -25,6 +25,7 @@ class GroupView(TypedDict):
     handler: str
     is_tenant: bool
     path: str
+    app: str
 
 
 def swarm_above(node: Node, task: WorknodeId) -> WorknodeId:
@@ -34,22 +35,37 @@ def swarm_above(node: Node, task: WorknodeId) -> WorknodeId:
     return node.tasks.tenant_of(task) or next(swarms, store.root)
 
 
-def handler_of(_node: Node, _task: WorknodeId) -> str:
+def handler_of(node: Node, task: WorknodeId) -> str:
     """Return the name of a task's declared handler; empty if it has none."""
-    return ""
+    row = node.tasks.row(task)
+    return "" if row is None else row.handler
 
 
 def key_of(node: Node, task: WorknodeId) -> str:
     return group_key(id_text(swarm_above(node, task)), handler_of(node, task))
 
 
+def _keys_of(node: Node, task: WorknodeId) -> set[str]:
+    """Return the key of a task's group, and that of its wider group if it has one."""
+    swarm = swarm_above(node, task)
+    handler = handler_of(node, task)
+    app = _parent_of_tenant(node, swarm) if handler else None
+    return {group_key(id_text(it), handler) for it in (swarm, app) if it is not None}
+
+
+def _parent_of_tenant(node: Node, swarm: WorknodeId) -> WorknodeId | None:
+    return node.replica.store.parent(swarm) if node.tasks.is_tenant(swarm) else None
+
+
 def group_view(node: Node, task: WorknodeId) -> GroupView:
     swarm = swarm_above(node, task)
+    app = _parent_of_tenant(node, swarm)
     return {
         "swarm": id_text(swarm),
         "handler": handler_of(node, task),
-        "is_tenant": node.tasks.is_tenant(swarm),
+        "is_tenant": app is not None,
         "path": path_of(node.replica, swarm),
+        "app": "" if app is None else id_text(app),
     }
 
 
@@ -89,12 +105,12 @@ class GroupChoice:
     def accepts(self, node: Node, task: WorknodeId) -> bool:
         if not self.skipped and self.only is None:
             return True
-        key = key_of(node, task)
-        return key not in self.skipped and self.only in {None, key}
+        keys = _keys_of(node, task)
+        return keys.isdisjoint(self.skipped) and self.only in {None, *keys}
 
     def note_selected(self, node: Node, task: WorknodeId) -> None:
-        if self.tried and (key := key_of(node, task)) in self.tried:
-            self.skipped.add(key)
+        if self.tried:
+            self.skipped |= self.tried & _keys_of(node, task)
 
     def narrowed(self, context: Context, task_filter: TaskFilter) -> TaskFilter:
         """Return a filter with which a search need not visit most of the refused tasks."""
@@ -103,4 +119,8 @@ class GroupChoice:
             # Skipping a swarm's own tasks must not skip its tenants.
             swarms = swarms.difference(context.node.tasks.with_tenants())
         only = None if self.only is None else swarm_in(self.only)
-        return evolve(task_filter, skipped_swarms=swarms, only_swarm=only)
+        named = ((swarm_in(key), split_key(key)[1]) for key in self.skipped)
+        handlers = frozenset((swarm, handler) for swarm, handler in named if swarm and handler)
+        return evolve(
+            task_filter, skipped_swarms=swarms, skipped_handlers=handlers, only_swarm=only
+        )

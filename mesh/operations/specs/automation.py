@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
-from mesh.operations.specs.tree import LOCK, TENANT
+from mesh.operations.specs.tree import DECLARATION, LOCK, TENANT
 
 _NODE: Final = Argument(
     "node", required=True, place="TRIGGER", help="The trigger's id, from `mesh trigger list`."
@@ -176,6 +176,8 @@ _SCHEDULE: Final = Operation(
         Argument("input", bytes_max=4 * 1024 * 1024, help="The input of its tasks, as JSON."),
         TENANT,
         LOCK,
+        *DECLARATION,
+        Argument("set", "pairs", default=(), help="The fields of its tasks."),
         Argument("timezone", bytes_max=64, help="The time zone. Default: the node's."),
         Argument(
             "overlap",

@@ -96,6 +96,17 @@ LOCK: Final = Argument(
     bytes_max=256,
     help="Run the sibling tasks with this lock one at a time, in order, each to its end.",
 )
+#: What the calls of a `mesh.App` add to a new task.
+DECLARATION: Final = (
+    Argument("handler", is_cli_argument=False, help="The handler of a `mesh.App` that runs it."),
+    Argument(
+        "tenant_budget",
+        "flag",
+        default=True,
+        is_cli_argument=False,
+        help="If false, that handler's task goes on at its tenant's budget and rate.",
+    ),
+)
 _ANSWER: Final = "`name, version, help, open, status, fields: [{name, type, value, choices}]`"
 
 _CREATE: Final = Operation(
@@ -139,6 +150,7 @@ _CREATE: Final = Operation(
         ),
         TENANT,
         LOCK,
+        *DECLARATION,
         Argument("batch", is_cli_argument=False, help="The key of the `map` that creates it."),
         Argument(
             "batch_size",
@@ -283,6 +295,7 @@ _LISTED: Final = (
         help="List only items that are due by this date.",
     ),
     Argument("batch", value="KEY", help="List only the tasks of the `map` with this key."),
+    Argument("handler", value="NAME", help="List only the tasks of this handler of a `mesh.App`."),
     BRIEF,
     Argument("sort", value="FIELD", help="Sort by FIELD; --sort=-FIELD sorts descending."),
     Argument("fields", value="F,…", help="Show only these fields."),

@@ -58,11 +58,11 @@ def restored(text: str, kind: Any, step: str) -> Any:
     from cattrs import transform_error  # noqa: PLC0415 - slow to import
 
     try:
-        return _converter().structure(value, kind)
+        return converter().structure(value, kind)
     except Exception as error:
         problems = str(error)
         if isinstance(error, ExceptionGroup):
-            problems = "; ".join(transform_error(error, format_exception=_problem))
+            problems = "; ".join(transform_error(error, format_exception=problem_of))
         wanted = getattr(kind, "__name__", kind)
         raise UsageError(
             f"the result of step {step!r} does not fit {wanted}: {problems}",
@@ -72,47 +72,47 @@ def restored(text: str, kind: Any, step: str) -> Any:
         ) from error
 
 
-class _Lossy(ValueError):
+class Lossy(ValueError):
     """A conversion would change the meaning of a value."""
 
 
-def _problem(error: BaseException, kind: type | None) -> str:
+def problem_of(error: BaseException, kind: type | None) -> str:
     from cattrs.v import format_exception  # noqa: PLC0415 - as above
 
-    return str(error) if isinstance(error, _Lossy) else format_exception(error, kind)
+    return str(error) if isinstance(error, Lossy) else format_exception(error, kind)
 
 
 @cache
-def _converter() -> Converter:
+def converter() -> Converter:
     from cattrs.preconf.json import make_converter  # noqa: PLC0415 - as above
 
-    converter: Converter = make_converter()
-    converter.register_structure_hook(bool, _as_bool)
-    converter.register_structure_hook(int, _as_int)
-    converter.register_structure_hook(str, _as_text)
-    converter.register_structure_hook(UUID, lambda value, _: UUID(value))
-    converter.register_structure_hook(Decimal, lambda value, _: Decimal(str(value)))
-    converter.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
-    accept_own_defaults(converter)
-    converter.register_structure_hook_func(lambda kind: hasattr(kind, "model_dump"), _as_model)
-    return converter
+    made: Converter = make_converter()
+    made.register_structure_hook(bool, _as_bool)
+    made.register_structure_hook(int, _as_int)
+    made.register_structure_hook(str, _as_text)
+    made.register_structure_hook(UUID, lambda value, _: UUID(value))
+    made.register_structure_hook(Decimal, lambda value, _: Decimal(str(value)))
+    made.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
+    accept_own_defaults(made)
+    made.register_structure_hook_func(lambda kind: hasattr(kind, "model_dump"), _as_model)
+    return made
 
 
 def _as_bool(value: Any, _: type) -> bool:
     if isinstance(value, str):
-        raise _Lossy(f"the text {value!r:.40} is no bool")
+        raise Lossy(f"the text {value!r:.40} is no bool")
     return bool(value)
 
 
 def _as_int(value: Any, kind: type[int]) -> int:
     if isinstance(value, float) and not value.is_integer():
-        raise _Lossy(f"{value} is no whole number")
+        raise Lossy(f"{value} is no whole number")
     return kind(value)
 
 
 def _as_text(value: Any, kind: type[str]) -> str:
     if value is None:
-        raise _Lossy("None is no text")
+        raise Lossy("None is no text")
     return kind(value)
 
 

@@ -17,6 +17,7 @@ from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.features.agents.claim_views import writer_for
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
 from mesh.operations.context import Context
+from mesh.worknode.declared import handled_by, revival_writes
 from mesh.worknode.lifecycle.writer import REASON
 from mesh.worknode.made_tasks import has_mapped, mapped_tasks
 from mesh.worknode.names import short_id
@@ -58,10 +59,14 @@ async def pass_cancellation_on(context: Context, task: WorknodeId) -> None:
 
 async def reopen_passed_on(context: Context, children: Iterable[WorknodeId]) -> None:
     """Reopen the *children* that `pass_cancellation_on` cancelled, as their task runs again."""
+    replica = context.node.replica
     for child in children:
-        reason = register(context.node.replica, child, NS_PLAIN, REASON)
-        if reason == _PASSED_ON and _stage(context, child) is Stage.CANCELLED:
-            await context.submit(writer_for(context, child).queued())
+        is_passed_on = register(replica, child, NS_PLAIN, REASON) == _PASSED_ON
+        if not is_passed_on or handled_by(replica.store, child) is not None:
+            continue
+        if _stage(context, child) is Stage.CANCELLED:
+            revival = revival_writes(replica.store, child, is_afresh=False)
+            await context.submit([*writer_for(context, child).queued(), *revival])
 
 
 def failed_children(context: Context, task: WorknodeId) -> list[WorknodeId]:

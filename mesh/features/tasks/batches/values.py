@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Final, NotRequired, TypedDict
 
@@ -13,11 +13,12 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from crdt.classes import define, field
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
-from mesh.features.agents.claim_views import standing_failure
+from mesh.core.step_keys import CHILD_KEY
+from mesh.features.policy import tenants
 from mesh.features.tasks.batches.item_watch import ItemWatch
 from mesh.features.tasks.batches.mapped_tasks import reopen_passed_on
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
-from mesh.features.tasks.outcomes.results import whole_result
+from mesh.features.tasks.outcomes.results import failure_reason, whole_result
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.features.tree.made_items import maker_of, note_made
 from mesh.operations.args import (
@@ -126,7 +127,7 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
                 if _is_too_late(context, arguments):
                     response["is_batch_cancelled"] = True
                     break
-                if args["era"] is not None:
+                if args["awaited"]:
                     _refuse_own_lock(context, maker_of(context, args["made_by"]), arguments)
                 task = await perform(context, OPERATIONS["create"], arguments)
             except MeshError as error:
@@ -140,24 +141,40 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
             if response["differs"]:
                 break
         if (maker := maker_of(context, args["made_by"])) is not None:
-            pairs = zip(response["created"], tasks, strict=False)
-            keyed = (id_bytes(task["id"]) for task, (_, more) in pairs if more.get("key"))
-            items = list(filter(None, keyed))
-            await note_made(context, maker, items, args["era"])
-            if args["era"] is not None:
-                await reopen_passed_on(context, items)
+            keys = (more.get("key") for _, more in tasks)
+            await _note_keyed(
+                context, maker, zip(response["created"], keys, strict=False), args["era"]
+            )
     return response
 
 
+async def _note_keyed(
+    context: Context, maker: WorknodeId, keyed: Iterable[tuple[Any, str | None]], era: str | None
+) -> None:
+    """A task with a key of the program's own may be awaited by others too, so it is no child."""
+    children: list[WorknodeId] = []
+    others: list[WorknodeId] = []
+    for task, key in keyed:
+        if key and (item := id_bytes(task["id"])):
+            (children if era is not None and key.startswith(CHILD_KEY) else others).append(item)
+    await note_made(context, maker, others)
+    if children:
+        await note_made(context, maker, children, era)
+        await reopen_passed_on(context, children)
+
+
 def _refuse_own_lock(context: Context, waiter: WorknodeId | None, arguments: Any) -> None:
-    """Refuse a child of `task.map` that would wait for a lock of the task that waits for it."""
+    """Refuse a task that would wait for a lock of the task that waits for it."""
     match arguments:
         case {"lock": str(name), "under": str(under)} if waiter is not None:
             backlog = context.node.tasks
             replica = context.node.replica
             backlog.refresh()
             held = map(backlog.lock_of, (waiter, *ancestors_of(replica.store, waiter)))
-            if Lock(context.subtree(under), name) in held:
+            parent = context.subtree(under)
+            if isinstance(tenant := arguments.get("tenant"), str):
+                parent = tenants.find(context, parent, tenant) or parent
+            if Lock(parent, name) in held:
                 raise UsageError(
                     f"task {short_id(replica, waiter)} holds the lock {name!r:.60}, so children "
                     "with that lock would wait for it for ever",
@@ -281,7 +298,7 @@ def _end_of(context: Context, task: WorknodeId) -> Ended | None:
     if stage is Stage.DONE:
         text, is_json = whole_result(replica, task)
     elif stage is Stage.FAILED:
-        text = standing_failure(replica, task)
+        text = failure_reason(context, task)
     return {"id": id_text(task), "stage": stage, "text": text, "is_json": is_json}
 
 

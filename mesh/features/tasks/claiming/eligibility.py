@@ -18,6 +18,7 @@ from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE, CLAIM
 from crdt.cells import SET
 from crdt.classes import define, field, frozen
+from mesh.core.handler_names import ONLY_DECLARED, names_in
 from mesh.core.workers import is_job_session
 from mesh.engine.absences import Absences
 from mesh.features.agents.assignment import assignees, ownership_filter
@@ -76,7 +77,9 @@ class TaskFilter:
         conditions: The filters of `mesh list` that the caller has given, by their names.
         accept: A further condition on the task's id.
         skipped_swarms: Swarms whose own tasks *accept* refuses; it only saves time.
+        skipped_handlers: Likewise for one handler's tasks in a swarm's tenants, or in one tenant.
         only_swarm: A swarm outside which *accept* refuses all tasks; it too only saves time.
+        is_taker: Whether the caller takes tasks, and so gets a declared one only by its skill.
         is_loop: Whether the caller is a worker or a Python loop, and so waits during a hiccup.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
         includes_later: Whether to include the tasks that wait for nothing but a rate, a parked
@@ -96,7 +99,9 @@ class TaskFilter:
     conditions: tuple[tuple[str, object], ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
     skipped_swarms: frozenset[WorknodeId] = frozenset()
+    skipped_handlers: frozenset[tuple[WorknodeId, str]] = frozenset()
     only_swarm: WorknodeId | None = None
+    is_taker: bool = False
     is_loop: bool = False
     remembers: bool = False
     includes_later: bool = False
@@ -118,6 +123,7 @@ class TaskFilter:
             runs_agent=args.get("runs_agent") is True,
             parts=args.get("parts") is True,
             stack=stack if isinstance(stack := args.get("stack"), str) else None,
+            is_taker=True,
             conditions=tuple((it.name, args[it.name]) for it in FILTERS if args.get(it.name)),
         )
 
@@ -210,7 +216,13 @@ class Eligibility:
         # The jobs of workers use one record of refusals for each filter. Any other session may have
         # a grant of its own, so it gets a separate record.
         group = None if is_job_session(session) else session
-        lasting = evolve(self.task_filter, accept=None, skipped_swarms=frozenset(), only_swarm=None)
+        lasting = evolve(
+            self.task_filter,
+            accept=None,
+            skipped_swarms=frozenset(),
+            skipped_handlers=frozenset(),
+            only_swarm=None,
+        )
         shared = lasting, group
         return node.services.get(RefusalIndex).of(
             node.replica.store,
@@ -245,6 +257,7 @@ class Eligibility:
             besides=self.refusals.sets if self.refusals else (),
             is_barred=self.is_barred,
             has_skills=self.has_skills,
+            skipped_handlers=self.task_filter.skipped_handlers,
             skips_resting=self.task_filter.remembers and not self.task_filter.includes_later,
         )
 
@@ -257,7 +270,7 @@ class Eligibility:
         row = self.context.node.tasks.row(task_id)
         reason = None
         # Thousands of subtasks may wait for one rate, so test the rate before the other rules.
-        parent = row.parent if row is not None and VALIDATE not in row.skills else None
+        parent = row.parent if row is not None and not row.is_exempt else None
         if parent is not None and self._rates is not None and self._rates.on(parent):
             return False
         if self.selects(task_id):
@@ -277,8 +290,11 @@ class Eligibility:
     def selects(self, task_id: WorknodeId) -> bool:
         """Return whether the caller sees a task, and has asked for such tasks."""
         node = self.context.node
-        row = None if self._skills is None else node.tasks.row(task_id)
+        is_viewer = self._skills is None and not self.task_filter.is_taker
+        row = None if is_viewer else node.tasks.row(task_id)
         if row is not None and not self.has_skills(row.skills):
+            return False
+        if row is not None and row.handler and self._skills is None:
             return False
         if self._meets_conditions is not None and not self._meets_conditions(task_id):
             return False
@@ -286,8 +302,11 @@ class Eligibility:
         return is_below and self.context.can_see(task_id)
 
     def has_skills(self, required: AbstractSet[str]) -> bool:
-        extra = {VALIDATE} if self.task_filter.checks else set()
-        return self._skills is None or required <= self._skills | extra
+        if self._skills is None:
+            return True
+        if ONLY_DECLARED in self._skills and not names_in(required):
+            return False
+        return (required - {VALIDATE} if self.task_filter.checks else required) <= self._skills
 
     def _for_caller(self, task_id: WorknodeId) -> Obstacle | None:
         node = self.context.node

@@ -153,7 +153,7 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
 
 async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
     """Count the unfinished tasks that match the caller's filter, by state such as ready."""
-    task_filter = TaskFilter.of(args)
+    task_filter = evolve(TaskFilter.of(args), is_taker=False)
     warn_if_unable_to_validate(context, task_filter)
     counts = count(context, task_filter)
     if missing_entries(context.node) or context.node.prunings.holds_claims():

@@ -20,10 +20,12 @@ from mesh.features.memory.messages import address_of, send
 from mesh.features.tasks.batches import batches
 from mesh.features.tasks.batches.mapped_tasks import failed_children, has_progress
 from mesh.features.tasks.claiming.claims import release
+from mesh.features.tasks.managing.handled_tasks import without_handled
 from mesh.features.tasks.steering.step_questions import withdraw_other_lines
 from mesh.features.tree.handlers import update_sets
 from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
+from mesh.worknode.declared import revival_writes
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, short_id
@@ -128,6 +130,9 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
             f"{short_id(replica, root)} has neither failed nor expired, so it cannot be requeued",
             hint="see why tasks are not ready: mesh ready --explain",
         )
+    if not args["fresh"]:
+        kept = without_handled(context, [task_id for task_id, *_ in requeued], root)
+        requeued = [entry for entry in requeued if entry[0] in kept]
     if args["fresh"] and not args["node"] and batch is None:
         _warn_of_lost_steps(context, [task_id for task_id, *_ in requeued])
     for task_id, *_ in list(requeued):
@@ -136,20 +141,32 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
             await context.submit([fresh_start_write(part)])
             await withdraw_other_lines(context, part)
         # Requeue failed children before their task, which would otherwise fail on them again.
-        children = [] if args["fresh"] else failed_children(context, part)
+        children = () if args["fresh"] else without_handled(context, failed_children(context, part))
         for child in sorted(set(children) - {it for it, *_ in requeued}) if children else ():
             row = context.node.tasks.row(child)
             has_expired = context.node.tasks.has_expired(child, now_ms)
             requeued.insert(0, (child, has_expired, row.since_ms if row else now_ms))
     for task_id, has_expired, since_ms in requeued:
+        await _requeue(context, task_id, since_ms if has_expired else None, is_afresh=args["fresh"])
+    return [context.response(task_id) for task_id, *_ in requeued]
+
+
+async def _requeue(
+    context: Context, task: WorknodeId, expired_since_ms: int | None, *, is_afresh: bool
+) -> None:
+    """*expired_since_ms* is the creation of a task that has expired."""
+    node = context.node
+    fields = [("status", "pending")]
+    if expired_since_ms is not None:
         # A lifetime counts from the task's creation, so under the swarm's default an expired task
         # would expire again at once. Give the task its own lifetime: its age plus the default.
-        lifetime_s = context.node.tasks.default_lifetime_s(task_id)
-        age_s = (now_ms - since_ms) // 1_000 + 1
-        own = "" if lifetime_s is None else f"{age_s + lifetime_s}s"
-        lifetime = (("expires_after", own),) if has_expired else ()
-        await update_sets(context, task_id, set=(("status", "pending"), *lifetime))
-    return [context.response(task_id) for task_id, *_ in requeued]
+        lifetime_s = node.tasks.default_lifetime_s(task)
+        age_s = (node.now().wall_ms - expired_since_ms) // 1_000 + 1
+        fields.append(("expires_after", "" if lifetime_s is None else f"{age_s + lifetime_s}s"))
+    async with node.one_entry():
+        if revival := revival_writes(node.replica.store, task, is_afresh=is_afresh):
+            await context.submit(revival)
+        await update_sets(context, task, set=tuple(fields))
 
 
 def _warn_of_lost_steps(context: Context, tasks: list[WorknodeId]) -> None:

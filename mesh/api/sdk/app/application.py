@@ -1,0 +1,191 @@
+"""`App`: the handlers of one swarm, and the one loop that serves them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from functools import partial
+from typing import Any, Final, Protocol, TypedDict, TypeVar, Unpack, overload
+from weakref import WeakKeyDictionary
+
+from mesh.api.sdk.app.handlers import Handler
+from mesh.api.sdk.app.invocations import choose, invocations_of
+from mesh.api.sdk.app.options import Declared, check_title, refuse_unknown
+from mesh.api.sdk.app.submissions import in_session
+from mesh.api.sdk.blocking import Blocking
+from mesh.api.sdk.errors import Unsupported
+from mesh.api.sdk.serving import Dispatcher
+from mesh.api.sdk.session import Session
+from mesh.api.sdk.values import Duration
+from mesh.api.sdk.work import BlockingTask, Task
+from mesh.core.errors import UsageError
+from mesh.core.handler_names import FIRST_VERSION, ONLY_DECLARED, skill_of
+
+#: Long enough for most replies in a conversation to need no replay. A guess.
+LINGER_S: Final = 10
+_I = TypeVar("_I")
+_R = TypeVar("_R")
+
+
+class _Decorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[[Task, _I], Awaitable[_R]], /) -> Handler[_I, _R]: ...
+    @overload
+    def __call__(self, function: Callable[[BlockingTask, _I], _R], /) -> Handler[_I, _R]: ...
+    @overload
+    def __call__(self, function: Callable[[Task], Awaitable[_R]], /) -> Handler[None, _R]: ...
+    @overload
+    def __call__(self, function: Callable[[BlockingTask], _R], /) -> Handler[None, _R]: ...
+
+
+class _Serving(TypedDict, total=False):
+    """The options of `m.serve` that an app's loop takes."""
+
+    jobs: int
+    until_empty: bool
+    grace: Duration
+    patience: Duration | None
+    linger: Duration
+    skills: Iterable[str]
+    renew_retries: bool
+
+
+class App:
+    """
+    An application: the swarm `/NAME`, and its kinds of task. Making one needs no node.
+
+    Attributes:
+        handlers: Its handlers by their names.
+    """
+
+    def __init__(self, name: str) -> None:
+        check_title(name, "name of an app")
+        self.name = name
+        self.path = f"/{name}"
+        self.handlers: dict[str, Handler[Any, Any]] = {}
+        #: The paths of the swarms that are known to exist, for each connection.
+        self._opened: WeakKeyDictionary[object, set[str]] = WeakKeyDictionary()
+
+    def __repr__(self) -> str:
+        return f"<app {self.name}>"
+
+    @overload
+    def handler(self, function: Callable[[Task, _I], Awaitable[_R]], /) -> Handler[_I, _R]: ...
+    @overload
+    def handler(self, function: Callable[[BlockingTask, _I], _R], /) -> Handler[_I, _R]: ...
+    @overload
+    def handler(self, function: Callable[[Task], Awaitable[_R]], /) -> Handler[None, _R]: ...
+    @overload
+    def handler(self, function: Callable[[BlockingTask], _R], /) -> Handler[None, _R]: ...
+    @overload
+    def handler(self, /, *, name: str | None = None, **options: Unpack[Declared]) -> _Decorator: ...
+    def handler(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        **options: Unpack[Declared],
+    ) -> Any:
+        """Declare a kind of task. Open tasks know it by *name*, by default the function's."""
+        if function is None:
+            refuse_unknown(options, Declared)
+            return partial(self.handler, name=name, **options)
+        if not callable(function):
+            raise UsageError(
+                f"app.handler takes a function, and got {function!r:.60}",
+                hint='pass options by name, as in @app.handler(name="sell")',
+            )
+        return self._declare(function, name, options)
+
+    def _declare(
+        self, function: Callable[..., Any], name: str | None, options: Declared
+    ) -> Handler[Any, Any]:
+        handler: Handler[Any, Any] = Handler(self, name or function.__name__, **options)
+        return handler.implement(function)
+
+    @overload
+    def swarm(self, m: Session, /) -> Coroutine[Any, Any, str]: ...
+    @overload
+    def swarm(self, m: Blocking, /) -> str: ...
+    def swarm(self, m: Session | Blocking, /) -> Any:
+        """Return the path of the app's swarm, as for a budget or tenants. Create it if need be."""
+        return in_session(m, self.open)
+
+    async def open(self, m: Session, handler: Handler[Any, Any] | None = None) -> str:
+        """Return the path of the app's swarm, or of a handler's, which exists afterwards."""
+        path = self.path if handler is None else handler.path
+        if path not in self._opened.setdefault(m.state.root, set()):
+            await self._open(m, handler, update=False)
+            self._opened[m.state.root].add(path)
+        return path
+
+    async def _open(self, m: Session, handler: Handler[Any, Any] | None, *, update: bool) -> None:
+        link = m.state.link
+        if not await link.node_is_at_least(*FIRST_VERSION):
+            raise Unsupported.of("mesh.App", "0.11.0")
+        swarm = handler and handler.swarm
+        most = handler and handler.options.get("agents_max")
+        await link.repeated("app_open", name=self.name, swarm=swarm, agents_max=most, update=update)
+
+    @overload
+    def serve(
+        self, m: Session, /, *only: Handler[Any, Any], **options: Unpack[_Serving]
+    ) -> Coroutine[Any, Any, None]: ...
+    @overload
+    def serve(
+        self, m: Blocking, /, *only: Handler[Any, Any], **options: Unpack[_Serving]
+    ) -> None: ...
+    def serve(
+        self, m: Session | Blocking, /, *only: Handler[Any, Any], **options: Unpack[_Serving]
+    ) -> Any:
+        """
+        Run the handlers whose code is imported, or *only* those, in one `m.serve`.
+
+        It has `replay=True`, and by default `renew_retries=True` and a `linger` of 10 s. *skills*
+        are those that the tasks need besides their handlers.
+        """
+        refuse_unknown(options, _Serving)
+        served = self._served(only)
+        invocations = {name: it for each in served for name, it in invocations_of(each).items()}
+        skills = [ONLY_DECLARED, *map(skill_of, invocations), *options.get("skills", ())]
+        arguments: dict[str, Any] = {"renew_retries": True, "linger": LINGER_S, **options}
+        arguments |= {"under": self.path, "skills": skills, "replay": True}
+        dispatcher = Dispatcher(partial(choose, invocations))
+        if isinstance(m, Blocking):
+            m.call(self._install, m.session, served)
+            return m.serve(dispatcher, **arguments)
+
+        async def serve(session: Session) -> None:
+            await self._install(session, served)
+            await session.serve(dispatcher, **arguments)
+
+        return in_session(m, serve)
+
+    def _served(self, only: tuple[Any, ...]) -> list[Handler[Any, Any]]:
+        for handler in only:
+            if not isinstance(handler, Handler) or handler.app is not self:
+                raise UsageError(
+                    f"{handler!r:.80} is no handler of the app {self.name}",
+                    hint="pass the app's own handlers, and options by name",
+                )
+        served = list(only) or [it for it in self.handlers.values() if it.function is not None]
+        lacking = [it.name for it in only if it.function is None]
+        if lacking or not served:
+            raise UsageError(
+                f"the app {self.name} has no code for {', '.join(lacking) or 'any handler'}",
+                hint="import the module that implements it before app.serve",
+            )
+        return served
+
+    async def _install(self, m: Session, served: list[Handler[Any, Any]]) -> None:
+        """Store what only a worker's code decides: the limits of swarms, and the triggers."""
+        await self.open(m)
+        for handler in served:
+            if handler.swarm is not None:
+                await self._open(m, handler, update=True)
+        await m.state.link.repeated(
+            "app_hooks",
+            under=self.path,
+            hooked=[it.name for it in served if it.hook is not None],
+            unhooked=[it.name for it in served if it.hook is None],
+        )

@@ -1,0 +1,332 @@
+"""
+`Handler`: one kind of task, and the calls that create such tasks.
+
+The first argument of each call is the caller. With a session the call is ordinary, and with a task
+it is a step. It is awaited if that session's or task's own methods are.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    Literal,
+    NamedTuple,
+    TypeAlias,
+    TypeVar,
+    Unpack,
+    get_args,
+    overload,
+)
+
+from crdt.classes import frozen
+from mesh.api.sdk.app.options import Declared, Options, check_title, fields_of_task, refuse_unknown
+from mesh.api.sdk.app.shapes import decoded, hint_of
+from mesh.api.sdk.app.submissions import Submission, in_session
+from mesh.api.sdk.blocking import Blocking
+from mesh.api.sdk.documents import Named
+from mesh.api.sdk.errors import TaskFailed
+from mesh.api.sdk.session import Session
+from mesh.api.sdk.work import BlockingTask, Task
+from mesh.core.errors import UsageError
+from mesh.core.handler_names import checked_name, skill_of
+
+if TYPE_CHECKING:
+    from mesh.api.sdk.app.application import App
+
+_I = TypeVar("_I")
+_R = TypeVar("_R")
+_T = TypeVar("_T")
+_Async: TypeAlias = Session | Task
+_Sync: TypeAlias = Blocking | BlockingTask
+_Soon: TypeAlias = Coroutine[Any, Any, _T]
+
+
+@frozen
+class Failure:
+    """
+    What `on_failure` is told about a task that has ended without a result.
+
+    Attributes:
+        id: The id of that task.
+        cause: `failed` if it has no retry left, `expired` or `cancelled`.
+        reason: The error of its last run, the reason for its cancellation, or that it has expired.
+    """
+
+    id: str
+    cause: Literal["failed", "expired", "cancelled"]
+    reason: str
+
+
+class Types(NamedTuple):
+    """The annotations of a handler. `Any` accepts every JSON value."""
+
+    input: Any
+    result: Any
+
+
+class Handler(Generic[_I, _R]):
+    """
+    A kind of task, with the types of its input and its result. `@app.handler` makes one.
+
+    `mesh.Handler[Order, Receipt](app, "sell")` declares one whose code only the worker imports.
+
+    Attributes:
+        function: Runs its tasks; None until `implement` has got one.
+        hook: The function of `on_failure`, if there is one.
+        swarm: The title of its own swarm within the app's, if it has one.
+    """
+
+    def __init__(self, app: App, name: str, **options: Unpack[Declared]) -> None:
+        refuse_unknown(options, Declared)
+        if checked_name(name) in app.handlers:
+            raise UsageError(
+                f"the app {app.name} has two handlers named {name}",
+                hint="give one of them another name, as in @app.handler(name=…)",
+            )
+        most = options.get("agents_max")
+        if most is not None and (type(most) is not int or most < 1):
+            raise UsageError(f"invalid agents_max: {most!r:.40}", hint="pass a number from 1")
+        self.swarm = options.get("swarm", None if most is None else name)
+        if self.swarm is not None:
+            check_title(self.swarm, "swarm")
+        fields_of_task(options)
+        self.app = app
+        self.name = name
+        self.options = options
+        self.function: Callable[..., Any] | None = None
+        self.hook: Callable[..., Any] | None = None
+        self._types: Types | None = None
+        app.handlers[name] = self
+
+    def __repr__(self) -> str:
+        return f"<handler {self.name} of {self.app.name}>"
+
+    @property
+    def path(self) -> str:
+        """The path of the swarm that holds its tasks, or their tenants."""
+        return self.app.path if self.swarm is None else f"{self.app.path}/{self.swarm}"
+
+    @property
+    def types(self) -> Types:
+        """The declared types. They are read at their first use, since they may be defined late."""
+        if self._types is not None:
+            return self._types
+        if declared := get_args(getattr(self, "__orig_class__", None)):
+            self._types = Types(*declared)
+        elif (function := self.function) is not None:
+            _, *inputs = inspect.signature(function).parameters
+            takes = hint_of(function, inputs[0]) if inputs else None
+            self._types = Types(takes, hint_of(function, "return"))
+        return self._types or Types(Any, Any)
+
+    # -- the worker's code ----------------------------------------------------------------------
+
+    @overload
+    def implement(self, function: Callable[[Task, _I], Awaitable[_R]]) -> Handler[_I, _R]: ...
+    @overload
+    def implement(self, function: Callable[[BlockingTask, _I], _R]) -> Handler[_I, _R]: ...
+    @overload
+    def implement(
+        self: Handler[None, _R],
+        function: Callable[[Task], Awaitable[_R]] | Callable[[BlockingTask], _R],
+    ) -> Handler[None, _R]: ...
+    def implement(self, function: Callable[..., Any]) -> Handler[Any, _R]:
+        """Decorate the function that runs this handler's tasks."""
+        if self.function is not None:
+            raise UsageError(f"handler {self.name} has a function already", hint="remove one")
+        if not _takes(function, 1, 2):
+            raise UsageError(
+                f"the function of handler {self.name} must take the task and at most one input, "
+                "and return its result",
+                hint="put several values into a dataclass",
+            )
+        self.function = function
+        return self
+
+    @overload
+    def on_failure(
+        self, function: Callable[[Task, _I, Failure], Awaitable[None]]
+    ) -> Callable[[Task, _I, Failure], Awaitable[None]]: ...
+    @overload
+    def on_failure(
+        self, function: Callable[[BlockingTask, _I, Failure], None]
+    ) -> Callable[[BlockingTask, _I, Failure], None]: ...
+    def on_failure(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Decorate a function that runs, as a task, after a task has ended without a result."""
+        if self.hook is not None:
+            raise UsageError(f"handler {self.name} has an on_failure already", hint="remove one")
+        if not _takes(function, 3):
+            raise UsageError(
+                f"the on_failure of handler {self.name} must take three arguments",
+                hint="take its own task, the failed task's input, and a mesh.Failure",
+            )
+        self.hook = function
+        return function
+
+    # -- creating tasks -------------------------------------------------------------------------
+
+    @overload
+    def submit(self, by: _Async, value: _I, /, **options: Unpack[Options]) -> _Soon[str]: ...
+    @overload
+    def submit(self, by: _Sync, value: _I, /, **options: Unpack[Options]) -> str: ...
+    def submit(self, by: _Async | _Sync, value: _I, /, **options: Unpack[Options]) -> Any:
+        """Create a task, and return its id. The task goes on whatever becomes of the caller."""
+        return Submission(self, by, options).submit(value)
+
+    @overload
+    def submit_many(
+        self, by: _Async, values: Iterable[_I], /, **options: Unpack[Options]
+    ) -> _Soon[list[str]]: ...
+    @overload
+    def submit_many(
+        self, by: _Sync, values: Iterable[_I], /, **options: Unpack[Options]
+    ) -> list[str]: ...
+    def submit_many(
+        self, by: _Async | _Sync, values: Iterable[_I], /, **options: Unpack[Options]
+    ) -> Any:
+        """Check all values, create a task for each, and return the ids in that order."""
+        return Submission(self, by, options).submit_many(values)
+
+    @overload
+    def run(self, by: _Async, value: _I, /, **options: Unpack[Options]) -> _Soon[_R]: ...
+    @overload
+    def run(self, by: _Sync, value: _I, /, **options: Unpack[Options]) -> _R: ...
+    def run(self, by: _Async | _Sync, value: _I, /, **options: Unpack[Options]) -> Any:
+        """Create a task, and return its result. Raises TaskFailed if it ends without one."""
+        return Submission(self, by, options).run(value)
+
+    @overload
+    def map(
+        self,
+        by: _Async,
+        values: Iterable[_I],
+        /,
+        *,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[Options],
+    ) -> _Soon[list[_R]]: ...
+    @overload
+    def map(
+        self,
+        by: _Sync,
+        values: Iterable[_I],
+        /,
+        *,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[Options],
+    ) -> list[_R]: ...
+    @overload
+    def map(
+        self,
+        by: _Async,
+        values: Iterable[_I],
+        /,
+        *,
+        return_exceptions: bool,
+        **options: Unpack[Options],
+    ) -> _Soon[list[_R | TaskFailed]]: ...
+    @overload
+    def map(
+        self,
+        by: _Sync,
+        values: Iterable[_I],
+        /,
+        *,
+        return_exceptions: bool,
+        **options: Unpack[Options],
+    ) -> list[_R | TaskFailed]: ...
+    def map(
+        self,
+        by: _Async | _Sync,
+        values: Iterable[_I],
+        /,
+        *,
+        return_exceptions: bool = False,
+        **options: Unpack[Options],
+    ) -> Any:
+        """
+        Create a task for each value, and return their results in that order.
+
+        Raises TaskFailed once all have ended, if one has no result. With *return_exceptions*, that
+        error stands in place of the result.
+        """
+        return Submission(self, by, options).map(values, return_exceptions=return_exceptions)
+
+    @overload
+    def schedule(
+        self, m: Session, cron: str, value: _I, /, *, timezone: str | None = None,
+        overlap: bool = False, **options: Unpack[Options],
+    ) -> _Soon[str]: ...  # fmt: skip
+    @overload
+    def schedule(
+        self, m: Blocking, cron: str, value: _I, /, *, timezone: str | None = None,
+        overlap: bool = False, **options: Unpack[Options],
+    ) -> str: ...  # fmt: skip
+    def schedule(
+        self, m: Session | Blocking, cron: str, value: _I, /, *, timezone: str | None = None,
+        overlap: bool = False, **options: Unpack[Options],
+    ) -> Any:  # fmt: skip
+        """
+        Create a task at the times of *cron*, as `m.schedule` does; return the trigger's id.
+
+        A later call with the same tenant and key replaces the schedule.
+        """
+        return Submission(self, m, options).schedule(cron, value, timezone, overlap=overlap)
+
+    # -- existing tasks -------------------------------------------------------------------------
+
+    @overload
+    def result(self, m: Session, task: Named, /, timeout_s: float | None = None) -> _Soon[_R]: ...
+    @overload
+    def result(self, m: Blocking, task: Named, /, timeout_s: float | None = None) -> _R: ...
+    def result(self, m: Session | Blocking, task: Named, /, timeout_s: float | None = None) -> Any:
+        """Wait for the result of one of this handler's tasks, as `m.result` does."""
+
+        async def result(session: Session) -> Any:
+            view = await session.show(task)
+            if view.kind in {"task", "subtask"} and not self._has(view):
+                raise UsageError(
+                    f"task {view.short} is no task of handler {self.name}",
+                    hint="use its own handler's result(), or m.result()",
+                )
+            value = await session.result(view, timeout_s)
+            return decoded(value, self.types.result, f"the result of {self.name}")
+
+        return in_session(m, result)
+
+    def _has(self, view: dict[str, Any]) -> bool:
+        return skill_of(self.name) in view["fields"].get("skills", ())
+
+    @overload
+    def cancel(
+        self, m: Session, /, tenant: str | None = None, *, reason: str | None = None
+    ) -> _Soon[list[str]]: ...
+    @overload
+    def cancel(
+        self, m: Blocking, /, tenant: str | None = None, *, reason: str | None = None
+    ) -> list[str]: ...
+    def cancel(
+        self, m: Session | Blocking, /, tenant: str | None = None, *, reason: str | None = None
+    ) -> Any:
+        """Cancel its tasks that have not ended, or those of one *tenant*; return their ids."""
+
+        async def cancel(session: Session) -> Any:
+            under = await self.app.open(session)
+            return await session.ask(
+                "app_cancel", under=under, handler=self.name, tenant=tenant, reason=reason
+            )
+
+        return in_session(m, cancel)
+
+
+def _takes(function: Callable[..., Any], *counts: int) -> bool:
+    """Whether *function* has one of these numbers of parameters, and is no generator."""
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        return False
+    parameters = inspect.signature(function).parameters.values()
+    are_positional = all(it.kind <= it.POSITIONAL_OR_KEYWORD for it in parameters)
+    return are_positional and len(parameters) in counts

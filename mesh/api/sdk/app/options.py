@@ -1,0 +1,81 @@
+"""The options of a handler's declaration, and those of its calls."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any, TypedDict
+
+from mesh.api.sdk.documents import Named
+from mesh.api.sdk.values import Duration, task_fields
+from mesh.core.errors import UsageError
+
+
+class Limits(TypedDict, total=False):
+    """The options of `m.create` that a handler declares, and that a call may override."""
+
+    timeout: Duration | None
+    retries: int | None
+    priority: int | str | None
+    set: Mapping[str, Any] | None
+
+
+class Declared(Limits, total=False):
+    """
+    The options of a handler.
+
+    Attributes:
+        swarm: The title of a swarm within the app's, for a budget or a rate of its own.
+        agents_max: How many of that swarm's tasks run at once, on all machines together.
+        tenant_budget: If false, its tasks go on at their tenant's budget and rate.
+    """
+
+    swarm: str
+    agents_max: int
+    tenant_budget: bool
+
+
+class Options(Limits, total=False):
+    """
+    The options of one call.
+
+    Attributes:
+        key: Makes the call idempotent among this handler's tasks of one tenant, whoever calls.
+        tenant: The tenant of the new task; by default, that of the calling task.
+        lock: Sibling tasks with the same lock run one at a time, each to its end.
+        under: Another parent within the app's swarm.
+        attach: Files that the task has before any worker starts.
+    """
+
+    key: str | None
+    tenant: str | None
+    lock: str | None
+    under: Named | None
+    attach: Iterable[str | Path] | str | Path
+
+
+def refuse_unknown(options: Mapping[str, Any], known: Any) -> None:
+    """Raise as Python does for a keyword that is not among those of the class *known*."""
+    if unknown := options.keys() - known.__optional_keys__:
+        names = ", ".join(sorted(known.__optional_keys__))
+        raise TypeError(f"unexpected keyword argument {min(unknown)!r}; the options are: {names}")
+
+
+def check_title(title: object, what: str) -> None:
+    if not isinstance(title, str) or not title or "/" in title or title != " ".join(title.split()):
+        raise UsageError(
+            f"invalid {what}: {title!r:.60}",
+            hint="pass the title of a swarm, without a slash or surrounding spaces",
+        )
+
+
+def fields_of_task(*layers: Limits) -> dict[str, Any]:
+    """Return the fields of a new task. Each layer of options overrides those before it."""
+    fields: dict[str, Any] = {}
+    for layer in layers:
+        fields |= task_fields(
+            timeout=layer.get("timeout"), retries=layer.get("retries"), fields=layer.get("set")
+        )
+        if (priority := layer.get("priority")) is not None:
+            fields["priority"] = str(priority)
+    return fields

@@ -1,0 +1,259 @@
+"""
+Creating the tasks of one handler.
+
+The caller is a session or a task. For a session, a call is an ordinary request. For a task it is a
+step, so a later run finds the same tasks. Each function here returns a coroutine if the caller's
+own methods do, and otherwise that coroutine's result.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from mesh.api.sdk.app.options import Limits, Options, fields_of_task, refuse_unknown
+from mesh.api.sdk.app.shapes import decoded, encoded
+from mesh.api.sdk.blocking import Blocking
+from mesh.api.sdk.documents import name_of, pairs
+from mesh.api.sdk.errors import TaskFailed, error_of
+from mesh.api.sdk.helpers import masked
+from mesh.api.sdk.mapping import (
+    BATCH_CHARACTERS,
+    BATCH_TASKS,
+    Batch,
+    Map,
+    check_inputs,
+    keys_by_value,
+    title_of,
+)
+from mesh.api.sdk.run import CURRENT
+from mesh.api.sdk.session import Session
+from mesh.api.sdk.step_maps import Children
+from mesh.api.sdk.values import tenant_and_lock
+from mesh.api.sdk.verbs import absolute_paths
+from mesh.api.sdk.work import ClaimedTask
+from mesh.core.errors import Conflict, UsageError
+
+if TYPE_CHECKING:
+    from mesh.api.sdk.app.handlers import Handler
+
+_KeyOf = Callable[[str], str]
+_KEY_HINT: Final = "pass a text that names the work, such as an order's id"
+
+
+def in_session(m: object, call: Callable[[Session], Coroutine[Any, Any, Any]]) -> Any:
+    if isinstance(m, Blocking):
+        return m.call(call, m.session)
+    if isinstance(m, Session):
+        return call(m)
+    hint = "pass task.mesh" if isinstance(m, ClaimedTask) else "pass what mesh.connect() gives"
+    raise UsageError(f"the first argument is a {type(m).__name__}, and no session", hint=hint)
+
+
+class Submission:
+    """One call of a handler, with its checked options. *by* is the caller."""
+
+    def __init__(self, handler: Handler[Any, Any], by: object, options: Options) -> None:
+        refuse_unknown(options, Options)
+        if not isinstance(by, Session | Blocking | ClaimedTask):
+            raise UsageError(
+                f"the first argument is a {type(by).__name__}, and neither a session nor a task",
+                hint=f"pass the caller first, as in {handler.name}.submit(m, value)",
+            )
+        key: Any = options.get("key")
+        if key is not None and not (isinstance(key, str) and key):
+            raise UsageError(f"invalid key: {key!r:.60}", hint=_KEY_HINT)
+        self._handler = handler
+        self._by = by
+        #: Two handlers may use the same key, as the sale and the refund of one order do.
+        self._key = key and f"{handler.name} {key}"
+        under = name_of(options.get("under"))
+        tenant = options.get("tenant")
+        inherited = Limits()
+        if isinstance(by, ClaimedTask):
+            inherited["priority"] = by.fields.get("priority")
+            if tenant is None and under is None and by["path"].startswith(f"{handler.app.path}/"):
+                tenant = by.tenant
+        self._under = under or handler.path
+        fields = fields_of_task(inherited, handler.options, options)
+        #: The arguments of `create` and of `schedule`, apart from the parent.
+        self._arguments = {
+            **masked({"set": pairs(fields) or []}),
+            **tenant_and_lock(tenant, options.get("lock")),
+            "handler": handler.name,
+            "tenant_budget": handler.options.get("tenant_budget", True),
+        }
+        if files := absolute_paths(options.get("attach", ())):
+            self._arguments["attach"] = files
+
+    def _plain(self, value: object, what: str = "the input") -> Any:
+        what = f"{what} of {self._handler.name}"
+        return encoded(value, self._handler.types.input, what, is_exact=True)
+
+    def _each_plain(self, values: Iterable[object]) -> list[Any]:
+        check_inputs(values)
+        return [self._plain(value, f"input {index}") for index, value in enumerate(values)]
+
+    def _typed(self, result: Any) -> Any:
+        if isinstance(result, TaskFailed):
+            return result
+        return decoded(result, self._handler.types.result, f"the result of {self._handler.name}")
+
+    @property
+    def _step_name(self) -> str:
+        return self._key or self._handler.name
+
+    def _given_keys(self, *, is_single: bool) -> _KeyOf | None:
+        if (key := self._key) is None:
+            return None
+        return (lambda _: key) if is_single else keys_by_value(key)
+
+    async def _prepare(self, session: Session) -> None:
+        await self._handler.app.open(session, self._handler)
+
+    # -- without waiting ------------------------------------------------------------------------
+
+    def submit(self, value: object) -> Any:
+        return self._submit([self._plain(value)], is_single=True)
+
+    def submit_many(self, values: Iterable[object]) -> Any:
+        return self._submit(self._each_plain(values), is_single=False)
+
+    def _submit(self, inputs: list[Any], *, is_single: bool) -> Any:
+        by = self._by
+        key_of = self._given_keys(is_single=is_single)
+
+        async def create(session: Session, place: str | None = None) -> str | list[str]:
+            keys = key_of or (None if place is None else keys_by_value(f"submit:{place}"))
+            ids = await self._create(session, inputs, keys)
+            return ids[0] if is_single else ids
+
+        if not isinstance(by, ClaimedTask):
+            return in_session(by, create)
+        name = f"submit {self._step_name}"
+        step = by._own_step(name, inputs, partial(create, by.session), span="handler.submit")  # noqa: SLF001 - hidden only from programs
+        return by._perform(step)  # noqa: SLF001 - likewise
+
+    async def _create(
+        self,
+        session: Session,
+        inputs: list[Any],
+        key_of: _KeyOf | None,
+        *,
+        is_awaited: bool = False,
+    ) -> list[str]:
+        await self._prepare(session)
+        link = session.state.link
+        # Only a call with keys is safe to repeat.
+        ask = link.ask if key_of is None else link.repeated
+        run = None if key_of is None else CURRENT.get()
+        ids: list[str] = []
+        for tasks in self._requests(inputs, key_of):
+            send = partial(ask, "values_create", tasks=tasks, awaited=is_awaited, answer="short")
+            response = await (send() if run is None else run.patiently(send))
+            ids += [task["id"] for task in response["created"]]
+            if response["differs"]:
+                raise Conflict(
+                    f"task {ids[-1][:8]} has the key {self._key!r:.100} already, but another input",
+                    hint="use a new key for a new input",
+                )
+            if response["refusal"]:
+                error = error_of(response["refusal"])
+                if ids:
+                    error.add_note(f"The first {len(ids):,} inputs have their tasks.")
+                raise error
+        return ids
+
+    def _requests(self, inputs: list[Any], key_of: _KeyOf | None) -> Iterator[list[Any]]:
+        tasks: list[Any] = []
+        characters = 0
+        for plain in inputs:
+            text = json.dumps(plain, ensure_ascii=False)
+            if tasks and (len(tasks) >= BATCH_TASKS or characters + len(text) > BATCH_CHARACTERS):
+                yield tasks
+                tasks = []
+                characters = 0
+            more = {} if plain is None else masked({"input": text})
+            title = title_of(f"{self._handler.name} {more.get('input', '')}")
+            keyed = {} if key_of is None else {"key": key_of(text)}
+            tasks.append([title, {**self._arguments, **more, **keyed, "under": self._under}])
+            characters += len(text)
+        if tasks:
+            yield tasks
+
+    # -- with waiting ---------------------------------------------------------------------------
+
+    def run(self, value: object) -> Any:
+        by = self._by
+        inputs = [self._plain(value)]
+        key_of = self._given_keys(is_single=True)
+        if isinstance(by, ClaimedTask):
+            gather = self._as_step(by, inputs, key_of, return_exceptions=False)
+
+            async def only_result() -> Any:
+                return self._typed((await gather())[0])
+
+            return by._perform(only_result)  # noqa: SLF001 - hidden only from programs
+
+        async def run(session: Session) -> Any:
+            [task] = await self._create(session, inputs, key_of, is_awaited=True)
+            return self._typed(await session.result(task))
+
+        return in_session(by, run)
+
+    def map(self, values: Iterable[object], *, return_exceptions: bool) -> Any:
+        by = self._by
+        inputs = self._each_plain(values)
+        key_of = self._given_keys(is_single=False)
+
+        async def results(gather: Callable[[], Awaitable[list[Any]]]) -> list[Any]:
+            return list(map(self._typed, await gather()))
+
+        if isinstance(by, ClaimedTask):
+            gather = self._as_step(by, inputs, key_of, return_exceptions=return_exceptions)
+            return by._perform(partial(results, gather))  # noqa: SLF001 - hidden only from programs
+
+        async def outcomes(session: Session) -> list[Any]:
+            await self._prepare(session)
+            state = session.state
+            batch = Batch(
+                state.waits, state.link, inputs, self._under, self._key, options=self._arguments,
+                name=self._handler.name,
+                key_of=key_of or keys_by_value(f"submit:{os.urandom(12).hex()}"),
+            )  # fmt: skip
+            ended = sorted([it async for it in Map(batch, inputs)], key=lambda it: it.index)
+            return [it.result_or_error() if return_exceptions else it.result for it in ended]
+
+        return in_session(by, lambda session: results(partial(outcomes, session)))
+
+    def _as_step(
+        self, by: ClaimedTask, inputs: list[Any], key_of: _KeyOf | None, *, return_exceptions: bool
+    ) -> Callable[[], Awaitable[list[Any]]]:
+        children = Children(
+            inputs,
+            self._under,
+            self._arguments,
+            return_exceptions=return_exceptions,
+            key_of=key_of,
+            prepare=partial(self._prepare, by.session),
+        )
+        return by._mapping_to(self._step_name, children)  # noqa: SLF001 - hidden only from programs
+
+    # -- on a schedule --------------------------------------------------------------------------
+
+    def schedule(self, cron: str, value: object, timezone: str | None, *, overlap: bool) -> Any:
+        plain = self._plain(value)
+        given = {} if plain is None else masked({"input": json.dumps(plain, ensure_ascii=False)})
+
+        async def schedule(session: Session) -> str:
+            await self._prepare(session)
+            trigger = await session.ask(
+                "schedule", cron=cron, title=self._handler.name, key=self._step_name,
+                under=self._under, timezone=timezone, overlap=overlap, **given, **self._arguments,
+            )  # fmt: skip
+            return str(trigger["id"])
+
+        return in_session(self._by, schedule)

@@ -1,0 +1,191 @@
+"""The node's side of `mesh.App`: its swarms, its triggers, and calls on one handler's tasks."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
+from capability.ops import NS_PLAIN
+from mesh.core.errors import NotFound, Precondition
+from mesh.core.handler_names import FIRST_VERSION, ON_FAILURE, checked_name, skill_of
+from mesh.core.writes import Move, SetRegister, Write
+from mesh.features.automation.triggers import all_triggers, require_room
+from mesh.features.policy.tenants import require_tenant
+from mesh.features.policy.trigger_suspension import why_suspended
+from mesh.features.policy.when_apart import warn_of_older_members
+from mesh.features.query.listing import parse_context
+from mesh.features.tasks.managing.shortcuts import cancel
+from mesh.features.tree.handlers import update_sets
+from mesh.operations.args import AppAdoptArgs, AppCancelArgs, AppHooksArgs, AppOpenArgs
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.triggers.trigger import KIND, read_trigger
+from mesh.worknode import declared
+from mesh.worknode.compose import create_writes, shared_key
+from mesh.worknode.names import WorknodeRef, is_archived, path_of, reference, short_id
+from mesh.worknode.parts import address_of
+from mesh.worknode.reading import register
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import END_STAGES
+from mesh.worknode.tenants import SWARM, tenancy_of
+from mesh.worknode.text import id_text
+from mesh.worknode.view import kind_of
+
+#: How many tasks one entry cancels, so that a large cancellation does not hold up the node.
+_CANCELLED_AT_ONCE: Final = 100
+
+
+async def open_(context: Context, args: AppOpenArgs) -> WorknodeRef:
+    """Return the swarm of an app, or a handler's swarm within it. Both are made at first use."""
+    store = context.node.replica.store
+    swarm = await _swarm(context, store.root, args["name"], None)
+    if args["swarm"] is None:
+        return reference(context.node.replica, swarm)
+    if tenancy_of(store, swarm) is not None:
+        raise Precondition(
+            f"the app {args['name']!r:.60} has tenants, so a handler's swarm "
+            f"{args['swarm']!r:.60} would be a tenant",
+            hint="leave out the handler's `swarm` and `agents_max`; limit each tenant with "
+            "m.set_tenants(swarm, running=N), or use lock=",
+        )
+    most = args["agents_max"]
+    swarm = await _swarm(context, swarm, args["swarm"], most)
+    if args["update"] and most is not None and context.node.tasks.limit(swarm) != most:
+        await update_sets(context, swarm, set=(("agents_max", str(most)),))
+    return reference(context.node.replica, swarm)
+
+
+async def _swarm(
+    context: Context, parent: WorknodeId, title: str, agents_max: int | None
+) -> WorknodeId:
+    replica = context.node.replica
+    store = replica.store
+    titled = [it for it in context.node.tasks.swarms_titled(title) if store.parent(it) == parent]
+    if len(titled) == 1:
+        return titled[0]
+    path = f"{path_of(replica, parent).rstrip('/')}/{title}"
+    keyed = worknode_id(parent, CLASS_SHARED, shared_key(title))
+    other: WorknodeId | None
+    try:
+        other = resolve(replica, path)
+    except NotFound:
+        other = keyed if store.exists(keyed) else None
+    if other is not None:
+        short = short_id(replica, other)
+        what = "archived" if is_archived(store, other) else f"a {kind_of(store, other)}"
+        raise Precondition(
+            f"an app needs the swarm {path}, but {short} ({path_of(replica, other)}), which is "
+            f"{what}, is in its place",
+            hint=f"give the app another name, or restore or rename that item: mesh show {short}",
+        )
+    fields = [] if agents_max is None else [["agents_max", agents_max]]
+    creation = {"title": title, "kind": SWARM, "under": id_text(parent), "key": title}
+    session = context.session or None
+    await perform(context, OPERATIONS["create"], {**creation, "set": fields, "session": session})
+    await context.node.settled()
+    return keyed
+
+
+# -- on_failure ---------------------------------------------------------------------------------
+
+
+async def hooks(context: Context, args: AppHooksArgs) -> list[WorknodeRef]:
+    """Give the handlers `hooked` a trigger for `on_failure`, and remove those of `unhooked`."""
+    replica = context.node.replica
+    app = resolve(replica, args["under"])
+    writes: list[Write] = []
+    for name in args["unhooked"]:
+        trigger = _trigger_id(app, name)
+        if replica.store.exists(trigger) and not is_archived(replica.store, trigger):
+            writes.append(Move(trigger, TRASH))
+            context.warn(f"handler {name} has no on_failure any more, so its trigger is removed")
+    if any(not replica.store.exists(_trigger_id(app, name)) for name in args["hooked"]):
+        require_room(all_triggers(context))
+        harm = "on_failure runs only while a current node does, and their redrives ignore it"
+        warn_of_older_members(context, "on_failure", FIRST_VERSION, harm)
+    for name in args["hooked"]:
+        writes += _trigger_writes(context, app, checked_name(name))
+    if writes:
+        await context.submit(writes)
+    return [reference(context.node.replica, _trigger_id(app, name)) for name in args["hooked"]]
+
+
+def _trigger_key(handler: str) -> bytes:
+    return shared_key(handler + ON_FAILURE)
+
+
+def _trigger_id(app: WorknodeId, handler: str) -> WorknodeId:
+    return worknode_id(app, CLASS_SHARED, _trigger_key(handler))
+
+
+def _trigger_writes(context: Context, app: WorknodeId, handler: str) -> list[Write]:
+    """Return the writes that add a trigger, restore it, or take it over. A pause stays."""
+    replica = context.node.replica
+    node = _trigger_id(app, handler)
+    exists = replica.store.exists(node)
+    if exists and not is_archived(replica.store, node):
+        trigger = read_trigger(replica, node)
+        # A trigger lasts as long as the grant of its last change.
+        is_suspended = trigger is not None and why_suspended(context.node, trigger)
+        return [SetRegister(node, NS_PLAIN, "type", "event")] if is_suspended else []
+    # With its own starting time, the trigger makes up for the failures during a suspension.
+    spec = {"handler": handler, "since_ms": context.node.now().wall_ms}
+    composed = create_writes(
+        parse_context(context),
+        author=replica.author,
+        parent=app,
+        kind=KIND,
+        title=handler + ON_FAILURE,
+        fields={
+            "type": "event",
+            "condition": f'skills = "{skill_of(handler)}" and status in (failed, expired, '
+            "cancelled)",
+            "action": {declared.CREATE_ON_FAILURE: spec},
+        },
+        key=_trigger_key(handler),
+    )
+    if not exists:
+        return list(composed.writes)
+    actions = (it for it in composed.writes if isinstance(it, SetRegister) and it.name == "action")
+    return [Move(node, app), *(SetRegister(node, it.ns, it.name, it.value) for it in actions)]
+
+
+# -- a handler's tasks --------------------------------------------------------------------------
+
+
+async def adopt(context: Context, args: AppAdoptArgs) -> WorknodeRef:
+    """Give a task that names its handler only by a skill the marker and the limits it lacks."""
+    replica = context.node.replica
+    task = address_of(replica.store, resolve(replica, args["node"]))
+    name = checked_name(args["handler"])
+    missing = tuple(it for it in args["set"] if register(replica, task, NS_PLAIN, it[0]) is None)
+    async with context.node.one_entry():
+        await context.submit(declared.declaration_writes(task, name, is_exempt=False))
+        if missing:
+            await update_sets(context, task, set=missing)
+    return reference(context.node.replica, task)
+
+
+async def cancel_all(context: Context, args: AppCancelArgs) -> list[str]:
+    """Cancel the tasks of one handler that have not ended, and return their ids."""
+    node = context.node
+    await refresh_backlog(node, TimeSlices(node))
+    under = resolve(node.replica, args["under"])
+    if args["tenant"] is not None:
+        try:
+            under = require_tenant(context, under, args["tenant"])
+        except NotFound:
+            return []
+    skill = skill_of(args["handler"])
+    rows = ((task, node.tasks.row(task)) for task in node.tasks.open_below(under))
+    tasks = iter(sorted(task for task, row in rows if row is not None and skill in row.skills))
+    cancelled = []
+    while some := list(islice(tasks, _CANCELLED_AT_ONCE)):
+        async with node.one_entry():
+            for task in some:
+                if node.tasks.stage(task, node.now().wall_ms) not in {None, *END_STAGES.values()}:
+                    await cancel(context, id_text(task), args["reason"])
+                    cancelled.append(id_text(task))
+    return cancelled

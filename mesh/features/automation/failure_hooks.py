@@ -1,0 +1,77 @@
+"""The beginning of a task of `on_failure`. `mesh.worknode.declared` has the rules."""
+
+from __future__ import annotations
+
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Precondition
+from mesh.features.tasks.managing.shortcuts import cancel
+from mesh.features.tasks.outcomes.results import failure_reason
+from mesh.operations.args import AppFailureArgs
+from mesh.operations.context import Context
+from mesh.triggers.failures import Ending, FailureCause, ending_of
+from mesh.worknode import declared
+from mesh.worknode.lifecycle.writer import REASON
+from mesh.worknode.names import is_archived, short_id
+from mesh.worknode.parts import address_of
+from mesh.worknode.reading import register
+from mesh.worknode.redaction import redacted
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
+
+_BY_SWARM: Final = "its swarm is cancelled"
+
+
+class FailureView(TypedDict):
+    """A task that has ended without a result."""
+
+    id: str
+    cause: FailureCause
+    reason: str
+
+
+async def failure(context: Context, args: AppFailureArgs) -> FailureView | None:
+    """Return the failure that a hook is to handle; None if the hook has nothing to do any more."""
+    node = context.node
+    await node.settled()
+    store = node.replica.store
+    hook = address_of(store, resolve(node.replica, args["node"]))
+    if (task := declared.task_of_hook(store, hook)) is None:
+        raise Precondition(
+            f"{short_id(node.replica, hook)} was not created after a task's failure",
+            hint="only a handler's trigger creates the tasks of its on_failure; cancel this one",
+        )
+    ending = None if is_archived(store, task) else ending_of(node.tasks, task, node.now().wall_ms)
+    handler = declared.handled_by(store, task)
+    is_current = declared.round_of(store, hook) == declared.round_of(store, task)
+    if handler != hook and (handler is not None or not is_current):
+        return None
+    if ending is None:
+        if handler is None:
+            await context.submit([declared.next_round_write(store, task)])
+        return None
+    view = _view(context, task, ending)
+    if args["begin"] and handler is None:
+        async with node.one_entry():
+            # Otherwise the task would go on when its swarm is reopened.
+            if ending.swarm is not None:
+                await cancel(context, id_text(task), _BY_SWARM)
+            await context.submit([declared.handled_write(task, hook)])
+    return view
+
+
+def _view(context: Context, task: WorknodeId, ending: Ending) -> FailureView:
+    replica = context.node.replica
+    if ending.cause is not FailureCause.CANCELLED:
+        reason = failure_reason(context, task) or "it has failed"
+    elif ending.swarm is not None:
+        reason = _BY_SWARM
+    else:
+        reason = str(register(replica, task, NS_PLAIN, REASON) or "it was cancelled")
+    return {
+        "id": id_text(task),
+        "cause": ending.cause,
+        "reason": redacted(replica, reason),
+    }

@@ -1,0 +1,90 @@
+"""
+Creating declared tasks, and guarding their exemption from a tenant's limits.
+
+Whoever may create a task outside any tenant can already spend the app's budget. So that right is
+what an exempt task needs, and a caller that is confined to one tenant has no way round its limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from capability.ids import WorknodeId
+from capability.permissions import CREATE
+from mesh.core.errors import Denied, UsageError
+from mesh.core.handler_names import FIRST_VERSION, checked_name
+from mesh.core.writes import Create, SetRegister, Write
+from mesh.features.agents.authority import permission_filter
+from mesh.operations.args import CreateArgs, ScheduleArgs
+from mesh.operations.context import Context
+from mesh.triggers.trigger import KIND, SETTINGS, settings_of
+from mesh.worknode import declared
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import title_of
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.tenants import tenant_of
+from mesh.worknode.text import to_json
+from mesh.worknode.view import kind_of
+
+
+def handler_in(args: CreateArgs | ScheduleArgs) -> str | None:
+    if args["handler"] is None and not args["tenant_budget"]:
+        raise UsageError(
+            "only a handler's task can be exempt from its tenant's budget",
+            hint="declare it: @app.handler(tenant_budget=False)",
+        )
+    return None if args["handler"] is None else checked_name(args["handler"])
+
+
+def creation_writes(task: WorknodeId, args: CreateArgs) -> list[Write]:
+    if (handler := handler_in(args)) is None:
+        return []
+    if args["kind"] not in CLAIMABLE:
+        raise UsageError(f"a {args['kind']} is no task, so it has no handler", hint="omit one")
+    return declared.declaration_writes(task, handler, is_exempt=not args["tenant_budget"])
+
+
+def warn_of_older_nodes(context: Context) -> None:
+    hellos = context.node.hellos().values()
+    if names := sorted(hello.name for hello in hellos if hello.is_older_than(*FIRST_VERSION)):
+        context.warn(
+            f"a worker without skills on {', '.join(names)} would take this app's tasks, since "
+            "only version 0.11.0 keeps it away; upgrade that machine, or give its workers skills "
+            "or another swarm"
+        )
+
+
+async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
+    """Refuse an exempt task, or a trigger for such tasks, to a caller within one tenant."""
+    store = context.node.replica.store
+    for write in writes:
+        if isinstance(write, SetRegister) and _gives_exemption(context, write):
+            parents = (it.parent for it in writes if isinstance(it, Create))
+            for place in [write.node] if store.exists(write.node) else parents:
+                if (tenant := tenant_of(store, place)) is not None:
+                    _require_right_on_swarm(context, tenant)
+    return ()
+
+
+def _gives_exemption(context: Context, write: SetRegister) -> bool:
+    """Any change of a trigger for exempt tasks counts, except that which pauses it."""
+    replica = context.node.replica
+    if write.name == declared.EXEMPT:
+        return True
+    if write.name == "action":
+        return declared.creates_exempt_tasks(to_json(write.value))
+    if write.name not in SETTINGS or kind_of(replica.store, write.node) != KIND:
+        return False
+    action = to_json(settings_of(replica, write.node)["action"])
+    return write.value != "disabled" and declared.creates_exempt_tasks(action)
+
+
+def _require_right_on_swarm(context: Context, tenant: WorknodeId) -> None:
+    replica = context.node.replica
+    swarm = lineage(replica.store, tenant)[1]
+    if not (context.can_see(swarm) and permission_filter(context, CREATE)(swarm)):
+        raise Denied(
+            f"a task that goes on at the limits of the tenant {title_of(replica, tenant)!r:.100} "
+            "needs the permission CREATE on the tenant's swarm",
+            hint="submit it from a member or token that is not confined to the tenant",
+        )

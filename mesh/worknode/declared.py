@@ -1,0 +1,125 @@
+"""
+Declared tasks as stored in the tree: the tasks of a `mesh.App`, and those of its `on_failure`.
+
+A task's handler is the skill `handler:NAME`, so every release routes the task. The app's own calls
+repeat that name in a hidden *marker*. Only a marked task is kept from loops without skills, since
+a user may have had such a skill before.
+
+A task that ends without a result gets one task of `on_failure`, its *hook*, in each *round*. A new
+round begins when the task is brought back, and a hook of an earlier round then does nothing. A hook
+that begins writes its id on the task, which is then *handled*. A handled task counts as expired
+whatever its status becomes, so a refunded order cannot ship. Only a fresh start clears that.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.values import Value
+from crdt.cells import REGISTER, RegisterCell
+from mesh.core.handler_names import HANDLER, skill_of
+from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.parts import address_of
+from mesh.worknode.store import Store
+from mesh.worknode.tenants import tenant_of
+from mesh.worknode.text import Json, node_of, node_value
+
+#: Marks a task that goes on at its tenant's budget and rate.
+EXEMPT: Final = "_tenant_exempt"
+#: The actions of an app's triggers. Older nodes do not know them, and so create no unmarked task.
+CREATE_DECLARED: Final = "create_declared"
+CREATE_ON_FAILURE: Final = "create_on_failure"
+#: On a task: its present round. On a hook: the round for which the hook was created.
+_ROUND: Final = "_failure_round"
+_HANDLED_BY: Final = "_handled_by"
+_HOOK_OF: Final = "_hook_of"
+
+
+def _value(store: Store, item: WorknodeId, name: str) -> Value:
+    cell = store.cell(item, (NS_PLAIN, name, REGISTER))
+    return cell.value if isinstance(cell, RegisterCell) else None
+
+
+def handler_of(store: Store, task: WorknodeId) -> str:
+    """Return the name in a task's marker; empty if it has none."""
+    name = _value(store, task, HANDLER)
+    return name if isinstance(name, str) else ""
+
+
+def declaration_writes(task: WorknodeId, handler: str, *, is_exempt: bool) -> list[Write]:
+    writes: list[Write] = [
+        AddToSet(task, NS_PLAIN, "skills", skill_of(handler)),
+        SetRegister(task, NS_PLAIN, HANDLER, handler),
+    ]
+    return [*writes, SetRegister(task, NS_PLAIN, EXEMPT, True)] if is_exempt else writes
+
+
+# -- budgets ------------------------------------------------------------------------------------
+
+
+def is_exempt(store: Store, task: WorknodeId) -> bool:
+    """Whether a task, or the task of which it is a part, goes on at its tenant's limits."""
+    return bool(handler_of(store, task)) and _value(store, address_of(store, task), EXEMPT) is True
+
+
+def creates_exempt_tasks(action: Json) -> bool:
+    """Whether a trigger with this action does."""
+    if not isinstance(action, dict):
+        return False
+    spec = action.get(CREATE_DECLARED)
+    return CREATE_ON_FAILURE in action or (isinstance(spec, dict) and bool(spec.get("is_exempt")))
+
+
+def limiting_items(store: Store, item: WorknodeId) -> tuple[WorknodeId, ...]:
+    """Return the items whose budgets and rates hold *item* back, the nearest first."""
+    items = (item, *ancestors_of(store, item))
+    tenant = tenant_of(store, item) if is_exempt(store, item) else None
+    return items[items.index(tenant) + 1 :] if tenant in items else items
+
+
+# -- on_failure ---------------------------------------------------------------------------------
+
+
+def round_of(store: Store, task: WorknodeId) -> int:
+    number = _value(store, task, _ROUND)
+    return number if type(number) is int else 0
+
+
+def hook_writes(store: Store, hook: WorknodeId, task: WorknodeId) -> list[Write]:
+    """Return the writes that make *hook* the one for the present round of *task*."""
+    return [
+        SetRegister(hook, NS_PLAIN, _HOOK_OF, node_value(task)),
+        SetRegister(hook, NS_PLAIN, _ROUND, round_of(store, task)),
+    ]
+
+
+def task_of_hook(store: Store, hook: WorknodeId) -> WorknodeId | None:
+    return node_of(_value(store, hook, _HOOK_OF))
+
+
+def handled_by(store: Store, task: WorknodeId) -> WorknodeId | None:
+    """Return the hook that has begun for *task* since the task's last fresh start."""
+    return node_of(_value(store, task, _HANDLED_BY))
+
+
+def handled_write(task: WorknodeId, hook: WorknodeId) -> Write:
+    return SetRegister(task, NS_PLAIN, _HANDLED_BY, node_value(hook))
+
+
+def next_round_write(store: Store, task: WorknodeId) -> Write:
+    return SetRegister(task, NS_PLAIN, _ROUND, round_of(store, task) + 1)
+
+
+def revival_writes(store: Store, task: WorknodeId, *, is_afresh: bool) -> list[Write]:
+    """
+    Return the writes for a task that is brought back, so that its next failure gets a new hook.
+
+    With *is_afresh*, a handled task may run again.
+    """
+    if handled_by(store, task) is not None:
+        cleared = SetRegister(task, NS_PLAIN, _HANDLED_BY, None)
+        return [cleared, next_round_write(store, task)] if is_afresh else []
+    return [next_round_write(store, task)] if handler_of(store, task) else []
