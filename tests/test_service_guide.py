@@ -57,5 +57,5 @@ def test_the_service_works_and_leaves_one_trace_without_the_document(tmp_path):
     shown = re.search(r"```text\n(.*?)```", PAGE, re.DOTALL)[1]
     for name in re.findall(r"(?m)^[^\w\n]*(.+?)(?:  .*)?$", shown):
         assert name in names
-    assert (names.count("extract"), names.count("Logger.info")) == (1, 2)
+    assert (names.count("extract"), names.count("publish")) == (1, 1)
     assert "doubled" not in text

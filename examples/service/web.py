@@ -6,6 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import telemetry  # noqa: F401 - it sets the tracer provider
+from documents import Upload, digest, review
 from fastapi import FastAPI, HTTPException, Request
 
 import mesh
@@ -14,9 +15,7 @@ import mesh
 @asynccontextmanager
 async def lifespan(_app: FastAPI):
     async with mesh.connect() as m:
-        await m.schedule(
-            "0 3 * * *", "Nightly digest", under="/Documents", key="digest", overlap=False
-        )
+        await digest.schedule(m, "0 3 * * *", None)
         yield {"m": m}
 
 
@@ -26,38 +25,37 @@ app = FastAPI(lifespan=lifespan)
 @app.post("/documents/{name}", status_code=202)
 async def upload(name: str, region: str, request: Request) -> dict:
     """Create the document's task. A client that repeats its request gets the same task."""
+    m = request.state.m
     with TemporaryDirectory() as folder:
         path = Path(folder, "upload")
         await asyncio.to_thread(path.write_bytes, await request.body())
-        task = await request.state.m.create(
-            name,
-            under="/Documents",
-            key=f"document {name}",
-            input={"name": name},
-            attach=path,
-            timeout="15m",
-            set={"region": region},
-        )
-    return {"id": task.id}
+        task = await review.submit(m, Upload(name), key=name, attach=path, set={"region": region})
+    return {"id": task}
 
 
-@app.get("/documents/{name}")
-async def status(name: str, request: Request) -> dict:
-    m = request.state.m
+async def find(m: mesh.Session, task: str) -> mesh.Worknode:
+    """Return a review. A real service also checks that the task is its caller's."""
     try:
-        task = await m.show(f"/Documents/{name}")
-    except mesh.NotFound:
+        found = await m.show(task)
+    except (mesh.NotFound, mesh.UsageError):
         raise HTTPException(404) from None
-    return {"stage": task.stage, "result": await m.result(task) if task.stage == "done" else None}
+    if found.get("handler") != review.name:
+        raise HTTPException(404)
+    return found
+
+
+@app.get("/reviews/{task}")
+async def status(task: str, request: Request) -> dict:
+    m = request.state.m
+    stage = (await find(m, task)).stage
+    return {"stage": stage, "result": await review.result(m, task) if stage == "done" else None}
 
 
 @app.post("/webhooks/scanner")
 async def scanned(event: dict, request: Request) -> dict:
     """Pass the virus scanner's verdict on. A real route checks the sender's signature first."""
-    task = f"/Documents/{event['document']}"
+    m = request.state.m
     try:
-        return {"is_new": await request.state.m.send(task, event, key=event["id"])}
-    except mesh.NotFound:
-        raise HTTPException(404) from None
+        return {"is_new": await m.send(await find(m, event["task"]), event, key=event["id"])}
     except mesh.Precondition:
         raise HTTPException(409, "the task has ended") from None

@@ -4,6 +4,7 @@ import asyncio
 import logging
 
 import telemetry  # noqa: F401 - it sets the tracer provider
+from documents import Upload, Verdict, app, digest, review
 
 import mesh
 
@@ -15,6 +16,7 @@ async def read(task: mesh.Task, file: str) -> str:
     return (await task.mesh.file_read(file)).decode(errors="replace")
 
 
+@mesh.step
 async def extract(task: mesh.Task) -> str:
     """Attach the upload's text as a file, and return that file's id."""
     upload = (await task.mesh.file_list(task))[0]
@@ -23,39 +25,47 @@ async def extract(task: mesh.Task) -> str:
     return file["id"]
 
 
+@mesh.step(timeout="2m", retries=2)
 async def summarise(task: mesh.Task, file: str) -> str:
-    """Stand in for a call of a model."""
-    return (await read(task, file)).partition(".")[0]
+    return (await read(task, file)).partition(".")[0]  # call your model here
 
 
-async def document(task: mesh.Task) -> dict:
-    name = task.input["name"]
-    text_file = await task.step("extract", extract, task)
-    summary = await task.step("summarise", summarise, task, text_file)
-    await task.step("request a scan", log.info, "asking the scanner about %s", name)
+@mesh.step
+async def request_scan(task_id: str) -> None:
+    log.info("asking the scanner about task %s", task_id)
+
+
+@mesh.step
+async def publish(upload: Upload) -> None:
+    log.info("publishing %s", upload.name)
+
+
+@review.implement
+async def review_upload(task: mesh.Task, upload: Upload) -> Verdict:
+    summary = await summarise(task, await extract(task))
+    await request_scan(task.id)
     scan = await task.receive(timeout="1d", name="scan")
     if not (scan and scan["clean"]):
         raise mesh.Fail("the scanner has not cleared the document")
-    is_approved = await task.confirm(f"Publish {name} as {summary!r}?", timeout="3d")
+    is_approved = await task.confirm(f"Publish {upload.name} as {summary!r}?", timeout="3d")
     if is_approved:
-        await task.step("publish", log.info, "publishing %s", name)
-    return {"summary": summary, "published": is_approved}
+        await publish(upload)
+    return Verdict(summary, is_approved)
 
 
-async def digest(task: mesh.Task) -> dict:
-    return await task.mesh.backlog(under="/Documents")
+@review.on_failure
+async def tell_uploader(_task: mesh.Task, upload: Upload, failure: mesh.Failure) -> None:
+    log.info("%s is not published: %s", upload.name, failure.reason)
 
 
-async def handle(task: mesh.Task) -> dict:
-    """Do any task of the swarm. Only the schedule's tasks have no input."""
-    return await (digest if task.input is None else document)(task)
+@digest.implement
+async def count_reviews(task: mesh.Task) -> dict[str, int]:
+    return await task.mesh.backlog(under=app.path)
 
 
 async def main() -> None:
     async with mesh.connect() as m:
-        await m.serve(
-            handle, under="/Documents", jobs=8, grace="25s", replay=True, renew_retries=True
-        )
+        await app.serve(m, jobs=8, grace="25s")
 
 
 if __name__ == "__main__":

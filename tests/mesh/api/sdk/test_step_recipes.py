@@ -297,8 +297,8 @@ def test_a_guides_handler_raises_no_alarm(capsys, page, name, options, outcome):
 
 def test_the_pipelines_digest_raises_no_alarm(capsys):
     worker = defined(code_of("guides/build-a-pipeline.md", "def digest"))
-    options = {"input": ["Fast", "It broke"], "workers": {"/Reviews": worker.label}}
-    assert printed_in_each(capsys, worker.digest, **options) == [([], {"complaints": 1})]
+    reviews = [worker.Review(1, "Fast"), worker.Review(2, "It broke")]
+    assert printed_in_each(capsys, worker.digest, input=reviews) == [([], 1)]
 
 
 def test_the_loop_with_a_fallback_raises_no_alarm(shop):
