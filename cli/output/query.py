@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from cli.output.allowances import subscription_lines
 from cli.output.batches import batch_lines, tasks_to_come, without_grouped_failures
+from cli.output.handlers import handler_lines
 from cli.output.policy import budget_line, costliest_lines, pruned_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
@@ -71,7 +72,7 @@ def report(data: Report | QueueReport) -> str:
     if unlisted := data.get("batch_count", 0) - len(data.get("batches", ())):
         noun = "batches" if unlisted > 1 else "batch"
         lines += ["", f"and {unlisted:,} more {noun}: mesh report PARENT"]
-    lines += tenant_lines(data)
+    lines += [*tenant_lines(data), *handler_lines(data)]
     lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:

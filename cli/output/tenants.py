@@ -15,8 +15,9 @@ if TYPE_CHECKING:
 
 
 def role_lines(item: Mapping[str, Any]) -> list[str]:
-    """Return the lines of `mesh show` on an item's tenant and lock, or on a swarm's tenants."""
-    lines = [f"  {name:<9} {one_line(item[name])}" for name in ("tenant", "lock") if name in item]
+    """Return the lines of `mesh show` on a task's handler, tenant and lock, or a swarm's tenants."""
+    names = (name for name in ("handler", "tenant", "lock") if name in item)
+    lines = [f"  {name:<9} {one_line(item[name])}" for name in names]
     if tenants := item.get("tenants"):
         lines.append(f"  tenants   {tenants['count']:,}{_limit(tenants['running_max'])}")
     return lines

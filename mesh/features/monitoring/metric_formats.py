@@ -118,6 +118,20 @@ def _of_swarms(metrics: SwarmMetrics) -> Iterator[Metric]:
     yield _histogram("run_seconds", help_, ["swarm", "outcome"], metrics.runs)
     help_ = "Duration of each step that this machine has stored."
     yield _histogram("step_seconds", help_, ["swarm", "step"], metrics.steps)
+    if metrics.handler_runs:
+        yield from _of_handlers(metrics)
+
+
+def _of_handlers(metrics: SwarmMetrics) -> Iterator[Metric]:
+    from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415 - as above
+
+    help_ = "Open tasks of each declared handler."
+    yield _gauge("handler_tasks", help_, ["swarm", "handler", "state"], metrics.handler_tasks)
+    help_ = "Runs of each declared handler that have ended on this machine."
+    runs = CounterMetricFamily("mesh_handler_runs", help_, labels=["swarm", "handler", "outcome"])
+    for key, count in sorted(metrics.handler_runs.items()):
+        runs.add_metric(key, count)
+    yield runs
 
 
 def _gauge(name: str, help_: str, labels: list[str], values: Mapping[Any, float]) -> Metric:

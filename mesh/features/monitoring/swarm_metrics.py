@@ -31,6 +31,8 @@ class SwarmMetrics:
         jobs: By `busy` or `free`.
         runs: By outcome.
         steps: By the name of the function.
+        handler_tasks: By declared handler and state.
+        handler_runs: By declared handler and outcome.
     """
 
     tasks: Counter[tuple[str, str]] = field(factory=Counter)
@@ -40,6 +42,8 @@ class SwarmMetrics:
     oldest_step_s: dict[str, float] = field(factory=dict)
     runs: dict[tuple[str, str], Timing] = field(factory=dict)
     steps: dict[tuple[str, str], Timing] = field(factory=dict)
+    handler_tasks: Counter[tuple[str, str, str]] = field(factory=Counter)
+    handler_runs: Counter[tuple[str, str, str]] = field(factory=Counter)
 
 
 @define
@@ -69,6 +73,7 @@ def swarm_metrics(context: Context, columns: dict[WorknodeId, Column]) -> SwarmM
     for worker, subtree in workers:
         swarm = OTHER if subtree is None else labels.by_item[subtree]
         _add_worker(metrics, swarm, worker, node.now().wall_ms)
+    metrics.handler_runs = times.handler_runs.copy()
     return metrics
 
 
@@ -98,6 +103,7 @@ def _add_tasks(context: Context, metrics: SwarmMetrics, columns: dict[WorknodeId
     budgets = _Budgets(context) if node.tasks.budgeted() else None
     labels = node.services.get(SwarmLabels)
     now_ms = node.now().wall_ms
+    times = node.services.get(RunTimes)
     before = node.services.get(_Queue)
     queue = node.services.add(_Queue(now_ms))
     by_parent: dict[WorknodeId | None, list[str]] = {}
@@ -109,6 +115,8 @@ def _add_tasks(context: Context, metrics: SwarmMetrics, columns: dict[WorknodeId
         swarms = by_parent[row.parent]
         for swarm in swarms:
             metrics.tasks[swarm, column] += 1
+            if row.handler:
+                metrics.handler_tasks[swarm, times.label_of(swarm, row.handler), column] += 1
         if swarms and column == "ready" and not (budgets and budgets.hold_back(task, row)):
             # Some events leave no time behind, such as the end of a pause above the task. But if
             # the last scrape did not find the task ready, the task has become ready since then.

@@ -33,6 +33,7 @@ from mesh.features.reporting.commits import (
     task_of_commit,
 )
 from mesh.features.reporting.discarded_runs import Repeats, repeats
+from mesh.features.reporting.handler_rows import HandlerRow, handler_rows
 from mesh.features.reporting.late_writes import late_results
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
@@ -129,13 +130,14 @@ class OwnTenant(WorknodeRef):
     wait: TenantWait | None
 
 
-class _Tenants(TypedDict, total=False):
+class _OfApp(TypedDict, total=False):
     tenants: list[TenantsRow]
     tenant: OwnTenant
+    handlers: list[HandlerRow]
 
 
 @final
-class Report(reports.Report[FinishedTask], Account, Repeats, Subscriptions, _Tenants):
+class Report(reports.Report[FinishedTask], Account, Repeats, Subscriptions, _OfApp):
     """The result of `mesh report`."""
 
     #: Older nodes omit it.
@@ -287,14 +289,16 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
     totals = WorkTotals()
     counts = await reports.report(context, args, finished, totals)
     rows = await tenant_rows(context, root, _ms(counts["since"]), _ms(counts["until"]))
-    tenants: _Tenants = {"tenants": rows} if rows else {}
+    of_app: _OfApp = {"tenants": rows} if rows else {}
     if (tenant := context.node.tasks.tenant_of(root)) is not None:
-        tenants["tenant"] = {**reference(replica, tenant), "wait": wait_of(context, tenant)}
+        of_app["tenant"] = {**reference(replica, tenant), "wait": wait_of(context, tenant)}
+    if handlers := await handler_rows(context, root):
+        of_app["handlers"] = handlers
     survey = await Survey.of(context, root)
     batch_count, latest_batches = await batches(context, root, _ms(counts["since"]))
     return {
         **counts,
-        **tenants,
+        **of_app,
         "stale": stale,
         "work": await work(context, totals, survey),
         "batches": latest_batches,

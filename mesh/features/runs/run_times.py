@@ -7,10 +7,10 @@ in many ways, of which its worker reports only some, so the ends are read from t
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping
 from functools import partial
-from typing import Final, TypeAlias, get_args
+from typing import Any, Final, TypeAlias, get_args
 
 import trio
 
@@ -26,11 +26,14 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.runs.ends import ENDS, RunOutcome
 from mesh.worknode.change_feed import ChangeFeed
+from mesh.worknode.declared import handler_of
 from mesh.worknode.task_state import Step
 
 BUCKETS_S: Final = (0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3_600.0)
 #: The names of functions that get series of their own. A guess.
 STEPS_MAX: Final = 50
+#: Likewise for declared handlers, which have no histograms.
+HANDLERS_MAX: Final = 200
 #: For the attempts without a recorded cause. Any other outcome is `done`.
 _BY_OUTCOME: Final[Mapping[str, RunOutcome]] = {
     "failed": "failed",
@@ -54,20 +57,33 @@ class RunTimes:
 
     runs: Histograms = field(factory=_histograms)
     steps: Histograms = field(factory=_histograms)
+    #: By the label of a swarm, that of a handler, and an outcome.
+    handler_runs: Counter[tuple[str, str, str]] = field(factory=Counter)
     wanted: trio.Event = field(factory=trio.Event)
     _functions: set[str] = field(factory=set)
+    _handlers: set[str] = field(factory=set)
     _claims: dict[WorknodeId, Step] = field(factory=dict)
 
     def keep_only(self, swarms: Collection[str]) -> None:
         """Begin to measure, and have histograms for exactly these labels of swarms."""
         self.wanted.set()
-        for histograms in (self.runs, self.steps):
-            for key in [it for it in histograms if it[0] not in swarms and it[0] != OTHER]:
-                del histograms[key]
+        tables: tuple[dict[Any, Any], ...] = (self.runs, self.steps, self.handler_runs)
+        for table in tables:
+            for key in [it for it in table if it[0] not in swarms and it[0] != OTHER]:
+                del table[key]
         # Prometheus sees no increase in a series that begins at 1.
         for swarm in swarms:
             for outcome in get_args(RunOutcome):
                 self.runs.setdefault((swarm, outcome), Timing(bounds_s=BUCKETS_S))
+
+    def label_of(self, swarm: str, handler: str) -> str:
+        """Return the label of a declared handler, whose counts of runs then exist."""
+        if len(self._handlers) < HANDLERS_MAX:
+            self._handlers.add(handler)
+        label = handler if handler in self._handlers else OTHER
+        if (swarm, label, "done") not in self.handler_runs:
+            self.handler_runs.update({(swarm, label, it): 0 for it in get_args(RunOutcome)})
+        return label
 
     def note_step(self, node: Node, task: WorknodeId, function: str, duration_ms: int) -> None:
         if len(self._functions) < STEPS_MAX:
@@ -93,6 +109,8 @@ class RunTimes:
             swarm = node.services.get(SwarmLabels).nearest(node, task)
             took_ms = max(0, node.now().wall_ms - milliseconds(claim.hlc))
             self.runs[swarm, outcome].add(took_ms / 1_000)
+            if handler := handler_of(node.replica.store, task):
+                self.handler_runs[swarm, self.label_of(swarm, handler), outcome] += 1
 
 
 def _outcome(context: Context, task: WorknodeId, claim: Step) -> RunOutcome | None:
