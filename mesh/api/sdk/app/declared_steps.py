@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import re
 import threading
@@ -151,8 +150,10 @@ def _mark_as_async(function: Callable[..., Any]) -> None:
     """Tell frameworks that *function* returns a coroutine."""
     if mark := getattr(inspect, "markcoroutinefunction", None):
         mark(function)
-    else:  # Python 3.11 has such a mark only for asyncio's test.
-        vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    else:
+        # Python 3.11 has no mark. It tests this flag, which does not change how the code runs.
+        code = function.__code__
+        function.__code__ = code.replace(co_flags=code.co_flags | inspect.CO_COROUTINE)
 
 
 def _task_for(name: str, *, is_async: bool) -> Any:
