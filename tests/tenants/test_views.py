@@ -1,5 +1,8 @@
 """An operator sees the service, and support sees one customer."""
 
+from collections import Counter
+from itertools import chain
+
 import pytest
 
 from cli.output.query import report as report_text
@@ -38,3 +41,17 @@ def test_a_report_has_one_row_for_the_service_and_a_tenant_only_its_own_work():
         for operation, scope in (("report", "node"), ("swarm_summary", "under")):
             assert "spender" not in str(m.ask(operation, **{scope: "/App/quiet1"}))
         assert m.ask("report", node="/App/spender")["tenant"]["wait"]["code"] == "budget"
+
+
+def test_a_report_counts_each_queued_task_by_its_own_stage():
+    with service(running=1) as app:
+        m = app.m
+        names = ("plain", "paused", "dependent", "full", "cancelled", "last")
+        tasks = {name: app.add(name, 2) for name in names}
+        m.ask("pause", node="/App/paused")
+        m.ask("dep_add", node="/App/dependent", on=tasks["plain"][0].id)
+        m.ask("claim", node=tasks["full"][0].id)
+        m.ask("cancel", node="/App/cancelled")
+        stages = Counter(m.ask("show", node=it.id)["stage"] for it in chain(*tasks.values()))
+        assert m.ask("report", node="/App")["by_stage"] == stages
+        assert stages["ready"] == 4

@@ -150,6 +150,7 @@ class _Totals:
     estimate_s: int = 0
     took_s: int = 0
     _names: dict[tuple[int, bool], str] = field(factory=dict)
+    _queued_stages: dict[WorknodeId, Stage | None] = field(factory=dict)
 
     def _is_in_period(self, at_ms: int) -> bool:
         return self.since_ms <= at_ms <= self.until_ms
@@ -171,10 +172,17 @@ class _Totals:
         if not task.is_part:
             self._count(state, facts, task)
 
-    def _count(self, state: int, facts: Facts, task: _Task) -> None:
+    def _stage(self, task: WorknodeId) -> Stage | None:
         node = self.context.node
+        if (swarm := node.tasks.queued_plainly_in(task)) is None:
+            return node.tasks.stage(task, node.now().wall_ms)
+        if swarm not in self._queued_stages:
+            self._queued_stages[swarm] = node.tasks.stage(task, node.now().wall_ms)
+        return self._queued_stages[swarm]
+
+    def _count(self, state: int, facts: Facts, task: _Task) -> None:
         self.statuses[facts.status] += 1
-        stage = FINISHED_STAGES.get(state) or node.tasks.stage(task.id, node.now().wall_ms)
+        stage = FINISHED_STAGES.get(state) or self._stage(task.id)
         self.stages[stage] += 1
         self.work.stages[stage] += not facts.is_check
         if stage == Stage.FAILED:
