@@ -1,5 +1,6 @@
 """A swarm with tenants on a virtual cluster, and what its tests share."""
 
+import subprocess
 import time
 from contextlib import contextmanager
 
@@ -72,4 +73,6 @@ async def parent(member, tenant, **more):
 
 
 def holders_of(folder, text):
-    return [it for it in folder.rglob("*") if it.is_file() and text.encode() in it.read_bytes()]
+    """Return the files that contain *text*. A node may be removing some of them meanwhile."""
+    command = ["grep", "-rlasF", "--", text, folder]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
