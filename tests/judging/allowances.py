@@ -65,6 +65,10 @@ class Allowance(Enum):
         ),
     )
     RATE_APART = ("reference/tasks/budgets.md", "The rate on each side.")
+    TENANTS_APART = (
+        "reference/tasks/tenants.md",
+        "Each side has its own holder of a lock, and allows a tenant its whole limit",
+    )
     REVOKED = (GUARANTEES, "A revocation takes effect on each node when it arrives there.")
     REVOKED_LOOP = (
         "reference/python/failures.md",

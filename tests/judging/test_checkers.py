@@ -185,6 +185,7 @@ def streamed(text, *, between=2, gaps=0):
     return [line(900, "streamed", key="x", reader="live", **facts)]
 
 
+BESIDE_IN_TENANT = done("x", tenant="acme") + done("y", tenant="acme")
 VIOLATIONS = {
     "exact_streams": {
         "a token of a dead run": streamed("a/1a/b/1"),
@@ -319,6 +320,8 @@ VIOLATIONS = {
         "beyond two heartbeats": calls(42),
         "one side goes on": calls(100, 134, host="h2") + SPLIT,
     },
+    "tenant_limits": {"beside": BESIDE_IN_TENANT},
+    "locks": {"beside": done("x", lock="doc") + done("y", lock="doc")},
     "rate": {"one too many": rated(100, 101, 102, 103)},
     "schedule": {
         "twice": run(tick(1), "h2", 25, 26, kind="cron", outcome="Stopped", task="another"),
@@ -362,6 +365,7 @@ ALLOWED = {
         *streamed("c/1b/1"),
     ],
     Allowance.APART: REPEAT + SPLIT,
+    Allowance.TENANTS_APART: BESIDE_IN_TENANT + SPLIT,
     Allowance.FORGOTTEN_ALERT: NEVER_OVER + restore_of_h1(copied=199),
     Allowance.LATE_CLAIM: [*OVERLAP, line(104, "stall", host="h1", seconds=3)],
     Allowance.HOLDER_GONE: REPEAT + fault("kill", 110, 135, ["h1"]),

@@ -1,0 +1,55 @@
+"""A tenant keeps to its limit of one running task, and a lock has one holder."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+
+from tests.judging.allowances import Allowance
+from tests.judging.findings import Finding, Findings, checker, named
+from tests.judging.history import ALL, History, Run
+
+#: The runs with these outcomes have kept their claims until they ended.
+_UNINTERRUPTED = ("done", "restarted", "Halted")
+
+
+@checker
+def tenant_limits(history: History) -> Findings:
+    for keys in _rivals(history, "tenant"):
+        for pair in itertools.product(*(history.runs[key] for key in keys)):
+            earlier, run = sorted(pair, key=lambda run: run.start)
+            if run.start < earlier.end and earlier.outcome in _UNINTERRUPTED:
+                yield _finding(history, "in its tenant", earlier, run)
+
+
+@checker
+def locks(history: History) -> Findings:
+    """No task runs between the first run of another and its last."""
+    for keys in _rivals(history, "lock"):
+        holder, rival = sorted((history.runs[key] for key in keys), key=lambda runs: runs[0].start)
+        last = holder[-1]
+        if rival[0].start < (last.end if last.outcome in _UNINTERRUPTED else last.start):
+            yield _finding(history, "with its lock", holder[0], rival[0])
+
+
+def _rivals(history: History, fact: str) -> Iterator[tuple[str, str]]:
+    """Yield the pairs of tasks that share *fact*, have run, and that no person has taken away."""
+    acts = ("move", "cancel", "archive", "release", "reopen", "reject", "fresh", "redrive", "retry")
+    keys = [
+        key
+        for key, task in history.tasks.items()
+        if fact in task and history.runs.get(key)
+        if not any(history.decisions(it, *acts) for it in (key, ALL))
+    ]
+    for first, second in itertools.combinations(keys, 2):
+        if history.tasks[first][fact] == history.tasks[second][fact]:
+            yield first, second
+
+
+def _finding(history: History, where: str, earlier: Run, run: Run) -> Finding:
+    faults = history.faults_anywhere(earlier.start - history.spread_s, run.start)
+    return Finding(
+        f"{run.name} of {run.key} at {history.at(run.start)} runs beside {earlier.key} {where}; "
+        f"{named(faults)}",
+        Allowance.TENANTS_APART if faults else None,
+    )
