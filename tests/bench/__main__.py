@@ -29,6 +29,7 @@ BENCHMARKS = (
     "claims",
     "task_cost",
     "tiny_tasks",
+    "tenants",
     "steps",
     "latency",
     "streams",
