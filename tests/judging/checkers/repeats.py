@@ -64,7 +64,11 @@ def _was_stopped(history: History, run: Run, until: float = math.inf) -> bool:
 def _has_gained_subtasks(history: History, run: Run) -> bool:
     """Whether the run's host may have seen an open subtask at the run's end."""
     subtasks = (key for key in history.runs if key.startswith(f"{run.key}/"))
-    return any(not history.has_finished(key, run.end - history.spread_s) for key in subtasks)
+    known_s = run.end - history.spread_s
+    return any(
+        not history.has_finished(key, known_s) or history.decisions(key, "approve", since=known_s)
+        for key in subtasks
+    )
 
 
 def _was_reopened_apart(history: History, key: str) -> bool:
