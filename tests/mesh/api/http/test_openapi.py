@@ -39,7 +39,7 @@ async def test_generated_client_works(tmp_path: Path) -> None:
         document = await site.ask("GET", "/v1/openapi.json", Authorization="")
         assert not list(validator.OpenAPIV31SpecValidator(json.loads(document.body)).iter_errors())
         paths = json.loads(document.body)["paths"]
-        streams = {"/v1/events", "/v1/files", "/v1/files/{file}"}
+        streams = {"/v1/events", "/v1/stream/{task}", "/v1/files", "/v1/files/{file}"}
         assert {f"/v1/op/{name}" for name in OPERATIONS} | streams == set(paths)
 
         file, settings = tmp_path / "openapi.json", tmp_path / "settings.json"
