@@ -28,18 +28,17 @@ class Children:
     The tasks that one map creates.
 
     Attributes:
+        under: Their parent, or what creates and returns it.
         options: The other arguments of `create`.
         return_exceptions: Whether a TaskFailed is stored and returned in place of a result.
         key_of: Gives each task a key of the program's own, from its input as JSON.
-        prepare: Is called before the first task is created.
     """
 
     inputs: list[Any]
-    under: str
+    under: str | Callable[[], Awaitable[str]]
     options: Mapping[str, Any]
     return_exceptions: bool = False
     key_of: Callable[[str], str] | None = None
-    prepare: Callable[[], Awaitable[object]] | None = None
 
 
 class Maps:
@@ -77,10 +76,10 @@ class Maps:
         return stored
 
     async def _outcomes(self, scope: Scope, children: Children) -> list[Outcome]:
-        if children.prepare is not None:
-            await children.prepare()
-        async with self._waiting(scope, children.under):
-            outcomes = [done async for done in Map(self._batch(scope, children), children.inputs)]
+        under = children.under if isinstance(children.under, str) else await children.under()
+        async with self._waiting(scope, under):
+            batch = self._batch(scope, children, under)
+            outcomes = [done async for done in Map(batch, children.inputs)]
         if any(done.stage == "cancelled" for done in outcomes):
             await self._raise_if_cancelled_too()
         return sorted(outcomes, key=lambda it: it.index)
@@ -94,13 +93,13 @@ class Maps:
         """Return a text that is the same for this step in each run, and differs from all others."""
         return short_digest(f"{self._run.id} {self._steps.line.era} {scope.key}")
 
-    def _batch(self, scope: Scope, children: Children) -> Batch:
+    def _batch(self, scope: Scope, children: Children, under: str) -> Batch:
         place = self.place_of(scope)
         return Batch(
             self._waits,
             self._run.link,
             children.inputs,
-            children.under,
+            under,
             place,
             options=children.options,
             name=scope.given_name,

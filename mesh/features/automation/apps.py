@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from itertools import islice
 from typing import Final
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
-from mesh.core.errors import NotFound, Precondition
+from mesh.core.errors import MeshError, NotFound, Precondition
 from mesh.core.handler_names import FIRST_VERSION, ON_FAILURE, checked_name, skill_of
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.automation.triggers import all_triggers, require_room
@@ -37,12 +38,18 @@ from mesh.worknode.view import kind_of
 _CANCELLED_AT_ONCE: Final = 100
 
 
-async def open_(context: Context, args: AppOpenArgs) -> WorknodeRef:
+class OpenedSwarm(WorknodeRef):
+    """The swarm of an app or of a handler, with the shortest `path` that finds it."""
+
+    path: str
+
+
+async def open_(context: Context, args: AppOpenArgs) -> OpenedSwarm:
     """Return the swarm of an app, or a handler's swarm within it. Both are made at first use."""
     store = context.node.replica.store
     swarm = await _swarm(context, store.root, args["name"], None)
     if args["swarm"] is None:
-        return reference(context.node.replica, swarm)
+        return _opened(context, swarm)
     if tenancy_of(store, swarm) is not None:
         raise Precondition(
             f"the app {args['name']!r:.60} has tenants, so a handler's swarm "
@@ -54,7 +61,19 @@ async def open_(context: Context, args: AppOpenArgs) -> WorknodeRef:
     swarm = await _swarm(context, swarm, args["swarm"], most)
     if args["update"] and most is not None and context.node.tasks.limit(swarm) != most:
         await update_sets(context, swarm, set=(("agents_max", str(most)),))
-    return reference(context.node.replica, swarm)
+    return _opened(context, swarm)
+
+
+def _opened(context: Context, swarm: WorknodeId) -> OpenedSwarm:
+    replica = context.node.replica
+    whole = path_of(replica, swarm)
+    below_root = "/" + whole.split("/", 2)[2]
+    # The shorter path finds the root if the mesh has the app's name, and either finds a namesake.
+    for path in (below_root, whole):
+        with suppress(MeshError):
+            if resolve(replica, path) == swarm:
+                return {**reference(replica, swarm), "path": path}
+    return {**reference(replica, swarm), "path": id_text(swarm)}
 
 
 async def _swarm(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, Protocol, TypedDict, TypeVar, Unpack, overload
 from weakref import WeakKeyDictionary
@@ -62,8 +62,12 @@ class App:
         self.name = name
         self.path = f"/{name}"
         self.handlers: dict[str, Handler[Any, Any]] = {}
-        #: The paths of the swarms that are known to exist, for each connection.
-        self._opened: WeakKeyDictionary[object, set[str]] = WeakKeyDictionary()
+        #: For each connection, the path of the app's swarm under None, and those of its handlers.
+        self._opened: WeakKeyDictionary[object, dict[str | None, str]] = WeakKeyDictionary()
+
+    def has(self, task: Mapping[str, Any]) -> bool:
+        """Whether *task* is below the app's swarm. Its path begins with the name of the mesh."""
+        return bool(task["path"].split("/")[2:3] == [self.name])
 
     def __repr__(self) -> str:
         return f"<app {self.name}>"
@@ -113,19 +117,22 @@ class App:
 
     async def open(self, m: Session, handler: Handler[Any, Any] | None = None) -> str:
         """Return the path of the app's swarm, or of a handler's, which exists afterwards."""
-        path = self.path if handler is None else handler.path
-        if path not in self._opened.setdefault(m.state.root, set()):
-            await self._open(m, handler, update=False)
-            self._opened[m.state.root].add(path)
-        return path
+        opened = self._opened.setdefault(m.state.root, {})
+        title = handler and handler.swarm
+        if title not in opened:
+            opened[title] = await self._open(m, handler, update=False)
+        return opened[title]
 
-    async def _open(self, m: Session, handler: Handler[Any, Any] | None, *, update: bool) -> None:
+    async def _open(self, m: Session, handler: Handler[Any, Any] | None, *, update: bool) -> str:
         link = m.state.link
         if not await link.node_is_at_least(*FIRST_VERSION):
             raise Unsupported.of("mesh.App", "0.11.0")
         swarm = handler and handler.swarm
         most = handler and handler.options.get("agents_max")
-        await link.repeated("app_open", name=self.name, swarm=swarm, agents_max=most, update=update)
+        opened = await link.repeated(
+            "app_open", name=self.name, swarm=swarm, agents_max=most, update=update
+        )
+        return str(opened["path"])
 
     @overload
     def serve(
@@ -149,15 +156,13 @@ class App:
         invocations = {name: it for each in served for name, it in invocations_of(each).items()}
         skills = [ONLY_DECLARED, *map(skill_of, invocations), *options.get("skills", ())]
         arguments: dict[str, Any] = {"renew_retries": True, "linger": LINGER_S, **options}
-        arguments |= {"under": self.path, "skills": skills, "replay": True}
+        arguments |= {"skills": skills, "replay": True}
         dispatcher = Dispatcher(partial(choose, invocations))
         if isinstance(m, Blocking):
-            m.call(self._install, m.session, served)
-            return m.serve(dispatcher, **arguments)
+            return m.serve(dispatcher, under=m.call(self._install, m.session, served), **arguments)
 
         async def serve(session: Session) -> None:
-            await self._install(session, served)
-            await session.serve(dispatcher, **arguments)
+            await session.serve(dispatcher, under=await self._install(session, served), **arguments)
 
         return in_session(m, serve)
 
@@ -177,15 +182,16 @@ class App:
             )
         return served
 
-    async def _install(self, m: Session, served: list[Handler[Any, Any]]) -> None:
-        """Store what only a worker's code decides: the limits of swarms, and the triggers."""
-        await self.open(m)
+    async def _install(self, m: Session, served: list[Handler[Any, Any]]) -> str:
+        """Store the limits and triggers that a worker's code decides; return the app's path."""
+        path = await self.open(m)
         for handler in served:
             if handler.swarm is not None:
                 await self._open(m, handler, update=True)
         await m.state.link.repeated(
             "app_hooks",
-            under=self.path,
+            under=path,
             hooked=[it.name for it in served if it.hook is not None],
             unhooked=[it.name for it in served if it.hook is None],
         )
+        return path

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, Final, TypedDict
 
 from mesh.api.sdk.documents import Named
 from mesh.api.sdk.values import Duration, task_fields
 from mesh.core.errors import UsageError
+
+#: A title that is its own component of a path.
+_TITLE: Final = re.compile(r"(?=.{1,80}$)\w[\w.-]*( [\w.-]+)*")
 
 
 class Limits(TypedDict, total=False):
@@ -62,10 +66,10 @@ def refuse_unknown(options: Mapping[str, Any], known: Any) -> None:
 
 
 def check_title(title: object, what: str) -> None:
-    if not isinstance(title, str) or not title or "/" in title or title != " ".join(title.split()):
+    if not isinstance(title, str) or not _TITLE.fullmatch(title):
         raise UsageError(
             f"invalid {what}: {title!r:.60}",
-            hint="pass the title of a swarm, without a slash or surrounding spaces",
+            hint="use up to 80 letters, digits, single spaces and the characters . - _",
         )
 
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import dataclasses
 import inspect
 import json
-import sys
 from collections.abc import Callable, Iterator, Mapping, MutableSequence, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Any, Final, Union, get_args, get_origin, get_type_hints
 
-from mesh.api.sdk.replay.returns import JsonValue, Lossy, changed_part, converter, problem_of
+import attrs
+
+from mesh.api.sdk.replay.defaults import hook_for_class
+from mesh.api.sdk.replay.returns import JsonValue, Lossy, changed_part, new_converter, problem_of
 from mesh.api.sdk.values import fields_of, result_json
 from mesh.core.errors import UsageError
 
@@ -120,12 +124,13 @@ def _problem(error: BaseException, kind: type | None) -> str:
 
 @cache
 def _strict() -> Converter:
-    strict = converter().copy()
+    strict = new_converter()
     for kind in _SCALARS:
         strict.register_structure_hook(kind, _as_scalar)
     strict.register_structure_hook_factory(_is_sequence, partial(_sequence_hook, strict))
     strict.register_structure_hook_func(_is_any_json, lambda value, _: value)
-    strict.register_structure_hook_factory(_is_union_of_models, _union_hook)
+    strict.register_structure_hook_factory(_is_class_with_fields, partial(_class_hook, strict))
+    strict.register_structure_hook_func(_is_union, _as_union)
     return strict
 
 
@@ -162,15 +167,36 @@ def _sequence_hook(strict: Converter, kind: Any) -> Callable[[Any, Any], Any]:
     return hook
 
 
-def _is_union_of_models(kind: Any) -> bool:
+def _is_class_with_fields(kind: Any) -> bool:
+    origin = get_origin(kind) or kind
+    return isinstance(origin, type) and (dataclasses.is_dataclass(origin) or attrs.has(origin))
+
+
+def _class_hook(strict: Converter, kind: Any) -> Callable[[Any, Any], Any]:
+    """The default hook would take any text for an instance whose fields all have defaults."""
+    structure = hook_for_class(strict, kind)
+
+    def hook(value: Any, _: Any) -> Any:
+        if not isinstance(value, dict):
+            raise Lossy(f"{value!r:.40} is no object")
+        return structure(value, kind)
+
+    return hook
+
+
+def _is_union(kind: Any) -> bool:
     members = [it for it in get_args(kind) if it is not NoneType]
-    is_union = get_origin(kind) in {Union, UnionType} and len(members) > 1
-    return is_union and any(hasattr(it, "model_dump") for it in members)
+    return get_origin(kind) in {Union, UnionType} and len(members) > 1 and kind != JsonValue
 
 
-def _union_hook(kind: Any) -> Callable[[Any, Any], Any]:
-    """Let Pydantic choose among its models. It is imported, since there is such a model."""
-    adapter = sys.modules["pydantic"].TypeAdapter(kind)
-    takes_names = "by_name" in inspect.signature(adapter.validate_json).parameters
-    options = {"by_name": True} if takes_names else {}
-    return lambda value, _: adapter.validate_json(json.dumps(value), **options)
+def _as_union(value: Any, kind: Any) -> Any:
+    """Take the first member that loses nothing of *value*, or else the first that fits."""
+    fitting = []
+    for member in get_args(kind):
+        with suppress(Exception):
+            fitting.append(candidate := _strict().structure(value, member))
+            if json.loads(result_json(candidate, "", is_round_trip=True)) == value:
+                return candidate
+    if not fitting:
+        raise Lossy(f"{value!r:.40} is none of {kind}")
+    return fitting[0]

@@ -75,9 +75,9 @@ class Submission:
         inherited = Limits()
         if isinstance(by, ClaimedTask):
             inherited["priority"] = by.fields.get("priority")
-            if tenant is None and under is None and by["path"].startswith(f"{handler.app.path}/"):
+            if tenant is None and under is None and handler.app.has(by):
                 tenant = by.tenant
-        self._under = under or handler.path
+        self._under = under
         fields = fields_of_task(inherited, handler.options, options)
         #: The arguments of `create` and of `schedule`, apart from the parent.
         self._arguments = {
@@ -111,8 +111,9 @@ class Submission:
             return None
         return (lambda _: key) if is_single else keys_by_value(key)
 
-    async def _prepare(self, session: Session) -> None:
-        await self._handler.app.open(session, self._handler)
+    async def _parent(self, session: Session) -> str:
+        swarm = await self._handler.app.open(session, self._handler)
+        return self._under or swarm
 
     # -- without waiting ------------------------------------------------------------------------
 
@@ -145,13 +146,13 @@ class Submission:
         *,
         is_awaited: bool = False,
     ) -> list[str]:
-        await self._prepare(session)
+        under = await self._parent(session)
         link = session.state.link
         # Only a call with keys is safe to repeat.
         ask = link.ask if key_of is None else link.repeated
         run = None if key_of is None else CURRENT.get()
         ids: list[str] = []
-        for tasks in self._requests(inputs, key_of):
+        for tasks in self._requests(inputs, under, key_of):
             send = partial(ask, "values_create", tasks=tasks, awaited=is_awaited, answer="short")
             response = await (send() if run is None else run.patiently(send))
             ids += [task["id"] for task in response["created"]]
@@ -167,7 +168,9 @@ class Submission:
                 raise error
         return ids
 
-    def _requests(self, inputs: list[Any], key_of: _KeyOf | None) -> Iterator[list[Any]]:
+    def _requests(
+        self, inputs: list[Any], under: str, key_of: _KeyOf | None
+    ) -> Iterator[list[Any]]:
         tasks: list[Any] = []
         characters = 0
         for plain in inputs:
@@ -179,7 +182,7 @@ class Submission:
             more = {} if plain is None else masked({"input": text})
             title = title_of(f"{self._handler.name} {more.get('input', '')}")
             keyed = {} if key_of is None else {"key": key_of(text)}
-            tasks.append([title, {**self._arguments, **more, **keyed, "under": self._under}])
+            tasks.append([title, {**self._arguments, **more, **keyed, "under": under}])
             characters += len(text)
         if tasks:
             yield tasks
@@ -217,10 +220,10 @@ class Submission:
             return by._perform(partial(results, gather))  # noqa: SLF001 - hidden only from programs
 
         async def outcomes(session: Session) -> list[Any]:
-            await self._prepare(session)
+            under = await self._parent(session)
             state = session.state
             batch = Batch(
-                state.waits, state.link, inputs, self._under, self._key, options=self._arguments,
+                state.waits, state.link, inputs, under, self._key, options=self._arguments,
                 name=self._handler.name,
                 key_of=key_of or keys_by_value(f"submit:{os.urandom(12).hex()}"),
             )  # fmt: skip
@@ -234,11 +237,10 @@ class Submission:
     ) -> Callable[[], Awaitable[list[Any]]]:
         children = Children(
             inputs,
-            self._under,
+            partial(self._parent, by.session),
             self._arguments,
             return_exceptions=return_exceptions,
             key_of=key_of,
-            prepare=partial(self._prepare, by.session),
         )
         return by._mapping_to(self._step_name, children)  # noqa: SLF001 - hidden only from programs
 
@@ -249,10 +251,10 @@ class Submission:
         given = {} if plain is None else masked({"input": json.dumps(plain, ensure_ascii=False)})
 
         async def schedule(session: Session) -> str:
-            await self._prepare(session)
+            under = await self._parent(session)
             trigger = await session.ask(
                 "schedule", cron=cron, title=self._handler.name, key=self._step_name,
-                under=self._under, timezone=timezone, overlap=overlap, **given, **self._arguments,
+                under=under, timezone=timezone, overlap=overlap, **given, **self._arguments,
             )  # fmt: skip
             return str(trigger["id"])
 

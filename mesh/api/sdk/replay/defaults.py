@@ -6,7 +6,7 @@ import dataclasses
 import typing
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import cache, reduce
+from functools import cache, partial, reduce
 from operator import getitem
 from typing import TYPE_CHECKING, Any
 
@@ -19,16 +19,6 @@ if TYPE_CHECKING:
 def accept_own_defaults(converter: Converter) -> None:
     """Make *converter* accept such defaults in dataclasses, attrs classes and named tuples."""
 
-    def hook_for_class(kind: Any) -> Callable[[Any, Any], Any]:
-        structure = converter.gen_structure_attrs_fromdict(kind)
-
-        def hook(value: Any, _: Any) -> Any:
-            if isinstance(value, dict) and (misfits := _misfits(kind, converter)):
-                value = {name: it for name, it in value.items() if not _is_in(misfits, name, it)}
-            return structure(value, kind)
-
-        return hook
-
     def as_named_tuple(value: Any, kind: Any) -> Any:
         misfits = _misfits(kind, converter)
         types = typing.get_type_hints(kind)
@@ -40,8 +30,22 @@ def accept_own_defaults(converter: Converter) -> None:
     def is_named_tuple_with_misfits(kind: Any) -> bool:
         return hasattr(kind, "_field_defaults") and bool(_misfits(kind, converter))
 
-    converter.register_structure_hook_factory(_has_plain_defaults, hook_for_class)
+    converter.register_structure_hook_factory(
+        _has_plain_defaults, partial(hook_for_class, converter)
+    )
     converter.register_structure_hook_func(is_named_tuple_with_misfits, as_named_tuple)
+
+
+def hook_for_class(converter: Converter, kind: Any) -> Callable[[Any, Any], Any]:
+    """Return what makes an instance of a dataclass or an attrs class from its JSON value."""
+    structure = converter.gen_structure_attrs_fromdict(kind)
+
+    def hook(value: Any, _: Any) -> Any:
+        if isinstance(value, dict) and (misfits := _misfits(kind, converter)):
+            value = {name: it for name, it in value.items() if not _is_in(misfits, name, it)}
+        return structure(value, kind)
+
+    return hook
 
 
 def _is_in(misfits: Mapping[str, Any], name: str, value: object) -> bool:

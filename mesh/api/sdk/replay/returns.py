@@ -58,7 +58,7 @@ def restored(text: str, kind: Any, step: str) -> Any:
     from cattrs import transform_error  # noqa: PLC0415 - slow to import
 
     try:
-        return converter().structure(value, kind)
+        return _converter().structure(value, kind)
     except Exception as error:
         problems = str(error)
         if isinstance(error, ExceptionGroup):
@@ -83,19 +83,23 @@ def problem_of(error: BaseException, kind: type | None) -> str:
 
 
 @cache
-def converter() -> Converter:
+def _converter() -> Converter:
+    return new_converter()
+
+
+def new_converter() -> Converter:
     from cattrs.preconf.json import make_converter  # noqa: PLC0415 - as above
 
-    made: Converter = make_converter()
-    made.register_structure_hook(bool, _as_bool)
-    made.register_structure_hook(int, _as_int)
-    made.register_structure_hook(str, _as_text)
-    made.register_structure_hook(UUID, lambda value, _: UUID(value))
-    made.register_structure_hook(Decimal, lambda value, _: Decimal(str(value)))
-    made.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
-    accept_own_defaults(made)
-    made.register_structure_hook_func(lambda kind: hasattr(kind, "model_dump"), _as_model)
-    return made
+    converter: Converter = make_converter()
+    converter.register_structure_hook(bool, _as_bool)
+    converter.register_structure_hook(int, _as_int)
+    converter.register_structure_hook(str, _as_text)
+    converter.register_structure_hook(UUID, lambda value, _: UUID(value))
+    converter.register_structure_hook(Decimal, lambda value, _: Decimal(str(value)))
+    converter.register_structure_hook(time, lambda value, _: time.fromisoformat(value))
+    accept_own_defaults(converter)
+    converter.register_structure_hook_func(lambda kind: hasattr(kind, "model_dump"), _as_model)
+    return converter
 
 
 def _as_bool(value: Any, _: type) -> bool:

@@ -1,0 +1,1 @@
+"""Tests of `mesh.App`: its handlers, steps and `on_failure`, judged by what the handlers saw."""
