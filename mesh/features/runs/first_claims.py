@@ -10,6 +10,7 @@ first. If that node cannot take the task, the others come after their usual wait
 from __future__ import annotations
 
 import random
+from itertools import islice
 from typing import Final
 
 import trio
@@ -22,8 +23,9 @@ from mesh.swarm.shares import weight
 
 #: Events within this time are handled together.
 DEBOUNCE_S_MAX: Final = 0.1
-#: With more events than this in one wait, the mesh is not quiet. A guess.
+#: With more events than this in one wait, or more ready tasks, the mesh is not quiet. Guesses.
 QUIET_EVENTS_MAX: Final = 16
+_QUIET_TASKS_MAX: Final = 8
 #: The events of a new task, and of a message.
 _OFFERING: Final = frozenset({"node.created", "node.updated"})
 
@@ -60,4 +62,8 @@ def _is_first(node: Node, rivals: list[NodeKey], event: Event | Reset | None) ->
     else:
         own = weight(node.node_key, event.node)
         is_ahead = all(own < weight(rival, event.node) for rival in rivals)
-    return is_ahead and node.tasks.obstacle(event.node, node.now().wall_ms) is None
+    now_ms = node.now().wall_ms
+    if not is_ahead or node.tasks.obstacle(event.node, now_ms) is not None:
+        return False
+    # In a batch every node is first for some task, and all would claim at the same moment.
+    return not any(islice(node.tasks.ready(now_ms), _QUIET_TASKS_MAX, None))
