@@ -12,10 +12,14 @@ from crdt.classes import frozen
 from mesh.core.errors import UsageError
 from mesh.triggers.cron import Firing, missed_firings
 from mesh.triggers.effects import Cause, Effect, effects, forbids_overlap, task_id_of
-from mesh.triggers.trigger import Trigger
+from mesh.triggers.failures import ending_of, handlers_of
+from mesh.triggers.trigger import Trigger, read_trigger
+from mesh.worknode import declared
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.pruned import was_created
 from mesh.worknode.reading import Readable
+from mesh.worknode.text import id_text
 
 
 @frozen
@@ -34,6 +38,31 @@ def due_causes(trigger: Trigger, now_ms: int) -> list[Cause]:
     if forbids_overlap(trigger):
         firings = firings[:1]
     return [Cause(firing.name, firing.at_ms) for firing in firings]
+
+
+def failure_cause(
+    backlog: Backlog, trigger: Trigger, task: WorknodeId, now_ms: int
+) -> Cause | None:
+    """Return why a trigger of `on_failure` fires for *task*: once in each round that ends badly."""
+    store = backlog.store
+    if is_archived(store, task) or declared.handled_by(store, task) is not None:
+        return None
+    ending = ending_of(backlog, task, now_ms)
+    if ending is None or ending.at_ms < trigger.since_ms:
+        return None
+    name = f"{id_text(task)} {declared.round_of(store, task)}"
+    return Cause(name, min(ending.at_ms, now_ms), task)
+
+
+def is_hook_owed(replica: Readable, backlog: Backlog, task: WorknodeId, now_ms: int) -> bool:
+    """Whether a trigger has yet to create the task of `on_failure` for *task*."""
+    row = backlog.row(task)
+    for name in handlers_of(row) if row is not None else ():
+        for app in ancestors_of(replica.store, task):
+            trigger = read_trigger(replica, declared.trigger_id(app, name))
+            if trigger and (cause := failure_cause(backlog, trigger, task, now_ms)):
+                return bool(lacking_effects(replica, backlog, trigger, cause, now_ms)[0])
+    return False
 
 
 def lacking_effects(

@@ -17,20 +17,18 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
-from mesh.core.handler_names import names_in
 from mesh.core.inputs import Now
 from mesh.core.writes import AddToSet
 from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
 from mesh.triggers.conditions import ConditionEvaluator, is_open, is_open_task
 from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.cron import next_firing
-from mesh.triggers.due import due_causes, lacking_effects
+from mesh.triggers.due import due_causes, failure_cause, lacking_effects
 from mesh.triggers.effects import Cause, generation_of, is_created_by, key_of
-from mesh.triggers.failures import EndingSwarms, ending_of
+from mesh.triggers.failures import EndingSwarms, handlers_of
 from mesh.triggers.pruned_activity import pruned_activity_ms
 from mesh.triggers.stages import StageFollower, next_stage_ms, stage_changed_ms
 from mesh.triggers.trigger import KIND, STAGES_SINCE, Trigger, names_stage, read_trigger
-from mesh.worknode import declared
 from mesh.worknode.markers import OF_RESTART, marker_kind
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.parts import address_of, current_part
@@ -220,7 +218,7 @@ class Triggers:
         row = backlog.row(task)
         if row is None or row.status == COMPLETED or (row.holder is not None and row.is_open):
             return
-        for name in [row.handler] if row.handler else names_in(row.skills)[:1]:
+        for name in handlers_of(row):
             for trigger in by_handler.get(name, ()):
                 if trigger.place in ancestors_of(self.store, task):
                     self._agenda.put((trigger.node, task), wall_ms)
@@ -333,18 +331,14 @@ class Triggers:
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 
     def _failure_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """Fire once in each round in which a task has ended without a result."""
+        """Nothing is written at an expiry, so a task that may expire is looked at again then."""
         task = item[1]
         backlog = self._evaluator.view.backlog
         wall_ms = self._evaluator.wall_ms
-        if is_archived(self.store, task) or declared.handled_by(self.store, task) is not None:
-            return
-        if (ending := ending_of(backlog, task, wall_ms)) is None:
-            if (expires_ms := backlog.expires_ms(task)) is not None and wall_ms < expires_ms:
-                self._agenda.put(item, expires_ms)
-        elif ending.at_ms >= trigger.since_ms:
-            name = f"{id_text(task)} {declared.round_of(self.store, task)}"
-            yield Cause(name, min(ending.at_ms, wall_ms), task)
+        if (cause := failure_cause(backlog, trigger, task, wall_ms)) is not None:
+            yield cause
+        elif (expires_ms := backlog.expires_ms(task) or 0) > wall_ms:
+            self._agenda.put(item, expires_ms)
 
     def _worknode_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """Yield the reason, if any, why an event or deadline trigger fires for one item."""

@@ -15,12 +15,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from capability.ids import WorknodeId
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from capability.values import Value
 from crdt.cells import REGISTER, RegisterCell
-from mesh.core.handler_names import HANDLER, skill_of
+from mesh.core.handler_names import HANDLER, ON_FAILURE, skill_of
 from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.worknode.compose import shared_key
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.parts import address_of
 from mesh.worknode.store import Store
@@ -81,6 +82,15 @@ def limiting_items(store: Store, item: WorknodeId) -> tuple[WorknodeId, ...]:
 
 
 # -- on_failure ---------------------------------------------------------------------------------
+
+
+def trigger_key(handler: str) -> bytes:
+    return shared_key(handler + ON_FAILURE)
+
+
+def trigger_id(app: WorknodeId, handler: str) -> WorknodeId:
+    """Return the id of the trigger that creates a handler's hooks."""
+    return worknode_id(app, CLASS_SHARED, trigger_key(handler))
 
 
 def round_of(store: Store, task: WorknodeId) -> int:

@@ -182,6 +182,10 @@ def test_a_pruning_keeps_the_task_until_it_has_run(shop):
     trips = Trips(shop)
     shop.serve(until_empty=True)
     m.cancel(trips.trip.submit(m, "wait"))
+    shop.sleep(3)
+    # After its start, a node waits some seconds before it fires triggers.
+    assert not m.list(handler="trip.on_failure")
+    m.ask("prune", older_than="1s", yes=True)
     shop.until(lambda: m.list(handler="trip.on_failure"))
     shop.cluster.sleep("3h", leap=True)
     m.ask("prune", older_than="1h", yes=True)
@@ -200,7 +204,7 @@ def test_a_worker_takes_over_the_trigger_of_a_revoked_member_and_makes_up_for_th
         trips = Trips(shop)
         shop.serve(nodes=["b"], until_empty=True)
         shop.cluster.converge()
-        m.ask("revoke", who="b")
+        m.ask("revoke", who="b", yes=True)
         m.cancel(trips.trip.submit(m, "wait"))
         shop.sleep(30)
         assert "suspended" in m.ask("trigger_list")[0]["problem"]

@@ -85,7 +85,7 @@ def test_a_failed_trys_tokens_are_withdrawn(shop):
     ]  # fmt: skip
 
 
-def test_an_unsound_step_fails_before_it_pays_twice(shop):
+def test_an_unsound_step_fails_before_it_pays_twice(shop):  # noqa: C901 - a handler for each
     app = shop.app
     calls = Counter()
 

@@ -116,11 +116,11 @@ async def hooks(context: Context, args: AppHooksArgs) -> list[WorknodeRef]:
     app = resolve(replica, args["under"])
     writes: list[Write] = []
     for name in args["unhooked"]:
-        trigger = _trigger_id(app, name)
+        trigger = declared.trigger_id(app, name)
         if replica.store.exists(trigger) and not is_archived(replica.store, trigger):
             writes.append(Move(trigger, TRASH))
             context.warn(f"handler {name} has no on_failure any more, so its trigger is removed")
-    if any(not replica.store.exists(_trigger_id(app, name)) for name in args["hooked"]):
+    if any(not replica.store.exists(declared.trigger_id(app, name)) for name in args["hooked"]):
         require_room(all_triggers(context))
         harm = "on_failure runs only while a current node does, and their redrives ignore it"
         warn_of_older_members(context, "on_failure", FIRST_VERSION, harm)
@@ -128,21 +128,15 @@ async def hooks(context: Context, args: AppHooksArgs) -> list[WorknodeRef]:
         writes += _trigger_writes(context, app, checked_name(name))
     if writes:
         await context.submit(writes)
-    return [reference(context.node.replica, _trigger_id(app, name)) for name in args["hooked"]]
-
-
-def _trigger_key(handler: str) -> bytes:
-    return shared_key(handler + ON_FAILURE)
-
-
-def _trigger_id(app: WorknodeId, handler: str) -> WorknodeId:
-    return worknode_id(app, CLASS_SHARED, _trigger_key(handler))
+    return [
+        reference(context.node.replica, declared.trigger_id(app, name)) for name in args["hooked"]
+    ]
 
 
 def _trigger_writes(context: Context, app: WorknodeId, handler: str) -> list[Write]:
     """Return the writes that add a trigger, restore it, or take it over. A pause stays."""
     replica = context.node.replica
-    node = _trigger_id(app, handler)
+    node = declared.trigger_id(app, handler)
     exists = replica.store.exists(node)
     if exists and not is_archived(replica.store, node):
         trigger = read_trigger(replica, node)
@@ -163,7 +157,7 @@ def _trigger_writes(context: Context, app: WorknodeId, handler: str) -> list[Wri
             "cancelled)",
             "action": {declared.CREATE_ON_FAILURE: spec},
         },
-        key=_trigger_key(handler),
+        key=declared.trigger_key(handler),
     )
     if not exists:
         return list(composed.writes)

@@ -23,12 +23,14 @@ from mesh.replica.pruning.choice import Choice, is_task
 from mesh.replica.pruning.compose import Composed, compose
 from mesh.replica.pruning.expiry import Stays
 from mesh.replica.pruning.policy import Selection, select
+from mesh.triggers.due import is_hook_owed
 from mesh.triggers.pruned_activity import activity_notes
 from mesh.worknode.files import FileRecord, file_record
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import register
 from mesh.worknode.redaction import secrets_of
+from mesh.worknode.task_state import COMPLETED
 
 
 @frozen
@@ -79,10 +81,17 @@ def _objection(
     age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])
     if age_ms < INCIDENT_MS and is_task(store, item) and unhandled(replica, item):
         return Stays.NEEDS_PERSON
-    if phases.keeps(item):
+    if phases.keeps(item) or _awaits_on_failure(node, item):
         return Stays.NEEDED
     file = file_record(store, item)
     return Stays.LASTING if file is not None and _is_wanted(node, file) else None
+
+
+def _awaits_on_failure(node: Node, item: WorknodeId) -> bool:
+    """Once the task of `on_failure` exists, it keeps *item* by naming it."""
+    store = node.replica.store
+    lacks_result = is_task(store, item) and store.task_state(item).status != COMPLETED
+    return lacks_result and is_hook_owed(node.replica, node.tasks, item, node.now().wall_ms)
 
 
 def _is_wanted(node: Node, file: FileRecord) -> bool:

@@ -118,7 +118,7 @@ class App:
     async def open(self, m: Session, handler: Handler[Any, Any] | None = None) -> str:
         """Return the path of the app's swarm, or of a handler's, which exists afterwards."""
         opened = self._opened.setdefault(m.state.root, {})
-        title = handler and handler.swarm
+        title = None if handler is None else handler.swarm
         if title not in opened:
             opened[title] = await self._open(m, handler, update=False)
         return opened[title]

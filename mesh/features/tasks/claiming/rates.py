@@ -27,6 +27,7 @@ from mesh.features.tasks.claiming.hard_budgets import is_free
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
+from mesh.worknode.declared import is_exempt, limiting_items
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import Obstacle, WaitReason
 
@@ -84,6 +85,8 @@ class ReachedRates:
     def on(self, item: WorknodeId) -> Rate | None:
         """Return the nearest rate without room, on *item* or an ancestor."""
         store = self.context.node.replica.store
+        if is_exempt(store, item):
+            item = limiting_items(store, item)[0]
         unknown = []
         found = None
         for subtree in chain((item,), ancestors_of(store, item)):
