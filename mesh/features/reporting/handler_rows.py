@@ -14,7 +14,7 @@ ROWS_MAX: Final = 200
 
 
 class HandlerRow(TypedDict):
-    """The `open` tasks of one handler, of which some are `running` or have `failed` for good."""
+    """The `open` tasks of one handler, of which some are `running` or have `failed` permanently."""
 
     handler: str
     open: int
