@@ -72,6 +72,7 @@ async def test_only_a_planner_changes_what_limits_a_tenant(tmp_path):
         acme = await parent(ben, "acme")
         await mesh.agree(anna, ben)
         job = job_session(1, Process(1, "1"), "")
+        bot = await anna.with_token(name="bot", may=["work"])
         for operation, arguments in (
             ("update", {"node": app, "no_tenants": True}),
             ("update", {"node": app, "tenant_max": 9}),
@@ -87,6 +88,9 @@ async def test_only_a_planner_changes_what_limits_a_tenant(tmp_path):
                 await ben.do(operation, **arguments)
             with pytest.raises(Denied):
                 await anna.do(operation, session=job, **arguments)
+            with pytest.raises(Denied):
+                await bot.do(operation, **arguments)
+        await bot.new("A first task", under=app, tenant="globex")
         # A program states its settings at each start, on whichever member it runs.
         await ben.do("update", node=app, tenants=True, tenant_max=2)
         await ben.do("budget_set", node=app, cost=5, hard=True, each_tenant=True)

@@ -192,6 +192,8 @@ def _check_register(context: Context, write: SetRegister) -> None:
             "a worker's command cannot change the settings of tenants",
             hint="ask a person: mesh ask",
         )
+    if register == tenants.TENANTS:
+        _refuse_limited_token(context, "change the settings of tenants")
     if register == (NS_PLAIN, "title") and _is_renamed(context, write):
         _require_plan(context, write.node, "rename")
     if register == (NS_PLAIN, "agents_max") and _raises_limit(context, write):
@@ -226,4 +228,15 @@ def _require_plan(context: Context, item: WorknodeId, verb: str) -> None:
             f"to {verb} the tenant {short_id(replica, item)}, you need the permission PLAN on its "
             "swarm",
             hint="ask a person who has it",
+        )
+    _refuse_limited_token(context, f"{verb} a tenant")
+
+
+def _refuse_limited_token(context: Context, action: str) -> None:
+    """A token for work may call `update` and `move`, but not the operations that set limits."""
+    token = context.token
+    if token is not None and not token.is_browser and "all" not in token.may:
+        raise Denied(
+            f"the token {token.name!r} may not {action}",
+            hint="create another: mesh token create --may all",
         )

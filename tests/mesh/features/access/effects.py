@@ -15,7 +15,7 @@ from mesh.features.agents.questions import threads_of
 from mesh.features.policy.budget_registers import settings_of
 from mesh.features.policy.starts import rate_of
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode import stops
+from mesh.worknode import stops, tenants
 from mesh.worknode.gates import gates_over, lineage
 from mesh.worknode.inputs import input_of
 from mesh.worknode.steps import all_steps
@@ -32,6 +32,7 @@ _TOKENS = 50_000
 #: Where the tasks are created that are then moved to the scenes' project.
 OUTSIDE = "/outside"
 _ASKER = "asker"
+_OF_TENANTS = (tenants.TENANTS, tenants.TENANT_BUDGET, tenants.TENANT_RATE)
 
 
 @define
@@ -162,6 +163,21 @@ async def _rate(member: Member, scene: Scene) -> object:
     return rate_of(member.node.replica.store, id_bytes(scene.project))
 
 
+async def _with_tenants(anna: Member, under: str) -> Scene:
+    scene = await new_scene(anna, under)
+    scene.other = await anna.new("service", kind="swarm", under=scene.folder, key="service")
+    await anna.do("update", node=scene.other, tenant_max=2)
+    await anna.do("budget_set", node=scene.other, runs=5, each_tenant=True)
+    await anna.do("budget_rate", node=scene.other, rate="5/1m", each_tenant=True)
+    scene.changes += [{name: {"runs": 9, "starts": 9, "period_s": 1}} for _, name in _OF_TENANTS]
+    return scene
+
+
+async def _tenant_limits(member: Member, scene: Scene) -> object:
+    store = member.node.replica.store
+    return [tenants.stored_value(store, id_bytes(scene.other), it) for it in _OF_TENANTS]
+
+
 async def _gate(member: Member, scene: Scene) -> object:
     gates = gates_over(member.node.replica.store, id_bytes(scene.task))
     return [gate.rules for gate in gates if gate.defined_on == id_bytes(scene.project)]
@@ -241,6 +257,11 @@ EFFECTS = {
         _with_rule("budget_rate", "node", "_rate", rate="5/1m"),
         lambda scene: ("budget_rate", {"node": scene.project, "rate": "off"}),
         _rate,
+    ),
+    "Change the limits of a swarm's tenants": Effect(
+        _with_tenants,
+        lambda scene: ("update", {"node": scene.other, "tenant_max": 9}),
+        _tenant_limits,
     ),
     "Change a gate": Effect(
         _with_rule("gate_add", "on", f"_gate:{GATE}", name=GATE, human=True),
