@@ -162,7 +162,7 @@ def _ask_first(app: App, operation: Operation, args: dict[str, Any]) -> None:
 
 
 def _note_kept_results(app: App, operation: Operation, args: dict[str, Any]) -> None:
-    if operation.name == "redrive" and "batch" in args and not app.is_json:
+    if operation.name == "redrive" and "batch" in args and not (app.is_json or args.get("resume")):
         app.note("done tasks keep their results; to run those again too: mesh reopen --batch KEY")
 
 

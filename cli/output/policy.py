@@ -315,7 +315,8 @@ def _attempt_lines(attempt: Attempt) -> list[str]:
     amounts = "" if attempt["outcome"] == "running" else f"  {_amounts(attempt['usage'])}"
     if amounts and attempt.get("usage_is_partial"):
         amounts = f"  at least {amounts.lstrip()}"
-    lines = [f"    {head}  {one_line(attempt['by'])}{amounts}"]
+    version = f", version {one_line(it)}" if (it := attempt.get("worker_version")) else ""
+    lines = [f"    {head}  {one_line(attempt['by'])}{version}{amounts}"]
     if attempt["reason"] and attempt["outcome"] not in {"done", "duplicate"}:
         lines.append(f"       {truncate(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
     # Nodes up to 0.9.0 do not send `explanation`.

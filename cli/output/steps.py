@@ -45,6 +45,8 @@ def _answered_lines(task: Mapping[str, Any]) -> list[str]:
             continue
         asked = truncate(one_line(question["text"]))
         signature = f"signed by {one_line(answer['signed_by'])}"
+        if person := answer.get("on_behalf_of"):
+            signature += f" on behalf of {one_line(person)} (not verified)"
         if answer.get("counts") is False:
             signature += ", which does not count: its signer is no approver where the task is now"
         lines += [

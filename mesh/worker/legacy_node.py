@@ -19,6 +19,7 @@ _POLL_S: Final = 1.0
 #: The arguments that older nodes refuse, and that a worker can do without; the newest first.
 DISPENSABLE: Final = {
     "usage_record": ("spent", "priced_tokens", "overage"),
+    "worker_claim": ("worker_version",),
     "worker_meter": ("spent",),
     "change_begin": ("command",),
     "change_record": ("failed_check", "tests", "patch"),
@@ -31,7 +32,7 @@ DISPENSABLE: Final = {
 
 
 def _claim(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:
-    own = ("seconds", "until_empty", "skip")
+    own = ("seconds", "until_empty", "skip", "worker_version")
     task_filter = {name: value for name, value in arguments.items() if name not in own}
     task = send("ready", {**task_filter, "claim": True, "waits": True})
     if task is not None:

@@ -117,6 +117,10 @@ class Worker:
     _landing_lock: threading.Lock = field(init=False)
     _breakers: GroupBreakers = field(init=False)
     _seen: SeenGroups = field(factory=SeenGroups)
+    #: The argument with which each of its runs records `MESH_WORKER_VERSION`, if that is set.
+    _version: Mapping[str, str] = field(
+        factory=lambda: {"worker_version": version} if (version := own_version()) else {}
+    )
 
     def __attrs_post_init__(self) -> None:
         self._closing, self._landing_lock = self._clock.event(), self._clock.lock()
@@ -318,7 +322,7 @@ class Worker:
             if self._is_stopping() or skipped is None:
                 return {}
             wanted = {**self.task_filter, "skip": self._passed_over(self._clock.now())}
-        wanted |= _skipping(skipped)
+        wanted |= {**_skipping(skipped), **self._version}
         begin = self.toolkit.workspace.begin_arguments
         return {"next": as_pairs(wanted), "begin": as_pairs(begin)}
 
@@ -395,7 +399,7 @@ class Worker:
         self, job: Connection, skip: list[str], wait_s: float, groups: Mapping[str, Any]
     ) -> WorkerClaim:
         options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip[:ITEMS_MAX]}
-        arguments = {**self.task_filter, **options, **groups}
+        arguments = {**self.task_filter, **options, **groups, **self._version}
         timeout_s = wait_s + RESPONSE_TIMEOUT_S
         try:
             claim = job.retry(

@@ -22,10 +22,12 @@ CANCELLED_UNFINISHED: Final = "_cancelled_unfinished"
 APPROVALS: Final = "_confirmed"
 #: Of `mesh.worknode.suspension`.
 SUSPENSION: Final = "_suspension"
+#: Of `mesh.features.agents.worker_versions`.
+WORKER_VERSIONS: Final = "_worker_versions"
 
 BOOKKEEPING: Final = frozenset(
     {
-        *(STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES),
+        *(STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES, WORKER_VERSIONS),
         *(ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED, APPROVALS, SUSPENSION),
     }
 )

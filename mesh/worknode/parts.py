@@ -26,6 +26,10 @@ Four functions answer "which part?". Each gives the task itself if there is no s
 Use the first for offers and stages, the second to act on a run, the third to read what the last run
 has left, and the fourth for what outlasts a fresh start.
 
+A done or cancelled task that is reopened begins a new era, and so gives up its parts. For
+`mesh redrive --from` and `--resume`, the address instead records that it *continues* the parts of
+the earlier era. That record lasts until the address's next fresh start.
+
 Releases up to 0.9.0 would run a part, or the address, as a fresh task. A marker blocks the address
 there, and each part depends on that marker.
 """
@@ -47,7 +51,15 @@ from mesh.worknode.markers import OF_RESTART, marker_id, marker_writes
 from mesh.worknode.pruned import is_stub, was_created
 from mesh.worknode.reading import Readable, distinct
 from mesh.worknode.record import STUB
-from mesh.worknode.steps import Line, Step, final_line, fresh_start_hlc, line_in, step_batches
+from mesh.worknode.steps import (
+    Line,
+    Step,
+    final_line,
+    fresh_start_hlc,
+    line_in,
+    reopening_hlc,
+    step_batches,
+)
 from mesh.worknode.store import RESTARTED, Store
 from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import node_value
@@ -58,6 +70,8 @@ KIND: Final = "subtask"
 _KEY: Final = re.compile(rb"\xffpart ([0-9a-f]{1,16}) ([1-9][0-9]{0,11})")
 #: On an address: the attempts that only passed the last part's result on, and ran no handler.
 _CLOSING: Final[CellKey] = (NS_PLAIN, "_closing", SET)
+#: On an address: the era whose parts it continues.
+_CONTINUED: Final[CellKey] = (NS_PLAIN, "_continued_era", REGISTER)
 #: The era of a part's own steps until it starts afresh.
 _FIRST_ERA: Final = "0"
 #: The fields that decide who runs a task and how. A part has a copy of its address's.
@@ -107,11 +121,40 @@ def has_ever_restarted(store: Store, task: WorknodeId) -> bool:
     return store.cell(task, RESTARTED) is not None
 
 
+def _era_of_parts(store: Store, address: WorknodeId, since_hlc: int | None = None) -> int:
+    """Return the era of an address's parts after its last fresh start, or after *since_hlc*."""
+    since_hlc = fresh_start_hlc(store, address) if since_hlc is None else since_hlc
+    cell = store.cell(address, _CONTINUED)
+    is_continued = isinstance(cell, RegisterCell) and cell.hlc >= since_hlc
+    return (
+        _hexadecimal(cell.value) if isinstance(cell, RegisterCell) and is_continued else since_hlc
+    )
+
+
+def continuation_writes(store: Store, part: Part) -> list[Write]:
+    """Return the writes with which an address goes on in *part*. Submit them with its reopening."""
+    return [
+        SetRegister(part.address, *_CONTINUED[:2], f"{part.era:x}"),
+        *marker_writes(store, part.address, OF_RESTART, is_wanted=True),
+    ]
+
+
+def ended_part(replica: Readable, task: WorknodeId) -> WorknodeId:
+    """Like `last_part`, but without a part that a reopening had given up before the task ended."""
+    store = replica.store
+    last = last_part(replica, task)
+    part = part_of(store, last)
+    is_kept = part is not None and part.era >= _era_of_parts(
+        store, task, reopening_hlc(store, task)
+    )
+    return last if is_kept else task
+
+
 def restarted_era(store: Store, task: WorknodeId) -> int | None:
     """Return a task's era if it has restarted since its last fresh start."""
     if not has_ever_restarted(store, task):
         return None
-    era = fresh_start_hlc(store, task)
+    era = _era_of_parts(store, task)
     return era if was_created(store, Part(task, era, 1).id) else None
 
 
@@ -164,7 +207,7 @@ def _hexadecimal(text: object) -> int:
 
 def is_given_up(store: Store, part: Part) -> bool:
     """Whether a part must not run, since it has a successor, or its address has ended."""
-    era = fresh_start_hlc(store, part.address)
+    era = _era_of_parts(store, part.address)
     if era != part.era:
         # If the address's era is the earlier one, this node has yet to receive its fresh start.
         return era > part.era
@@ -180,7 +223,7 @@ def has_successor(store: Store, task: WorknodeId) -> bool:
 
 def place_of(store: Store, task: WorknodeId) -> Part:
     """Return the place of a part, or that of a task as the address of its future parts."""
-    return part_of(store, task) or Part(task, fresh_start_hlc(store, task), 0)
+    return part_of(store, task) or Part(task, _era_of_parts(store, task), 0)
 
 
 def start_of(

@@ -28,6 +28,7 @@ from mesh.core.workers import ClaimState
 from mesh.operations.specs.programs import TAKEN_MAX
 from mesh.runs.groups import ONLY_GROUP, Group
 from mesh.runs.outcomes import Call
+from mesh.storage.worker_status import own_version
 
 #: How long one call waits in the node.
 _WAIT_S: Final = 300.0
@@ -52,6 +53,7 @@ class Wanted:
     filters: Mapping[str, Any]
     until_empty: bool
     is_served: bool
+    worker_version: str | None = field(factory=own_version)
 
 
 @frozen
@@ -272,6 +274,8 @@ class NodeQueue:
         link = self.link
         request = os.urandom(8).hex()
         parts = await link.node_is_at_least(0, 10) or None
+        if wanted.worker_version and await link.node_is_at_least(0, 11):
+            more = {**more, "worker_version": wanted.worker_version}
         try:
             taken = await link.ask(
                 "loop_take", **wanted.filters, count=most, until_empty=wanted.until_empty,

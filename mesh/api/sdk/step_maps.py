@@ -59,7 +59,7 @@ class Maps:
         steps = self._steps
         with steps.ending(scope):
             if (text := await steps.begin(scope)) is None:
-                scope.era = steps.line.era
+                scope.era = steps.line.era_of_children
                 scope.function_name = "task.map"
                 with self._run.observer.computing(scope):
                     outcomes = await self._outcomes(scope, children)
@@ -91,7 +91,7 @@ class Maps:
 
     def place_of(self, scope: Scope) -> str:
         """Return a text that is the same for this step in each run, and differs from all others."""
-        return short_digest(f"{self._run.id} {self._steps.line.era} {scope.key}")
+        return short_digest(f"{self._run.id} {self._steps.line.era_of_children} {scope.key}")
 
     def _batch(self, scope: Scope, children: Children, under: str) -> Batch:
         place = self.place_of(scope)

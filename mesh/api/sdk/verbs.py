@@ -126,8 +126,14 @@ class Verbs:
         limit: int | None = None,
         batch: str | None = None,
         handler: str | None = None,
+        worker_version: str | None = None,
+        error: str | None = None,
     ) -> Worknodes:
-        """List items in tree order. For the next page, pass the last item received as *past*."""
+        """
+        List items in tree order. For the next page, pass the last item received as *past*.
+
+        *worker_version* and *error* choose among the failed tasks, or those with that *status*.
+        """
         result = await self.ask(
             "list",
             under=name_of(under),
@@ -139,6 +145,8 @@ class Verbs:
             limit=limit,
             batch=batch,
             handler=handler,
+            worker_version=worker_version,
+            error=error,
         )
         return [Worknode(view) for view in result]
 
@@ -223,18 +231,22 @@ class Verbs:
         """
         return Worknode(await self.ask("ask", node=name_of(node), text=text))
 
-    async def answer(self, node: Named, text: str, *, question: str | None = None) -> Worknode:
+    async def answer(
+        self, node: Named, text: str, *, question: str | None = None, by: str | None = None
+    ) -> Worknode:
         """
         Answer the question that an agent asked about a task, so that the task can resume.
 
         Pass a question of `questions()` as *node* to answer exactly that one; this raises
         Precondition if it has been closed meanwhile. Otherwise *node* is the task, and *question*
         the `id` of one of several open questions. `show` lists the questions and their answers.
+
+        *by* records for whom a web process answers. It is not verified, and gives no right.
         """
         task, listed = task_and_question(node)
         try:
             chosen = question or listed
-            return Worknode(await self.ask("answer", node=task, text=text, question=chosen))
+            return Worknode(await self.ask("answer", node=task, text=text, question=chosen, by=by))
         except NotFound as error:
             if question is not None or listed is None:
                 raise
@@ -287,16 +299,41 @@ class Verbs:
         return Worknode(await self.ask("reopen", **place, reason=reason, batch=batch))
 
     async def redrive(
-        self, node: Named | None = None, *, batch: str | None = None, fresh: bool = False
+        self,
+        node: Named | None = None,
+        *,
+        batch: str | None = None,
+        fresh: bool = False,
+        from_step: str | None = None,
+        resume: bool = False,
+        worker_version: str | None = None,
+        error: str | None = None,
     ) -> Worknodes:
         """
         Run the failed tasks at and below *node* again, or those of the `map` with the key *batch*.
 
-        With *fresh*, their steps are discarded.
+        Args:
+            node: A task, or an item above the tasks.
+            batch: The key of a `map`.
+            fresh: Discard their steps.
+            from_step: Keep only the steps before this one. A task that is passed as *node* may also
+                be done or cancelled.
+            resume: Continue the cancelled tasks instead, with their steps.
+            worker_version: Choose the tasks whose last run had this `MESH_WORKER_VERSION`.
+            error: Choose the tasks with this text in their error.
         """
-        if node is None and batch is None:
+        if node is None and batch is None and not (worker_version or error):
             raise UsageError("m.redrive needs an item or a batch", hint='"/" means every task')
-        result = await self.ask("redrive", node=name_of(node), batch=batch, fresh=fresh or None)
+        result = await self.ask(
+            "redrive",
+            node=name_of(node),
+            batch=batch,
+            fresh=fresh or None,
+            from_step=from_step,
+            resume=resume or None,
+            worker_version=worker_version,
+            error=error,
+        )
         return [Worknode(view) for view in result]
 
     async def schedule(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, TypedDict
+from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_WORK, OP_RESULT
@@ -12,6 +12,7 @@ from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.questions import Question
 from mesh.features.agents.run_ends import RunEnd, recorded_ends
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
+from mesh.features.agents.worker_versions import recorded_versions
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.runs.ends import EndCause
@@ -67,6 +68,7 @@ class Attempt(TypedDict):
         agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
         no_verdict: The agent's answer was taken as done although it had no verdict.
         usage_is_partial: The agent did not report all of its requests, so `usage` is a lower bound.
+        worker_version: The `MESH_WORKER_VERSION` of its worker, if that had one.
     """
 
     attempt: int
@@ -85,6 +87,7 @@ class Attempt(TypedDict):
     model: str | None
     no_verdict: bool
     usage_is_partial: bool
+    worker_version: NotRequired[str]
 
 
 def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]) -> list[Attempt]:
@@ -102,6 +105,7 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
         if isinstance(stored := to_json(value), dict) and type(stored.get("attempt")) is int
     }
     ends = recorded_ends(replica, task_id)
+    versions = recorded_versions(replica, task_id)
     attempts: list[Attempt] = []
     for number, run in list(enumerate(runs_of(replica, task_id), 1))[-ATTEMPTS_LISTED_MAX:]:
         claim = run.claim
@@ -146,6 +150,8 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
                 "usage_is_partial": run.reported.is_partial,
             }
         )
+        if version := versions.get((author, claim.hlc)):
+            attempts[-1]["worker_version"] = version
     return attempts
 
 

@@ -15,6 +15,7 @@ from mesh.features.agents.registry import agent_name, agent_of, agent_record_id,
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
+from mesh.triggers.failures import FailureCause, ending_of
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.duplicates import distinct_alternates
 from mesh.worknode.gates import check_id
@@ -335,6 +336,16 @@ def standing_failure(replica: Replica, task: WorknodeId) -> str | None:
     if last is None or is_ok(last) or not isinstance(last.value, tuple):
         return None
     return last.value[1] if isinstance(last.value[1], str) else None
+
+
+def failure_reason(context: Context, task: WorknodeId) -> str | None:
+    """Return why a task in the stage `failed` has no result, also if it has expired."""
+    node = context.node
+    reason = standing_failure(node.replica, task)
+    ending = ending_of(node.tasks, task, node.now().wall_ms)
+    if reason is None and ending is not None and ending.cause is FailureCause.EXPIRED:
+        return "it has expired: its `expires_after` ended before a worker had finished it"
+    return reason
 
 
 def next_step_hint(status: str, short: str) -> str:

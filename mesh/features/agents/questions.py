@@ -72,9 +72,11 @@ class Answer(Said):
     An answer to a question on a task, or the note of a node that has closed it.
 
     `by` is the name that its author has given, and `signed_by` the member whose key has signed it.
+    `on_behalf_of` is for whom its author has said that it answers.
     """
 
     signed_by: NotRequired[str]
+    on_behalf_of: NotRequired[str]
     #: Only on a yes that needs an approver: whether it counts as an approver's where the task is.
     counts: NotRequired[bool]
     timed_out: NotRequired[bool]
@@ -177,11 +179,14 @@ def question_write(
     return _comment(task_id, "question", text, author=author, **more)
 
 
-def answer_write(task_id: WorknodeId, keys: list[str], text: str | None, *, author: str) -> Append:
+def answer_write(
+    task_id: WorknodeId, keys: list[str], text: str | None, *, author: str, on_behalf_of: str = ""
+) -> Append:
     """Return the write that answers the questions with these *keys*; None is their timeout."""
     if text is None:
         return _comment(task_id, "answer", TIMED_OUT, author=author, answers=keys, timed_out=True)
-    return _comment(task_id, "answer", text, author=author, answers=keys)
+    more = {"on_behalf_of": on_behalf_of} if on_behalf_of else {}
+    return _comment(task_id, "answer", text, author=author, answers=keys, **more)
 
 
 def approval_write(task_id: WorknodeId, thread: Thread) -> Append:
@@ -269,6 +274,8 @@ def threads_of(replica: Replica, task_id: WorknodeId) -> list[Thread]:
             answer["timed_out"] = True
         if comment.get("withdrawn"):
             answer["withdrawn"] = True
+        if isinstance(person := comment.get("on_behalf_of"), str):
+            answer["on_behalf_of"] = person
         named = answered_keys(comment)
         for thread in threads:
             if is_imported(comment) and thread.step is not None and not thread.is_imported:

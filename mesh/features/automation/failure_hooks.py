@@ -7,8 +7,8 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition
+from mesh.features.agents.claim_views import failure_reason
 from mesh.features.tasks.managing.shortcuts import cancel
-from mesh.features.tasks.outcomes.results import failure_reason
 from mesh.operations.args import AppFailureArgs
 from mesh.operations.context import Context
 from mesh.triggers.failures import Ending, FailureCause, ending_of

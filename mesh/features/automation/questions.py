@@ -302,6 +302,7 @@ async def answer(context: Context, args: AnswerArgs) -> Answered:
     """Answer a task's open questions, and unblock the task so that it can be claimed again."""
     task_id = _task(context, args["node"])
     text = _require_text(args["text"], "answer")
+    person = (args["by"] or "").strip()
     replica = context.node.replica
     is_answered = all(question["answer"] for question in questions_of(context, task_id))
     if is_answered and not is_waiting(context, task_id):
@@ -325,11 +326,11 @@ async def answer(context: Context, args: AnswerArgs) -> Answered:
         )
     answered = open_threads(replica, task_id) if only is None else [only]
     if yes_or_no(text) == NO and any(asks_unknown_outcome(it.question["text"]) for it in answered):
-        return await _decline_rerun(context, task_id)
+        return await _decline_rerun(context, task_id, person)
     if only is not None and only.is_confirmation:
-        await _answer_confirmation(context, task_id, only, text)
+        await _answer_confirmation(context, task_id, only, text, person)
     else:
-        await record_answer(context, task_id, text, only=only)
+        await record_answer(context, task_id, text, only=only, on_behalf_of=person)
     return _answered(context, task_id, answered)
 
 
@@ -338,10 +339,11 @@ def _answered(context: Context, task_id: WorknodeId, threads: list[Thread]) -> A
     return cast("Answered", {**_view(context, task_id), "answered": ids})
 
 
-async def _decline_rerun(context: Context, task_id: WorknodeId) -> Answered:
+async def _decline_rerun(context: Context, task_id: WorknodeId, person: str) -> Answered:
     """Note a no to running an interrupted exclusive task again, and leave the question open."""
     replica = context.node.replica
-    await context.submit([comment_on(context, task_id, "No: do not run this task again.")])
+    text = "No: do not run this task again." + (f" On behalf of {person}." if person else "")
+    await context.submit([comment_on(context, task_id, text)])
     short = short_id(replica, address_of(replica.store, task_id))
     hint = (
         f"task {short} does not run again, and keeps waiting; if its work is done: "
@@ -372,7 +374,7 @@ def _chosen(context: Context, task_id: WorknodeId, name: str | None) -> Thread |
 
 
 async def _answer_confirmation(
-    context: Context, task_id: WorknodeId, thread: Thread, text: str
+    context: Context, task_id: WorknodeId, thread: Thread, text: str, person: str
 ) -> None:
     """Record a yes or no. `mesh.features.policy.protected_effects` decides who may say yes."""
     if (word := yes_or_no(text)) is None:
@@ -381,14 +383,16 @@ async def _answer_confirmation(
             hint="answer yes or no; to say more, use `mesh comment`",
         )
     if not may_sign_approval(context, task_id) or is_restricted_to_fields(context):
-        await record_answer(context, task_id, word, only=thread)
+        await record_answer(context, task_id, word, only=thread, on_behalf_of=person)
         return
     approval = [approval_write(task_id, thread)] if word == YES else []
     if permission_filter(context, APPROVE | COMMENT | WRITE)(task_id):
-        await record_answer(context, task_id, word, *approval, only=thread)
+        await record_answer(context, task_id, word, *approval, only=thread, on_behalf_of=person)
         return
     # One grant must cover a whole entry, and the caller has WRITE from another grant, if at all.
-    comment = answer_write(task_id, [thread.key], word, author=caller_name(context))
+    comment = answer_write(
+        task_id, [thread.key], word, author=caller_name(context), on_behalf_of=person
+    )
     await context.submit([comment, *approval])
     if step_questions.is_answered(context.node, task_id):
         with suppress(Denied):  # A node with WRITE then resumes the task.

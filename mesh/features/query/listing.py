@@ -16,6 +16,7 @@ from crdt.classes import frozen
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.handler_names import skill_of
 from mesh.features.agents.assignment import name_of, ownership_filter
+from mesh.features.agents.worker_versions import last_run_filter
 from mesh.features.index import text as text_index
 from mesh.features.index.items import State, tag
 from mesh.features.index.service import current_index
@@ -144,6 +145,8 @@ class Query:
     stage: AnyOf = None
     due: str | None = None
     batch: str | None = None
+    worker_version: str | None = None
+    error: str | None = None
     handler: AnyOf = None
     brief: bool = False
     sort: str | None = None
@@ -157,6 +160,8 @@ class Query:
 
 async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] | Brief:
     query = _with_own_name(context, Query(**args))
+    if (query.worker_version or query.error) and not (query.stage or query.status):
+        query = evolve(query, stage=Stage.FAILED.value)
     if not query.brief:
         return await run_query(context, query)
     query = evolve(query, limit=WORKNODES_MAX, fields=None)
@@ -368,7 +373,9 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
     stage_words = list(filter(is_stage_word, statuses))
     has_stage_as_status = stage_filter(context, stage_words)
     is_in_batch = None if query.batch is None else partial(_is_in_batch, context, query.batch)
-    if not (statuses or names or is_mine or is_in_stage or is_in_batch):
+    has_last_run = last_run_filter(context, version=query.worker_version, error=query.error)
+    tests = [test for test in (is_in_stage, is_mine, is_in_batch, has_last_run) if test]
+    if not (statuses or names or tests):
         return None
 
     @cache
@@ -385,7 +392,7 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
             or (stage_words and has_stage_as_status(item))
         ):
             return False
-        return all(test(item) for test in (is_in_stage, is_mine, is_in_batch) if test)
+        return all(test(item) for test in tests)
 
     return matches
 

@@ -22,6 +22,7 @@ from mesh.features.reporting.setup_needed import (
     setup_needed,
 )
 from mesh.features.reporting.slowed_workers import slowed_workers
+from mesh.features.reporting.snoozing_tasks import snoozing_tasks
 from mesh.features.reporting.unserved_swarms import frozen_alerts, outage_alerts
 from mesh.features.reporting.waits import Found, Waits
 from mesh.operations.context import Context
@@ -61,6 +62,7 @@ MESH_PROBLEMS: Final = (
     MeshProblem(frozen_alerts, check="workers", topic="swarms"),
     MeshProblem(outage_alerts, check="workers", topic="swarms", is_timed=True),
     MeshProblem(slowed_workers, check=None),
+    MeshProblem(snoozing_tasks, check=None, is_warning=True),
     MeshProblem(partial(setup_needed, code=SETUP_NEEDED), check="landing"),
     MeshProblem(partial(setup_needed, code=SERVICE_FAILING), check="services", is_warning=True),
     # An alert would go to the channel that fails.

@@ -262,7 +262,11 @@ class _Waiter:
         node = self.context.node
         require_not_revoked(self.context)  # Otherwise its worker would wait in vain.
         await refresh_backlog(node, TimeSlices(node))
-        options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
+        options = ClaimOptions(
+            offline=self.args["offline"],
+            branch=self.args["branch"],
+            worker_version=self.args["worker_version"],
+        )
         while True:
             self._selected.clear()
             self._head_start_end_s = math.inf

@@ -172,13 +172,15 @@ def _restart(
 def _marks(
     replica: Replica, task: WorknodeId, finisher: RunKey | None
 ) -> dict[RunKey, list[Marked]]:
-    records = [(signer, step) for signer, step in steps_by_signer(replica, task) if step.marks]
+    # After `mesh redrive --from`, the line has copies. Their items are in the originals' files.
+    stored = steps_by_signer(replica, task)
+    records = [(signer, step) for signer, step in stored if step.marks and step.original is None]
     if not records:
         return {}
-    kept = {(step.run, step.number) for step in _line(replica, task, finisher).steps}
+    kept = {step.source for step in _line(replica, task, finisher).steps}
     marks: dict[RunKey, list[Marked]] = {}
     for signer, step in records:
-        is_kept = (step.run, step.number) in kept
+        is_kept = step.source in kept
         of_run = marks.setdefault(RunKey(task, signer, step.attempt), [])
         of_run += (Marked(mark, step, is_kept) for mark in marks_in(step.marks))
     return marks

@@ -379,6 +379,12 @@ QUESTIONS: Final = Family(
                     help="Answer only this question; `mesh questions` has the ids.",
                 ),
                 Argument(
+                    "by",
+                    value="TEXT",
+                    bytes_max=256,
+                    help="Record for whom you answer. It is not verified, and gives no right.",
+                ),
+                Argument(
                     "from_run",
                     "flag",
                     default=False,

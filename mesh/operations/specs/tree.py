@@ -296,6 +296,13 @@ _LISTED: Final = (
     ),
     Argument("batch", value="KEY", help="List only the tasks of the `map` with this key."),
     Argument("handler", value="NAME", help="List only the tasks of this handler of a `mesh.App`."),
+    Argument(
+        "worker_version",
+        value="VERSION",
+        help="List only failed tasks whose last run had this MESH_WORKER_VERSION. With --stage or "
+        "--status, list those tasks instead of the failed ones.",
+    ),
+    Argument("error", value="TEXT", help="List only failed tasks with TEXT in their error."),
     BRIEF,
     Argument("sort", value="FIELD", help="Sort by FIELD; --sort=-FIELD sorts descending."),
     Argument("fields", value="F,…", help="Show only these fields."),

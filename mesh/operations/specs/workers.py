@@ -6,7 +6,7 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 from mesh.operations.specs import policy, tasks
-from mesh.operations.specs.programs import GROUP_CHOICE
+from mesh.operations.specs.programs import GROUP_CHOICE, WORKER_VERSION
 
 _READY: Final = next(spec for spec in tasks.TASKS.operations if spec.name == "ready")
 _PROCESS: Final = next(spec for spec in _READY.arguments if spec.name == "process")
@@ -47,6 +47,7 @@ FAMILY: Final = Family(
                 ),
                 Argument("skip", "texts", default=(), help="The ids of tasks to skip."),
                 *GROUP_CHOICE,
+                WORKER_VERSION,
             ),
             effect="write",
             acts=True,

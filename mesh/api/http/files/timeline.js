@@ -49,9 +49,9 @@ export function timeline({ created, attempts = [], corrections = [], fields }) {
 const entry = (key, symbol, title, at, ...body) => h('li', { 'data-key': key }, symbol,
   h('div.body', {}, h('p.line', {}, h('span', {}, title), at && time(at)), body));
 
-function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, cause, reason, explanation, usage, agent, model, usage_is_partial: isPartial }) {
+function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, cause, reason, explanation, usage, agent, model, usage_is_partial: isPartial, worker_version: version }) {
   const [text, stage] = CAUSES[cause] ?? OUTCOMES[outcome] ?? [outcome, 'cancelled'];
-  const facts = [explanation, by, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
+  const facts = [explanation, by, version && `version ${version}`, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
     costOf(usage) && `${isPartial ? 'at least ' : ''}${costOf(usage)}`].filter(Boolean);
   return entry(`attempt ${machine} ${number}`, stageIcon(stage, { 'aria-hidden': 'true' }),
     [h('b', {}, `Run ${run}`), ` ${text}`], ended ?? started,
@@ -59,11 +59,11 @@ function attempt({ attempt: number, run, node_id: machine, by, started, ended, o
     reason && outcome !== 'asked' && outcome !== 'done' && h('div.bubble', {}, reason.startsWith('Rejected by') ? markdown(reason) : output(reason)));
 }
 
-function comment({ type, text, author, at }, index) {
+function comment({ type, text, author, at, on_behalf_of: person }, index) {
   const show = type === 'question' ? questionText : markdown;
   const verb = type === 'question' ? 'asked' : type === 'answer' ? 'answered' : 'commented';
   return entry(`comment ${index}`, type === 'question' ? stageIcon('needs_answer', { 'aria-hidden': 'true' }) : icon(COMMENT_ICON),
-    [h('b', {}, plain(author)), ` ${verb}`], at,
+    [h('b', {}, plain(author)), ` ${verb}`, typeof person === 'string' && ` on behalf of ${plain(person)}`], at,
     h('div.bubble', {}, show(verb === 'commented' ? text : text.replace(/^\w+: /, ''))));
 }
 

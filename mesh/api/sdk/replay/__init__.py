@@ -19,6 +19,7 @@ Answering it:
 - `returns` converts a result to the class in `returns=`, and `defaults` lets that class keep a
   default that does not fit its field's type.
 - `catches` decides which errors later runs get again.
+- `patches` decides whether a task is past a call of `task.patched`.
 - `receipts` decides which messages count as taken, after a `receive` was cancelled.
 - `order` makes parallel steps end in their stored order.
 - `traffic` keeps a question, which ends the run, from cutting off a step that is under way.

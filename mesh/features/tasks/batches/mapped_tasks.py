@@ -23,7 +23,7 @@ from mesh.worknode.made_tasks import has_mapped, mapped_tasks
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import register
 from mesh.worknode.stage import END_STAGES, Stage
-from mesh.worknode.steps import era_of, has_steps
+from mesh.worknode.steps import continued_line, has_steps
 from mesh.worknode.store import Store
 
 _PASSED_ON: Final = "the task that waited for it was cancelled"
@@ -59,21 +59,28 @@ async def pass_cancellation_on(context: Context, task: WorknodeId) -> None:
 
 async def reopen_passed_on(context: Context, children: Iterable[WorknodeId]) -> None:
     """Reopen the *children* that `pass_cancellation_on` cancelled, as their task runs again."""
-    replica = context.node.replica
     for child in children:
-        is_passed_on = register(replica, child, NS_PLAIN, REASON) == _PASSED_ON
-        if not is_passed_on or handled_by(replica.store, child) is not None:
-            continue
-        if _stage(context, child) is Stage.CANCELLED:
-            revival = revival_writes(replica.store, child, is_afresh=False)
+        if is_cancelled_with_its_maker(context, child):
+            revival = revival_writes(context.node.replica.store, child, is_afresh=False)
             await context.submit([*writer_for(context, child).queued(), *revival])
+
+
+def is_cancelled_with_its_maker(context: Context, child: WorknodeId) -> bool:
+    """Whether `pass_cancellation_on` has cancelled *child*, whose `on_failure` has not begun."""
+    replica = context.node.replica
+    is_passed_on = register(replica, child, NS_PLAIN, REASON) == _PASSED_ON
+    if not is_passed_on or handled_by(replica.store, child) is not None:
+        return False
+    return _stage(context, child) is Stage.CANCELLED
 
 
 def failed_children(context: Context, task: WorknodeId) -> list[WorknodeId]:
     """Return the children that have failed since the task's last fresh start."""
     replica = context.node.replica
     record = replica.store.worknodes[task]
-    children = mapped_tasks(record, era_of(replica, task)) if has_mapped(record) else []
+    if not has_mapped(record):
+        return []
+    children = mapped_tasks(record, continued_line(replica, task, ()).era_of_children)
     return [child for child in children if _stage(context, child) is Stage.FAILED]
 
 

@@ -10,12 +10,13 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from mesh.core.errors import UsageError
 from mesh.core.json_values import value_or_text
+from mesh.features.agents.claim_views import failure_reason
 from mesh.features.agents.usage import MICROS_PER_USD
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.tallies import cost_micros
 from mesh.features.query import export as tree_export
 from mesh.features.tasks.batches import batches, table_formats
-from mesh.features.tasks.outcomes.results import failure_reason, whole_result
+from mesh.features.tasks.outcomes.results import whole_result
 from mesh.operations.args import BatchPageArgs, ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX

@@ -14,11 +14,12 @@ from crdt.classes import define, field
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
 from mesh.core.step_keys import CHILD_KEY
+from mesh.features.agents.claim_views import failure_reason
 from mesh.features.policy import tenants
 from mesh.features.tasks.batches.item_watch import ItemWatch
 from mesh.features.tasks.batches.mapped_tasks import reopen_passed_on
 from mesh.features.tasks.outcomes.claim_outcomes import is_called_off
-from mesh.features.tasks.outcomes.results import failure_reason, whole_result
+from mesh.features.tasks.outcomes.results import whole_result
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.features.tree.made_items import maker_of, note_made
 from mesh.operations.args import (

@@ -6,7 +6,8 @@ to the local replica, and takes effect on another machine when the write arrives
 or a revocation also reports the work that it does not stop.
 
 - `shortcuts` has the commands `close`, `cancel`, `reopen`, `defer`, `unarchive` and `why`.
-- `queue` has the commands `assign`, `handoff`, `redrive` and `wait`.
+- `queue` has the commands `assign`, `handoff`, `redrive` and `wait`. `rewinding` has the options
+  `--from` and `--resume` of `redrive`, and `requeueing` requeues one task.
 - `dependencies` adds, removes and waives dependencies, and lists what prerequisites have produced.
 - `pause` pauses and resumes a subtree.
 - `brake` reports what `mesh pause --now` stops, what goes on, and which machines may not know.

@@ -16,25 +16,30 @@ from mesh.features.agents.claim_views import (
     describe_obstacle,
     work_view,
 )
+from mesh.features.agents.worker_versions import last_run_filter
+from mesh.features.index.items import State
+from mesh.features.index.service import current_index
+from mesh.features.index.subtrees import Where, scan
 from mesh.features.memory.messages import address_of, send
 from mesh.features.tasks.batches import batches
 from mesh.features.tasks.batches.mapped_tasks import failed_children, has_progress
 from mesh.features.tasks.claiming.claims import release
 from mesh.features.tasks.managing.handled_tasks import without_handled
+from mesh.features.tasks.managing.requeueing import has_expired, requeue
+from mesh.features.tasks.managing.rewinding import rewind
 from mesh.features.tasks.steering.step_questions import withdraw_other_lines
 from mesh.features.tree.handlers import update_sets
 from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
-from mesh.worknode.declared import revival_writes
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
+from mesh.worknode.gates import checked_task
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, short_id
-from mesh.worknode.parts import current_part
+from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.pruned import require_unpruned
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.steps import fresh_start_write
-from mesh.worknode.task_state import FREE
 from mesh.worknode.text import instant_value, parse_duration, to_json
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -107,66 +112,113 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
 
 
 async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
-    """Requeue the failed or expired tasks at and below an item."""
-    replica = context.node.replica
-    backlog = context.node.tasks
+    """Requeue the failed or expired tasks at and below an item, or with `resume` the cancelled."""
+    _check_redrive_options(args)
     root = context.subtree(args["node"])
+    is_chosen = last_run_filter(context, version=args["worker_version"], error=args["error"])
     batch = None if args["batch"] is None else await batches.find(context, root, args["batch"])
-    now_ms = context.node.now().wall_ms
-    requeued = []
-    open_tasks = backlog.open(with_parts=False)
-    for task_id in open_tasks if batch is None else sorted({*batch.unfinished()} & {*open_tasks}):
-        row = backlog.row(task_id)
-        assert row is not None, "it is open"
-        current = backlog.row(current_part(replica.store, task_id)) or row
-        # A lifetime bounds the wait for a claim, and not that for a review or an answer.
-        awaits_claim = current.holder is None and current.status in FREE
-        has_expired = awaits_claim and backlog.has_expired(task_id, now_ms)
-        is_below = task_id == root or root in ancestors_of(replica.store, task_id)
-        if is_below and (has_expired or current.status in {"failed", "expired"}):
-            requeued.append((task_id, has_expired, row.since_ms))
-    if not requeued and (row := backlog.row(root)) and row.is_task:
+    tasks = await _ended_tasks(context, root, batch, args)
+    if is_chosen is not None and not (tasks := list(filter(is_chosen, tasks))):
+        context.warn("no task matches --worker-version and --error; see: mesh list --stage failed")
+    if not args["fresh"] and args["from_step"] is None:
+        unhandled = without_handled(context, tasks, root)
+        tasks = [task_id for task_id in tasks if task_id in unhandled]
+    if args["resume"] or args["from_step"] is not None:
+        tasks = await rewind(context, tasks, args["from_step"])
+    else:
+        if args["fresh"] and not args["node"] and batch is None and is_chosen is None:
+            _warn_of_lost_steps(context, tasks)
+        tasks = await _requeue_all(context, tasks, is_fresh=args["fresh"])
+    return [context.response(task_id) for task_id in tasks]
+
+
+def _check_redrive_options(args: RedriveArgs) -> None:
+    if args["fresh"] + args["resume"] + (args["from_step"] is not None) > 1:
+        raise UsageError("--fresh, --from and --resume exclude each other", hint="pass one of them")
+    if args["resume"] and not args["node"] and args["batch"] is None:
+        raise UsageError(
+            "--resume would continue every cancelled task of the mesh",
+            hint="name a task, an item above the tasks, or --batch KEY",
+        )
+
+
+async def _ended_tasks(
+    context: Context, root: WorknodeId, batch: batches.Contents | None, args: RedriveArgs
+) -> list[WorknodeId]:
+    """Return the tasks that a redrive is about. Raises Precondition if *root* is another task."""
+    stage = context.node.tasks.stage(root, context.node.now().wall_ms)
+    short = short_id(context.node.replica, root)
+    is_one_task = stage is not None and batch is None
+    if is_one_task and args["resume"]:
+        if stage is not Stage.CANCELLED:
+            raise Precondition(
+                f"{short} is not cancelled, so it cannot be resumed",
+                hint=f"to continue a failed task with its steps: mesh redrive {short}",
+            )
+        return [root]
+    if is_one_task and args["from_step"] is not None:
+        if stage not in {Stage.FAILED, Stage.DONE, Stage.CANCELLED}:
+            raise Precondition(
+                f"{short} has not ended, so its steps cannot run again",
+                hint=f"cancel it first: mesh cancel {short}",
+            )
+        return [root]
+    if args["resume"]:
+        return await _cancelled_tasks(context, root, batch)
+    failed = _failed_tasks(context, root, batch)
+    if not failed and stage is not None:
         raise Precondition(
-            f"{short_id(replica, root)} has neither failed nor expired, so it cannot be requeued",
+            f"{short} has neither failed nor expired, so it cannot be requeued",
             hint="see why tasks are not ready: mesh ready --explain",
         )
-    if not args["fresh"]:
-        kept = without_handled(context, [task_id for task_id, *_ in requeued], root)
-        requeued = [entry for entry in requeued if entry[0] in kept]
-    if args["fresh"] and not args["node"] and batch is None:
-        _warn_of_lost_steps(context, [task_id for task_id, *_ in requeued])
-    for task_id, *_ in list(requeued):
-        part = current_part(replica.store, task_id)
-        if args["fresh"]:
+    return failed
+
+
+def _failed_tasks(
+    context: Context, root: WorknodeId, batch: batches.Contents | None
+) -> list[WorknodeId]:
+    store = context.node.replica.store
+    backlog = context.node.tasks
+    failed = []
+    open_tasks = backlog.open(with_parts=False)
+    for task_id in open_tasks if batch is None else sorted({*batch.unfinished()} & {*open_tasks}):
+        current = backlog.row(current_part(store, task_id)) or backlog.row(task_id)
+        assert current is not None, "it is open"
+        has_failed = current.status in {"failed", "expired"} or has_expired(context, task_id)
+        if has_failed and (task_id == root or root in ancestors_of(store, task_id)):
+            failed.append(task_id)
+    return failed
+
+
+async def _cancelled_tasks(
+    context: Context, root: WorknodeId, batch: batches.Contents | None
+) -> list[WorknodeId]:
+    if batch is not None:
+        return [task for task, stage in await batch.stages(context) if stage is Stage.CANCELLED]
+    found: list[WorknodeId] = []
+    index = await current_index(context.node)
+    await scan(index, root, "id", Where(f"state = {State.CANCELLED}"), found.append)
+    store = context.node.replica.store
+    # Parts and the checks of gates are cancelled by the mesh, and follow their tasks.
+    return [task for task in found if not (part_of(store, task) or checked_task(store, task))]
+
+
+async def _requeue_all(
+    context: Context, tasks: list[WorknodeId], *, is_fresh: bool
+) -> list[WorknodeId]:
+    """Return the requeued tasks, which include the failed children of their maps."""
+    requeued = list(tasks)
+    for task_id in tasks:
+        part = current_part(context.node.replica.store, task_id)
+        if is_fresh:
             await context.submit([fresh_start_write(part)])
             await withdraw_other_lines(context, part)
-        # Requeue failed children before their task, which would otherwise fail on them again.
-        children = () if args["fresh"] else without_handled(context, failed_children(context, part))
-        for child in sorted(set(children) - {it for it, *_ in requeued}) if children else ():
-            row = context.node.tasks.row(child)
-            has_expired = context.node.tasks.has_expired(child, now_ms)
-            requeued.insert(0, (child, has_expired, row.since_ms if row else now_ms))
-    for task_id, has_expired, since_ms in requeued:
-        await _requeue(context, task_id, since_ms if has_expired else None, is_afresh=args["fresh"])
-    return [context.response(task_id) for task_id, *_ in requeued]
-
-
-async def _requeue(
-    context: Context, task: WorknodeId, expired_since_ms: int | None, *, is_afresh: bool
-) -> None:
-    """*expired_since_ms* is the creation of a task that has expired."""
-    node = context.node
-    fields = [("status", "pending")]
-    if expired_since_ms is not None:
-        # A lifetime counts from the task's creation, so under the swarm's default an expired task
-        # would expire again at once. Give the task its own lifetime: its age plus the default.
-        lifetime_s = node.tasks.default_lifetime_s(task)
-        age_s = (node.now().wall_ms - expired_since_ms) // 1_000 + 1
-        fields.append(("expires_after", "" if lifetime_s is None else f"{age_s + lifetime_s}s"))
-    async with node.one_entry():
-        if revival := revival_writes(node.replica.store, task, is_afresh=is_afresh):
-            await context.submit(revival)
-        await update_sets(context, task, set=tuple(fields))
+        elif children := without_handled(context, failed_children(context, part)):
+            # Requeue failed children before their task, which would otherwise fail on them again.
+            requeued[:0] = sorted(children - set(requeued), reverse=True)
+    for task_id in requeued:
+        await requeue(context, task_id, is_afresh=is_fresh)
+    return requeued
 
 
 def _warn_of_lost_steps(context: Context, tasks: list[WorknodeId]) -> None:

@@ -15,12 +15,10 @@ from mesh.core.writes import Append, Create, SetRegister, Write
 from mesh.features.agents.claim_views import (
     Caller,
     claim_for_result,
-    standing_failure,
     stored_result,
 )
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.triggers.failures import FailureCause, ending_of
 from mesh.worknode.inputs import joined_text, split_text
 from mesh.worknode.reading import log, register
 from mesh.worknode.text import node_of, node_value
@@ -113,13 +111,3 @@ def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, boo
         if (author, attempt) == (replica.author_of(claim.at), str(claim.attempt)):
             mark = rest
     return restored_result(value if isinstance(value, str) else None, mark)
-
-
-def failure_reason(context: Context, task: WorknodeId) -> str | None:
-    """Return why a task in the stage `failed` has no result, also if it has expired."""
-    node = context.node
-    reason = standing_failure(node.replica, task)
-    ending = ending_of(node.tasks, task, node.now().wall_ms)
-    if reason is None and ending is not None and ending.cause is FailureCause.EXPIRED:
-        return "it has expired: its `expires_after` ended before a worker had finished it"
-    return reason

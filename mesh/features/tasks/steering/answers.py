@@ -34,6 +34,7 @@ async def record_answer(
     *more: Write,
     requeues: bool = True,
     only: Thread | None = None,
+    on_behalf_of: str = "",
 ) -> None:
     """
     Write the answer to the open questions, or *only* to one, together with *more*.
@@ -46,7 +47,7 @@ async def record_answer(
     answered = [thread.key for thread in threads if only is None or thread.key == only.key]
     left = _texts_left(context, task, answered)
     writes: list[Write] = [
-        answer_write(task, answered, text, author=caller_name(context)),
+        answer_write(task, answered, text, author=caller_name(context), on_behalf_of=on_behalf_of),
         *stops.lift_questions(writer, besides=left),
         *more,
     ]

@@ -206,27 +206,26 @@ def test_the_versioned_handler_passes_its_rehearsals(shop):
         assert shop.calls == [("pay", "A", 28)], rehearsal
 
 
-def test_a_deployment_keeps_waiting_tasks_on_their_path(shop, m):
+def test_a_deployment_and_its_rollback_keep_waiting_tasks_on_their_path(shop, m):
     def serve(module):
         m.serve(module.refund, replay=True, until_empty=True)
+        return {question["text"]: question for question in m.questions()}
 
-    old = recipe("deploy")
-    old.VERSION = 1
     new = recipe("deploy")
+    old = defined(code_of(STEPS, "# deploy.py\n").replace('task.patched("fee")', "False"))
     tasks = [m.create("Before", input="A")]
     serve(old)
-    tasks.append(m.create("After", input="B"))
-    serve(new)
-    asked = {question["text"]: question for question in m.questions()}
-    m.answer(asked["Refund $28 for order B?"], "yes")
-    with next(m.work(replay=True)) as task:
-        old.refund(task)
-    assert (m.show(tasks[1]).stage, shop.calls) == ("waiting", [])
-    m.ask("defer", node=tasks[1], until="now")
+    tasks += [m.create("After", input=order) for order in "BC"]
+    asked = serve(new)
     m.answer(asked["Refund $30 for order A?"], "yes")
+    m.answer(asked["Refund $28 for order B?"], "yes")
     serve(new)
-    assert sorted(shop.calls) == [("pay", "A", 30), ("pay", "B", 28)]
-    assert [(m.show(it).stage, m.show(it)["flags"]) for it in tasks] == [("done", [])] * 2
+    m.answer(asked["Refund $28 for order C?"], "yes")
+    m.answer(serve(old)["Refund $30 for order C?"], "yes")
+    serve(new)
+    assert sorted(shop.calls) == [("pay", "A", 30), ("pay", "B", 28), ("pay", "C", 30)]
+    flags = [[flag["code"] for flag in m.show(it)["flags"]] for it in tasks]
+    assert flags == [[], [], ["steps_mixed"]]
 
 
 @pytest.mark.parametrize(

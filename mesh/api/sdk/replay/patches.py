@@ -1,0 +1,63 @@
+"""
+The answers of `task.patched`: whether a task takes the path of the new code.
+
+A task that is already past the call must stay on its old path. It is past the call if a stored
+record has not been reached when the call is made. The first answer for a name is stored with the
+next record, and holds for the whole part. Only a rollback changes it, from true to false:
+`mesh.worknode.patches` finds the steps that code without the call has stored since.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable
+
+from mesh.api.sdk.replay.line import Line, Record
+from mesh.api.sdk.replay.scopes import inner_prefix
+from mesh.core import step_keys
+
+
+class Patches:
+    """The answers of one run. Outside the event loop, only `answers` may be read."""
+
+    def __init__(self) -> None:
+        #: By the name that the handler has passed.
+        self.answers: dict[str, bool] = {}
+        self._unstored: list[Record] = []
+
+    def decide(self, name: str, line: Line, called: Collection[str]) -> bool:
+        """Return the answer for *name*. *called* has the keys of the calls that came before."""
+        if name in self.answers:
+            return self.answers[name]
+        key = step_keys.patch_key(name)
+        stored = line.patches.get(key)
+        if stored is None:
+            answer = _are_reached(line.records_of_calls(), line, called)
+        else:
+            answer = stored and _are_reached(line.bypassing.get(key, ()), line, called)
+        if answer or stored is not False:
+            self._unstored.append(Record(key=key, name=f"patched {name}", text=json.dumps(answer)))
+        self.answers[name] = answer
+        return answer
+
+    def take_notes(self) -> list[Record]:
+        """Return the notes to store before the run's next record."""
+        notes = self._unstored
+        self._unstored = []
+        return notes
+
+
+def _are_reached(records: Iterable[str], line: Line, called: Collection[str]) -> bool:
+    """Whether each record belongs to a call that was made, or lies within a finished one."""
+    names = line.names()
+    finished = (key for key in called if key in line.results or line.kept_error(key))
+    # A note does not say which step is around it, but its name begins with that step's.
+    skipped = tuple(
+        inner_prefix(name)
+        for key in finished
+        if (name := names.get(key) or names.get(step_keys.error_key(key)))
+    )
+    return all(
+        step_keys.call_key_of(key) in called or names.get(key, "").startswith(skipped)
+        for key in records
+    )

@@ -1,0 +1,61 @@
+"""`task.patched`. `mesh.api.sdk.replay.patches` has the rules for its answer."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final, NoReturn
+
+from mesh.api.sdk.errors import Fail, Unsupported
+from mesh.api.sdk.handler_context import HANDLING
+from mesh.api.sdk.replay.branches import task_or_thread
+from mesh.api.sdk.run import Origin, Run
+from mesh.api.sdk.step_questions import PendingConfirmation
+from mesh.api.sdk.steps import Steps
+from mesh.core.errors import UsageError
+
+_NAME_CHARACTERS_MAX: Final = 100
+
+
+def patching(run: Run, steps: Steps, name: object) -> Callable[[], Awaitable[bool]]:
+    """Check a call of `patched`, in any thread, and return what answers it."""
+    if not isinstance(name, str) or not name.strip() or len(name) > _NAME_CHARACTERS_MAX:
+        raise UsageError(
+            f"invalid name for task.patched: {name!r:.60}",
+            hint=f'name the change in at most {_NAME_CHARACTERS_MAX} characters, as in "fee"',
+        )
+    if _is_in_parallel_branch(run):
+        steps.checks.refuse(
+            Fail(
+                f"task.patched {name!r:.60} was called in a parallel branch, where timing would "
+                "decide its answer; call it in the handler, before the branches start"
+            )
+        )
+    called = frozenset[str]() if name in steps.patches.answers else steps.calls_so_far()
+
+    async def answer() -> bool:
+        if not await run.link.node_is_at_least(0, 11):
+            raise Unsupported.of("task.patched", "0.11.0")
+        await steps.load(run.scope)
+        return steps.patches.decide(name, steps.line, called)
+
+    return answer
+
+
+def _is_in_parallel_branch(run: Run) -> bool:
+    if (handling := HANDLING.get()) is None:
+        # A pool's thread lacks the handler's context. A task outside `serve` may have no block.
+        return run.origin is Origin.SERVE
+    return handling.owner is not task_or_thread()
+
+
+class PendingPatch(PendingConfirmation):
+    """The coroutine of an async `task.patched`, which would be true without `await`."""
+
+    def _note_tested(self) -> NoReturn:
+        self.close()
+        self._checks.refuse(
+            Fail("task.patched was used without `await`; write: if await task.patched(…)")
+        )
+
+    def __del__(self) -> None:
+        """Unlike a confirmation, a dropped call has allowed nothing."""

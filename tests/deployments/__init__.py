@@ -1,0 +1,1 @@
+"""Deployments and repairs, on virtual clusters. The handlers' own counts judge them."""
