@@ -46,6 +46,10 @@ class Allowance(Enum):
         "reference/python/steps.md",
         "by a machine that does not know its children, those go on beside the new ones",
     )
+    UNKNOWN_CHILD = (
+        "reference/python/steps.md",
+        "a child may start before the cancellation is passed on",
+    )
     SCHEDULES_TASK = (
         "reference/tasks/workers.md",
         "Both sides create the same task by its key, or by a schedule.",

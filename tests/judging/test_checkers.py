@@ -384,6 +384,12 @@ ALLOWED = {
         *run("x.0", "h1", 200, 210),
         *run("x.0", "h1", 205, 215),
     ],
+    Allowance.UNKNOWN_CHILD: [
+        *SPLIT,
+        *run("x", "h2", 100, 137, outcome="Stopped"),
+        *decision("cancel", "x", 110),
+        *run("x.0", "h1", 136, 137, outcome="Stopped"),
+    ],
     Allowance.SCHEDULES_TASK: [
         line(0, "shares", by_region=False),
         *SPLIT,

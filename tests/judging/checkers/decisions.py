@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from attrs import evolve
+
+from tests.judging.allowances import Allowance
 from tests.judging.checkers.repeats import STOPPING_S
 from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import ALL, History
@@ -42,7 +45,9 @@ def stops(history: History) -> Findings:
     for start in history["start"]:
         for stop in _stops(history, start, *LIFTS):
             if history.must_know(start, stop):
-                yield _despite(history, start, "starts", stop)
+                finding = _despite(history, start, "starts", stop)
+                is_allowed = _is_unknown_child(history, start, stop)
+                yield evolve(finding, allowance=Allowance.UNKNOWN_CHILD) if is_allowed else finding
     for effect in history["effect"]:
         # The brake stops no exclusive task, and a subtask's run goes on at a cancellation.
         whats = ["cancel"] if effect["key"] == root_of(effect["key"]) else []
@@ -51,6 +56,18 @@ def stops(history: History) -> Findings:
         for stop in _stops(history, effect, *whats):
             if history.must_know(effect, stop, STOPPING_S):
                 yield _despite(history, effect, f"begins {effect['step']!r}", stop)
+
+
+def _is_unknown_child(history: History, start: Line, stop: Line) -> bool:
+    """Whether a map's child starts just after a fault that hid its parent's run from a cancel."""
+    if stop["what"] != "cancel" or not is_in_map(start["key"]):
+        return False
+    return any(
+        fault.start <= stop["t"] <= fault.end
+        for run in history.runs[root_of(start["key"])]
+        if run.host != stop["host"]
+        for fault in history.faults_of({run.host, stop["host"]}, start["t"], start["t"])
+    )
 
 
 def _despite(history: History, line: Line, act: str, stop: Line) -> Finding:
