@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
 import pkgutil
 import re
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -13,6 +15,7 @@ from pathlib import Path
 import pytest
 from attrs import frozen
 
+from tests.apps.typed_program import PROGRAM
 from tests.cli.machine import LOOPBACK_ONLY
 
 pytestmark = pytest.mark.full
@@ -193,6 +196,36 @@ def test_type_checkers_find_the_packages(installed: Environment) -> None:
     folder = installed.site / (installed.site / "worknode_mesh.pth").read_text().split()[0]
     assert (folder / "mesh/__init__.py").exists()
     assert installed.run("-c", f"import sys; print({str(folder)!r} in sys.path)") == "False\n"
+
+
+def checker_command(checker: str, python: Path) -> list[str]:
+    if checker == "mypy":
+        return [sys.executable, "-m", "mypy", "--strict", "--python-executable", str(python)]
+    # Pyright's own launcher would look for updates, and download Node.js.
+    if (node := shutil.which("node")) is None:
+        pytest.skip("pyright needs Node.js")
+    script = Path(importlib.util.find_spec("pyright").origin).with_name("dist") / "index.js"
+    return [node, str(script), "--pythonpath", str(python)]
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("checker", ["mypy", "pyright"])
+def test_a_type_checker_finds_exactly_the_mistakes_in_an_app(
+    installed: Environment, checker: str
+) -> None:
+    project = installed.folder / "project"
+    project.mkdir()
+    lines = PROGRAM.splitlines()
+    (project / "wrong.py").write_text(PROGRAM)
+    (project / "right.py").write_text("\n".join(it for it in lines if not it.endswith("# wrong")))
+    (project / "pyrightconfig.json").write_text('{"typeCheckingMode": "strict"}')
+    command = [*checker_command(checker, installed.folder / "bin/python"), "right.py", "wrong.py"]
+
+    done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)
+
+    found = set(re.findall(r"(\w+)\.py:(\d+)(?::\d+ -|:) error", done.stdout))
+    planted = {("wrong", str(n)) for n, it in enumerate(lines, 1) if it.endswith("# wrong")}
+    assert found == planted, done.stdout + done.stderr
 
 
 def test_a_script_called_mesh_runs_once(installed: Environment) -> None:
