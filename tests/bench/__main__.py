@@ -30,6 +30,7 @@ BENCHMARKS = (
     "task_cost",
     "tiny_tasks",
     "tenants",
+    "apps",
     "steps",
     "latency",
     "streams",

@@ -34,7 +34,7 @@ _CASES: Final = (
 
 
 @contextmanager
-def _node() -> Iterator[tuple[Path, int]]:
+def node_in_process() -> Iterator[tuple[Path, int]]:
     with tempfile.TemporaryDirectory(prefix="tenants-") as folder:
         home = Path(folder, "home")
 
@@ -141,10 +141,10 @@ def run_benchmark() -> Results:
     rows = []
     size = f"{2 * TENANTS:,} open tasks"
     for name, has_tenants, has_limits in _CASES:
-        with _node() as (home, pid):
+        with node_in_process() as (home, pid):
             figures = asyncio.run(_case(home, pid, has_tenants=has_tenants, has_limits=has_limits))
         rows += [Row(what, name, size, 1_000 * value_s, "ms") for what, value_s in figures.items()]
-    with _node() as (home, pid):
+    with node_in_process() as (home, pid):
         percent = 100 * asyncio.run(_idle_share(home, pid))
     rows.append(Row("idle", f"{RUNS:,} tenants at their budget", size, percent, "% of a core", "2"))
     return Results(rows)
