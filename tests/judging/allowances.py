@@ -58,6 +58,10 @@ class Allowance(Enum):
         "reference/tasks/workers.md",
         "A task that has gained open subtasks runs again after them.",
     )
+    HOOKS_APART = (
+        "reference/python/apps.md",
+        "Machines that are apart may each run the function, or still run the task.",
+    )
     ONE_DISK = (GUARANTEES, "Until a peer has received the write, it exists on only one disk.")
     ABANDONED_THREAD = ("reference/python/failures.md", "Is stopped; a thread is not waited for")
     WORKERS_CLOCK = ("reference/python/waiting.md", "The clock of the worker's node decides")

@@ -66,6 +66,10 @@ def done(key, *, flags=(), got=(), **options):
     ]
 
 
+def undone(key, t, hook):
+    return line(t, "undone", key=key, host="h1", cause="failed", hook=hook)
+
+
 def fault(kind, start, end, hosts=(), pairs=(), **facts):
     return [
         line(start, "fault", id=(kind, start), kind=kind, hosts=hosts, pairs=pairs, **facts),
@@ -185,6 +189,7 @@ def streamed(text, *, between=2, gaps=0):
     return [line(900, "streamed", key="x", reader="live", **facts)]
 
 
+UNDONE_AND_RUN = [undone("x", 98, "hook"), *done("x")]
 BESIDE_IN_TENANT = done("x", tenant="acme") + done("y", tenant="acme")
 VIOLATIONS = {
     "exact_streams": {
@@ -320,6 +325,15 @@ VIOLATIONS = {
         "beyond two heartbeats": calls(42),
         "one side goes on": calls(100, 134, host="h2") + SPLIT,
     },
+    "undone_tasks": {"runs on": UNDONE_AND_RUN},
+    "one_hook": {"twice": [undone("x", 100, "first"), undone("x", 110, "second")]},
+    "missed_hooks": {
+        "never": [
+            line(99, "ack", what="task", key="x", host="h1", has_on_failure=True),
+            *decision("cancel", "x", 100),
+            line(900, "final", key="x", stage="cancelled", flags=[]),
+        ]
+    },
     "tenant_limits": {"beside": BESIDE_IN_TENANT},
     "locks": {"beside": done("x", lock="doc") + done("y", lock="doc")},
     "rate": {"one too many": rated(100, 101, 102, 103)},
@@ -365,6 +379,7 @@ ALLOWED = {
         *streamed("c/1b/1"),
     ],
     Allowance.APART: REPEAT + SPLIT,
+    Allowance.HOOKS_APART: UNDONE_AND_RUN + SPLIT,
     Allowance.TENANTS_APART: BESIDE_IN_TENANT + SPLIT,
     Allowance.FORGOTTEN_ALERT: NEVER_OVER + restore_of_h1(copied=199),
     Allowance.LATE_CLAIM: [*OVERLAP, line(104, "stall", host="h1", seconds=3)],

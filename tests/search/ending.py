@@ -56,6 +56,9 @@ def _help(world: World, task: Any, redrives: Counter[str]) -> None:
     if task["stage"] == "failed" and redrives[task["id"]] < REDRIVES_MAX:
         redrives[task["id"]] += 1
         world.act("redrive", FOUNDER, key, task["id"])
+        # Once its `on_failure` has begun, a declared task needs a fresh start.
+        if "handler" in task and world.founder.show(task["id"]).stage == "failed":
+            world.act("fresh", FOUNDER, key, task["id"])
     elif task["stage"] in {"waiting", "ready"}:
         shown = world.founder.show(task["id"])
         code = (shown["wait"] or {}).get("code")

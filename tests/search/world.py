@@ -56,6 +56,8 @@ class World:
         self.ids: dict[str, str] = {}
         #: What each host's `serve` is called with.
         self.serve_options = {"under": SWARM, "jobs": JOBS, "replay": True, "renew_retries": True}
+        #: The worker of each host's present life.
+        self.workers: dict[str, Worker] = {}
         self.features = [FEATURES[name](self, it) for name, it in scenario["features"].items()]
         self._stack = stack
         self._lives: Counter[str] = Counter()
@@ -95,14 +97,19 @@ class World:
         self.cluster.converge()
         for host in self.cluster.names:
             self.cluster.start(host, self._program(host))
+            for program in filter(None, (it.program(host) for it in self.features)):
+                self.cluster.start(host, program)
         self.cluster.sleep(WARM_UP_S)
 
     def _create(self, drawn: dict[str, Any]) -> None:
         task = NewTask(job={**drawn, "type": "plain"}, options={"under": MAIN, "set": {}})
         for feature in self.features:
             feature.prepare(task)
-        self.ids[task.key] = self.founder.create(task.key, input=task.job, **task.options).id
+        self.ids[task.key] = (task.create or self.create_plain)(task)
         self.note("ack", what="task", key=task.key, host=FOUNDER, **task.facts)
+
+    def create_plain(self, task: NewTask) -> str:
+        return str(self.founder.create(task.key, input=task.job, **task.options).id)
 
     def _cause(self, event: Event) -> None:
         host = event["host"]
@@ -132,7 +139,8 @@ class World:
         self._ledgers_of_workers[host] = ledger
         # The block's end unwinds the handlers, which is no part of the scenario.
         self._stack.callback(ledger.close)
-        return Worker(ledger, life, planned=self._planned)
+        self.workers[host] = Worker(ledger, life, planned=self._planned)
+        return self.workers[host]
 
     def _life(self, host: str) -> str:
         return f"{host}.{self._lives[host]}"

@@ -10,12 +10,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
+import mesh
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER
 from mesh.api.embedded import Node
+from mesh.api.sdk.app.invocations import invocations_of
+from mesh.api.sdk.serving import Dispatcher
 from mesh.replica.state.eviction import prepare_snapshot
+from mesh.worknode.declared import handler_of
 from mesh.worknode.locks import LOCK
 from mesh.worknode.parts import has_ever_restarted
 from mesh.worknode.steps import STEPS
@@ -235,5 +240,44 @@ class Locks(Feature):
         return store.cell(task, (NS_PLAIN, LOCK, REGISTER)) is not None
 
 
+class Declared(Feature):
+    """The tasks are those of an app's handler. All else is as in the plain twin."""
+
+    name = "declared"
+    section = ("reference/python/apps.md", "## What differs")
+    may_differ = (
+        MayDiffer(
+            "The key `handler` names the handler",
+            "*.handler report.handlers.* metrics.mesh_handler_*",
+        ),
+        MayDiffer("The task and its worker have the handler's skill", "*.skills"),
+        MayDiffer("The task has more fields", "audit.entries.* history.* steps_load.fork"),
+        MayDiffer("A loop counts failures for the handler", "loop_outlook.*"),
+        MayDiffer(
+            "A traceback has the app's frame",
+            "logs.text logs.place task_log.text task_log.place task_log.entries.text",
+        ),
+        MayDiffer("A session opens the app once", "metrics.*app_open*"),
+    )
+
+    def __init__(self) -> None:
+        self._work = mesh.Handler[str, str](mesh.App("Service"), "work")
+
+    def create(self, m: Any, title: str, **options: Any) -> str:
+        # A handler makes its tasks' titles from their inputs, and the twins are matched by title.
+        with patch("mesh.api.sdk.app.submissions.title_of", return_value=title):
+            return str(self._work.submit(m, options.pop("input"), **options))
+
+    def serve(self, m: Any, handler: Callable[[Any], object], **options: Any) -> None:
+        """Serve the plain tasks of the twin's batch too, which an app's loop would leave."""
+        work = mesh.App("Service").handler(name="work")(lambda task, _: handler(task))
+        declared = invocations_of(work)["work"]
+        dispatcher = Dispatcher(lambda view: declared if "handler" in view else handler)
+        super().serve(m, dispatcher, skills=["handler:work"], **options)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return handler_of(store, task) == "work"
+
+
 PLAIN = Feature()
-FEATURES = (Restart(), Eviction(), Streams(), Linger(), Tenants(), Locks())
+FEATURES = (Restart(), Eviction(), Streams(), Linger(), Tenants(), Locks(), Declared())

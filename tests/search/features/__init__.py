@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import pkgutil
+from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -25,6 +26,8 @@ class NewTask:
     job: Job
     options: dict[str, Any]
     facts: dict[str, Any] = field(factory=dict)
+    #: Creates it in place of `m.create`, and returns its id.
+    create: Callable[[NewTask], str] | None = None
 
     @property
     def key(self) -> str:
@@ -51,6 +54,10 @@ class Feature:
 
     def set_up(self) -> None:
         """Prepare the mesh, before the workers start."""
+
+    def program(self, host: str) -> Callable[[Any], Any] | None:
+        """Return a further program for a host, which starts and dies with its worker."""
+        return None
 
     def begin(self) -> None:
         """Act at the scenario's time 0, before its tasks are created."""
