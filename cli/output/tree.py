@@ -220,7 +220,8 @@ def _wait(task: FullWorknodeDetails | FullTaskDetails) -> list[str]:
     if wait["code"] == "question":
         return []
     if wait["code"] == "failed":
-        return [f"  next      mesh redrive {short(task)}"]
+        option = " --fresh" if "--fresh" in wait["hint"] else ""
+        return [f"  next      mesh redrive {short(task)}{option}"]
     return [
         f"  {'' if line.startswith('→') else 'waits':<9} {line}"
         for line in wait_lines(wait, task.get("why"))

@@ -33,6 +33,15 @@ def test_a_wrong_option_is_refused(options):
     assert app.handlers == {}
 
 
+def test_the_handlers_of_one_swarm_cannot_give_it_two_limits():
+    app = mesh.App("Shop")
+    for name, limit in {"a": {"agents_max": 2}, "b": {"agents_max": 2}, "c": {}}.items():
+        app.handler(name=name, swarm="model", **limit)(job)
+    app.handler(name="d", agents_max=3)(job)
+    with pytest.raises(mesh.UsageError, match="a has given the swarm model 2"):
+        app.handler(name="e", swarm="model", agents_max=3)(job)
+
+
 def test_a_misspelt_option_is_named():
     with pytest.raises(TypeError, match="retires"):
         mesh.App("Shop").handler(retires=2)

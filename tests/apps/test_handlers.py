@@ -254,6 +254,15 @@ def test_a_handlers_swarm_limits_it_on_all_machines():
         assert shop.m.show(alone.path).fields["agents_max"] == 1
 
 
+def test_a_handlers_swarm_takes_a_rate_before_its_first_task(shop):
+    ask = shop.app.handler(name="ask", swarm="model")(lambda task: time.time())
+    shop.m.set_rate(shop.app.swarm(shop.m, ask), "1/10s")
+    shop.serve(jobs=2)
+
+    first, second = sorted(ask.result(shop.m, it, 60) for it in ask.submit_many(shop.m, [None] * 2))
+    assert second - first >= 9
+
+
 def test_an_app_may_have_the_name_of_its_mesh(shop):
     app = mesh.App(shop.m.show("/").title)
     echo = app.handler(name="echo")(lambda task, text: task["path"])

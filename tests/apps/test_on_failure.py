@@ -87,6 +87,7 @@ def test_once_it_has_begun_only_a_fresh_start_runs_the_task(shop, how):
     with pytest.raises(mesh.Precondition, match="--fresh"):
         m.redrive(task)
     assert m.redrive("/Shop") == []
+    assert "--fresh" in m.show(task)["wait"]["hint"]
     m.set_status(task, "pending")
     m.update(task, set={"expires_after": "1d"})
     with pytest.raises(mesh.MeshError):

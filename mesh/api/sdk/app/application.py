@@ -108,12 +108,14 @@ class App:
         return handler.implement(function)
 
     @overload
-    def swarm(self, m: Session, /) -> Coroutine[Any, Any, str]: ...
+    def swarm(
+        self, m: Session, handler: Handler[Any, Any] | None = None, /
+    ) -> Coroutine[Any, Any, str]: ...
     @overload
-    def swarm(self, m: Blocking, /) -> str: ...
-    def swarm(self, m: Session | Blocking, /) -> Any:
-        """Return the path of the app's swarm, as for a budget or tenants. Create it if need be."""
-        return in_session(m, self.open)
+    def swarm(self, m: Blocking, handler: Handler[Any, Any] | None = None, /) -> str: ...
+    def swarm(self, m: Session | Blocking, handler: Handler[Any, Any] | None = None, /) -> Any:
+        """Return the path of the app's swarm, or of a *handler*'s, and create it if need be."""
+        return in_session(m, partial(self.open, handler=handler))
 
     async def open(self, m: Session, handler: Handler[Any, Any] | None = None) -> str:
         """Return the path of the app's swarm, or of a handler's, which exists afterwards."""

@@ -93,6 +93,7 @@ class Handler(Generic[_I, _R]):
         self.swarm = options.get("swarm", None if most is None else name)
         if self.swarm is not None:
             check_title(self.swarm, "swarm")
+        _refuse_other_limit(app, self.swarm, most)
         fields_of_task(options)
         self.app = app
         self.name = name
@@ -330,3 +331,13 @@ def _takes(function: Callable[..., Any], *counts: int) -> bool:
     parameters = inspect.signature(function).parameters.values()
     are_positional = all(it.kind <= it.POSITIONAL_OR_KEYWORD for it in parameters)
     return are_positional and len(parameters) in counts
+
+
+def _refuse_other_limit(app: App, swarm: str | None, most: int | None) -> None:
+    """The limit belongs to the swarm, so each worker would overwrite the other handler's."""
+    for other in app.handlers.values() if most is not None else ():
+        if other.swarm == swarm and (limit := other.options.get("agents_max")) not in {None, most}:
+            raise UsageError(
+                f"agents_max is {most}, but {other.name} has given the swarm {swarm} {limit}",
+                hint="give the handlers of one swarm the same limit, or each a swarm of its own",
+            )
