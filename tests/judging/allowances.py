@@ -99,6 +99,10 @@ class Allowance(Enum):
         "an `m.result` for a task that has not arrived also fails the session's other waits",
     )
     PRUNED_ITEMS = ("reference/python/streams.md", "and by a pruning")
+    REOPENED_PARTS = (
+        "reference/python/streams.md",
+        "readers get the parts of the reopened task, even if the other side's result stands",
+    )
     EARLIER_PARTS = (
         "reference/python/streams.md",
         "A split corrects only the part that a reader is in",

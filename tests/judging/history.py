@@ -14,8 +14,8 @@ from tests.judging.programs import root_of
 
 #: The key in a decision that concerns the swarm with all tasks.
 ALL = "*"
-#: After these decisions, a task has no steps.
-FRESH_STARTS = ("reopen", "reject", "fresh")
+#: After these decisions, a task may repeat its steps. A checker of its own judges a `rewind`.
+FRESH_STARTS = ("reopen", "reject", "fresh", "rewind")
 #: A node accepts timestamps that are this far ahead of its clock.
 SKEW_S_MAX = 60
 #: These faults take back writes that had already arrived.

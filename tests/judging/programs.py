@@ -69,8 +69,15 @@ def drive(coroutine: Coroutine[Any, Any, Any]) -> Any:
 class Worker:
     """The handlers of one process, whose *life* is its name in the ledger."""
 
-    def __init__(self, ledger: Ledger, life: str, *, planned: set[str] | None = None) -> None:
-        """*planned* has the errors that were raised already. Workers may share that set."""
+    def __init__(
+        self, ledger: Ledger, life: str, *, planned: set[str] | None = None, is_new: bool = False
+    ) -> None:
+        """
+        *planned* has the errors that were raised already. Workers may share that set.
+
+        Only code that *is_new* knows the instruction `patch`.
+        """
+        self.is_new = is_new
         self.ledger = ledger
         self.planned = set() if planned is None else planned
         self._life = life
@@ -190,6 +197,19 @@ class Run:
         """Fail the task, but not again after a redrive."""
         await self._raise_once(mesh.Fail)
 
+    async def patch(self) -> None:
+        """Make a step that a new version has added. Old code ignores it, so it is in no trace."""
+        step = f"added{self.at}"
+
+        async def perform() -> str:
+            self.note("effect", step=step, is_step=True, patch=self.at)
+            await self._pause(1)
+            return self.name
+
+        is_patched = self.worker.is_new and await finished(self.task.patched(step))
+        if is_patched and await self._store(step, perform) == self.name:
+            self.note("stored", step=step, at=self.at)
+
     async def restart(self) -> None:
         self._is_restarting = True
 
@@ -232,7 +252,7 @@ class Run:
 
         performer = await self._store(step, perform)
         if performer == self.name:
-            self.note("stored", step=step)
+            self.note("stored", step=step, at=self.at)
         self.trace.append(performer)
         await self._emit({"after": step})
 

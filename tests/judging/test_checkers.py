@@ -228,6 +228,19 @@ VIOLATIONS = {
         ],
         "unread message of another host": STARVED + fault("restore", 101, 120, ["h3"]),
     },
+    "patches": {
+        "past the call": [
+            line(100, "stored", key="x", host="h1", run="h1.1/x/99", step="pay", at=3),
+            *step("x", "h1", 120, "added2", patch=2),
+        ],
+    },
+    "rewinds": {
+        "kept step": [
+            *step("x", "h1", 100, "pay"),
+            *decision("rewind", "x", 110, kept=["x pay"]),
+            *step("x", "h1", 120, "pay"),
+        ],
+    },
     "second_starts": {
         "repeat": REPEAT,
         "overlap": OVERLAP,
@@ -377,6 +390,13 @@ ALLOWED = {
         *run("x", "h2", 120, 130, outcome="restarted"),
         *SPLIT,
         *streamed("c/1b/1"),
+    ],
+    Allowance.REOPENED_PARTS: [
+        *run("x", "h1", 100, 110, outcome="restarted"),
+        *decision("reopen", "x", 115, "h2"),
+        *run("x", "h2", 120, 130, outcome="restarted"),
+        *SPLIT,
+        *(it | {"reader": "late"} for it in streamed("c/1b/1")),
     ],
     Allowance.APART: REPEAT + SPLIT,
     Allowance.HOOKS_APART: UNDONE_AND_RUN + SPLIT,

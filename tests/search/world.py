@@ -58,6 +58,8 @@ class World:
         self.serve_options = {"under": SWARM, "jobs": JOBS, "replay": True, "renew_retries": True}
         #: The worker of each host's present life.
         self.workers: dict[str, Worker] = {}
+        #: The hosts whose workers know the instruction `patch`.
+        self.hosts_with_new_code: set[str] = set()
         self.features = [FEATURES[name](self, it) for name, it in scenario["features"].items()]
         self._stack = stack
         self._lives: Counter[str] = Counter()
@@ -139,7 +141,9 @@ class World:
         self._ledgers_of_workers[host] = ledger
         # The block's end unwinds the handlers, which is no part of the scenario.
         self._stack.callback(ledger.close)
-        self.workers[host] = Worker(ledger, life, planned=self._planned)
+        self.workers[host] = Worker(
+            ledger, life, planned=self._planned, is_new=host in self.hosts_with_new_code
+        )
         return self.workers[host]
 
     def _life(self, host: str) -> str:
@@ -187,6 +191,17 @@ class World:
             self.cluster.restart(host)
             self._connect(host)
             self.note("healed", id=self._deaths.pop(host))
+
+    def deploy(self, host: str) -> None:
+        """Stop a host's worker as SIGTERM does, and start one with the other code."""
+        if host in self.people:
+            number = self._note_fault("terminate", hosts=[host])
+            self.cluster.stop(host)
+            self._ledgers_of_workers[host].close()
+            self.note("died", host=host, life=self._life(host), was_ordered=True)
+            self.hosts_with_new_code ^= {host}
+            self.cluster.start(host, self._program(host))
+            self.note("healed", id=number)
 
     def split(self, host: str) -> None:
         self._note_cut("split", host)

@@ -7,6 +7,7 @@ it in `FEATURES`. Its page of the manual must have each `reason` of its table, w
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from itertools import count
 from typing import Any, NamedTuple
@@ -279,5 +280,94 @@ class Declared(Feature):
         return handler_of(store, task) == "work"
 
 
+class Patches(Feature):
+    name = "patches"
+    section = ("reference/python/deployments.md", "## `task.patched`")
+    may_differ = (
+        MayDiffer(
+            "A run that gets an answer stores it as a note",
+            "history.* audit.entries.* steps_load.*",
+        ),
+    )
+
+    def step(self, task: Any, name: str, function: Callable[[], object]) -> None:
+        assert task.patched("steps")
+        super().step(task, name, function)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return "patched" in repr(store.cell(task, STEPS))
+
+
+class Versions(Feature):
+    name = "versions"
+    section = ("reference/python/deployments.md", "## Find the failed tasks")
+    may_differ = (
+        MayDiffer("An attempt has the key `worker_version`", "*.attempts.worker_version"),
+        MayDiffer(
+            "A claim's entry has the version",
+            "audit.entries.* history.value.run history.value.fork steps_load.fork",
+        ),
+        MayDiffer(
+            "A worker has its version",
+            "worker_list.version swarm_summary.workers.version metrics.mesh_workers*",
+        ),
+    )
+    stage = "failed"
+
+    def serve(self, m: Any, handler: Callable[[Any], object], **options: Any) -> None:
+        with patch.dict(os.environ, MESH_WORKER_VERSION="2.0"):
+            super().serve(m, handler, **options)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return "'2.0'" in repr(store.worknodes[task].cells)
+
+
+class Repairs(Feature):
+    """Each task is cancelled and resumed as its first pause begins, which so begins again."""
+
+    name = "repairs"
+    section = ("reference/python/deployments.md", "## Repair tasks")
+    may_differ = (
+        MayDiffer(
+            "A wait that begins again takes one more run",
+            "*.attempt *.attempts.* *.runs verdict.runs.* metrics.mesh_run_seconds_* "
+            "events.task.claimed.* events.task.released.*",
+        ),
+        MayDiffer(
+            "The repair and the copied steps are on record",
+            "log.* history.* audit.entries.* steps_load.* metrics.*redrive*",
+        ),
+    )
+    stage = "failed"
+
+    def prepare(self, m: Any, swarm: str) -> None:
+        self._m = m
+        self._resumed: set[str] = set()
+
+    def end_run(self, task: Any, text: str, next_round: int) -> None:
+        try:
+            super().end_run(task, text, next_round)
+        finally:
+            # A map would take the cancellation for its outcome.
+            if task.id not in self._resumed and task.title.startswith("Order"):
+                self._resumed.add(task.id)
+                self._m.cancel(task.id)
+                self._m.redrive(task.id, resume=True)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return "original" in repr(store.cell(task, STEPS))
+
+
 PLAIN = Feature()
-FEATURES = (Restart(), Eviction(), Streams(), Linger(), Tenants(), Locks(), Declared())
+FEATURES = (
+    Restart(),
+    Eviction(),
+    Streams(),
+    Linger(),
+    Tenants(),
+    Locks(),
+    Patches(),
+    Versions(),
+    Repairs(),
+    Declared(),
+)

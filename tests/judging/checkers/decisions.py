@@ -13,11 +13,12 @@ from tests.judging.programs import is_in_map, root_of
 
 #: The decisions that keep a task from starting, each with those that lift it.
 LIFTS = {
-    "cancel": ("reopen", "reject", "unarchive"),
+    "cancel": ("reopen", "rewind", "reject", "unarchive"),
     "archive": ("reopen", "reject", "unarchive"),
-    "pause": ("resume", "reopen", "cancel"),
-    "brake": ("resume", "reopen", "cancel"),
+    "pause": ("resume", "reopen", "rewind", "cancel"),
+    "brake": ("resume", "reopen", "rewind", "cancel"),
 }
+RENEWALS = ("redrive", "fresh", "reopen", "rewind")
 EXPIRING_S = 2
 
 
@@ -82,7 +83,7 @@ def expiries(history: History) -> Findings:
     for key, task in history.tasks.items():
         for run in history.runs[key] if "expires_after_s" in task else ():
             is_expired = run.start > task["t"] + task["expires_after_s"] + EXPIRING_S
-            is_renewed = history.decisions(key, "redrive", "fresh", "reopen", until=run.start)
+            is_renewed = history.decisions(key, *RENEWALS, until=run.start)
             if is_expired and not is_renewed:
                 yield Finding(f"{key}: {run.name} starts at {history.at(run.start)}, when expired")
 
@@ -116,10 +117,10 @@ def outcomes(history: History) -> Findings:
 
 def _is_brought_back(history: History, key: str) -> bool:
     """Whether each cancellation or archival was lifted by a person who had seen it."""
-    lift_of = {"cancel": "reopen", "archive": "unarchive"}
+    lift_of = {"cancel": ("reopen", "rewind"), "archive": ("unarchive",)}
     ends = history.decisions(key, *lift_of)
     return bool(ends) and all(
-        any(history.must_know(lift, end) for lift in history.decisions(key, lift_of[end["what"]]))
+        any(history.must_know(lift, end) for lift in history.decisions(key, *lift_of[end["what"]]))
         for end in ends
     )
 
@@ -130,7 +131,7 @@ def _judge_done_task(history: History, key: str, flags: list[str]) -> Findings:
     is_lifted = history.decisions(key, *LIFTS["cancel"])
     if history.decisions(key, "cancel") and not is_lifted and "despite_cancellation" not in flags:
         yield Finding(f"{key} is done despite its cancellation, and has the flags {flags}")
-    for order in history.decisions(key, "reopen", "reject"):
+    for order in history.decisions(key, "reopen", "reject", "rewind"):
         is_redone = any(
             run.outcome == "done" and run.end >= order["t"] for run in history.runs[key]
         )

@@ -29,4 +29,6 @@ def _allowance(history: History, key: str, reader: str, gaps: int) -> Allowance 
     has_restarted = any(end["outcome"] == "restarted" for end in history.of(key, "end"))
     if reader == "live" and has_restarted and history.is_forked(key):
         return Allowance.EARLIER_PARTS
+    if has_restarted and history.is_forked(key) and history.decisions(key, "reopen"):
+        return Allowance.REOPENED_PARTS
     return None
