@@ -16,6 +16,7 @@ METHODS = {
     for name, method in vars(Verbs).items()
     if inspect.iscoroutinefunction(method) and name != "ask"
 }
+SENT_IN_SET = {"create": {"timeout", "retries"}, "schedule": {"timeout", "retries", "priority"}}
 
 
 def test_methods_are_named_after_their_operations() -> None:
@@ -27,8 +28,7 @@ def test_methods_are_named_after_their_operations() -> None:
 def test_method_arguments_match_the_operation(name: str) -> None:
     arguments = {argument.name: argument for argument in OPERATIONS[name].arguments}
     parameters = dict(list(inspect.signature(METHODS[name]).parameters.items())[1:])
-    fields = {"timeout", "retries"} if name == "create" else set()  # These are sent in `set`.
-    assert set(parameters) - fields <= set(arguments)
+    assert set(parameters) - SENT_IN_SET.get(name, set()) <= set(arguments)
     required = {
         key for key, parameter in parameters.items() if parameter.default is inspect.Parameter.empty
     }
