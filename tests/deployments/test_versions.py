@@ -72,6 +72,21 @@ def test_an_empty_filter_is_refused(desk, option):
             call(**{option: ""})
 
 
+@pytest.mark.parametrize("option", ["worker_version", "error", "handler"])
+def test_a_task_file_refuses_a_filter_that_it_cannot_apply(tmp_path, option):
+    with mesh.connect(f"sqlite:{tmp_path}/tasks.db") as m:
+        m.create("Order")
+        with pytest.raises(mesh.Precondition, match="does not support"):
+            m.list(**{option: "2"})
+
+
+def test_an_expired_task_is_found_by_its_reason(desk):
+    task = desk.create(set={"expires_after": "5s"})
+    desk.cluster.sleep(20)
+    assert ids(desk.m.list(error="expired")) == ids(desk.m.redrive(error="expired")) == {task.id}
+    assert desk.outcome(task) == ("ready", [])
+
+
 def snoozing(desk):
     causes = desk.m.ask("report")["causes"]
     reported = [it["message"] for it in causes if it["code"] == "only_snoozing"]

@@ -79,6 +79,7 @@ export async function overview({ under, since }) {
   const others = causes.filter((cause) => !untaken.some(({ key }) => key === cause.key));
   const items = inbox([...others, ...untaken], outsideBatchesFirst(questions, report), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
   const slowed = causes.filter(({ code }) => code === 'worker_slowed');
+  const snoozing = causes.filter(({ code }) => code === 'only_snoozing');
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
@@ -98,6 +99,7 @@ export async function overview({ under, since }) {
       h('div.split', {},
         h('div.stack', {}, summary && [
           slowed.length > 0 && panel('Rate limits', null, h('ul.inbox', {}, slowed.map(causeItem))),
+          snoozing.length > 0 && panel('Only snoozing', null, h('ul.inbox', {}, snoozing.map(causeItem))),
           report && batches(report),
           notes('Goals', [...summary.goals, ...summary.open_goals], goalState),
           report?.hard_budgets.length > 0 && panel('Spending', null, h('ul.rows.budgets', {}, report.hard_budgets.map(budget))),
@@ -236,7 +238,7 @@ const conflictItem = (task) => item(`conflict ${task.id}`, icon(CONFLICT_ICON), 
   h('a.button', { href: toTask(task.id), 'aria-label': `Resolve ${task.title}` }, 'Resolve'),
   h('p.summary', {}, 'The description has conflicting edits.'));
 
-const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(/(paused|slowed)$/.test(cause.code) ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
+const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(/(paused|slowed|snoozing)$/.test(cause.code) ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
   [h('span.title', {}, CAUSES[cause.code] ?? sentence(cause.code.replaceAll('_', ' '))), cause.since && h('span.meta', {}, 'began ', time(cause.since))],
   null, waitText(cause),
   cause.count > 0 && h('p.affected', {}, batchesLast(cause.tasks).slice(0, AFFECTED_MAX).map((task) => taskLink(task)),
