@@ -137,14 +137,17 @@ def test_a_map_below_a_cancelled_swarm_ends(m, jobs):
 
 
 def test_many_waits_share_one_connection(node_home, jobs, monkeypatch):
-    async def open_(self):
-        await real_open(self)
-        connections.add(self)
-        most.append((len(connections), sum("values_results" in it._line for it in connections)))
+    async def send(self):
+        lines[self._socket] = self._line
+        live = [line for socket, line in lines.items() if socket.fileno() >= 0]
+        most.append((len(live), sum("values_results" in line for line in live)))
+        await real_send(self)
 
-    async def aclose(self):
-        connections.discard(self)
-        await real_close(self)
+    async def read(self):
+        response = await real_read(self)
+        if "told" not in response:
+            lines[self._socket] = ""  # The session may keep the connection for its next call.
+        return response
 
     async def main():
         async def ask(number):
@@ -159,9 +162,9 @@ def test_many_waits_share_one_connection(node_home, jobs, monkeypatch):
             serving.cancel()
             return found
 
-    real_open, real_close, connections, most = Request.open, Request.aclose, set(), []
-    monkeypatch.setattr(Request, "open", open_)
-    monkeypatch.setattr(Request, "aclose", aclose)
+    real_send, real_read, lines, most = Request.send, Request.read, {}, []
+    monkeypatch.setattr(Request, "send", send)
+    monkeypatch.setattr(Request, "read", read)
     assert asyncio.run(main()) == list(range(200))
     assert max(count for count, _ in most) < 45
     assert max(waiting for _, waiting in most) == 1
