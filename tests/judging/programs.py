@@ -166,7 +166,9 @@ class Run:
 
     async def map(self, under: str, count: int, program: Program) -> None:
         jobs = [self._job(f"{self.key}.{self.at}.{number}", program) for number in range(count)]
+        self.note("maps", at=self.at)
         results = await finished(self.task.map(f"map{self.at}", jobs, under=under))
+        self.note("mapped", at=self.at)
         assert [result["key"] for result in results] == [job["key"] for job in jobs], results
 
     async def subtask(self, parent: str, program: Program) -> None:

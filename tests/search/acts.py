@@ -100,8 +100,9 @@ def move(person: Person, key: str, task: str) -> None:
 @act(weight=1.2, stages=ENDED)
 def reopen(person: Person, key: str, task: str) -> None:
     # For an open task, the call would succeed and change nothing.
-    if any(it.id == task and it.stage in ENDED for it in person.session.list(kind="task")):
-        with person.trying("reopen", key):
+    stage = next((it.stage for it in person.session.list(kind="task") if it.id == task), None)
+    if stage in ENDED:
+        with person.trying("reopen", key, has_failed=stage == "failed"):
             person.session.reopen(task)
 
 

@@ -98,9 +98,7 @@ class World:
             feature.set_up()
         self.cluster.converge()
         for host in self.cluster.names:
-            self.cluster.start(host, self._program(host))
-            for program in filter(None, (it.program(host) for it in self.features)):
-                self.cluster.start(host, program)
+            self._start_programs(host)
         self.cluster.sleep(WARM_UP_S)
 
     def _create(self, drawn: dict[str, Any]) -> None:
@@ -124,6 +122,11 @@ class World:
             self.act(event["act"], host, self._aim(event))
 
     # Workers.
+
+    def _start_programs(self, host: str) -> None:
+        self.cluster.start(host, self._program(host))
+        for program in filter(None, (it.program(host) for it in self.features)):
+            self.cluster.start(host, program)
 
     def _program(self, host: str) -> Callable[[Any], Any]:
         async def serve(session: Any) -> None:
@@ -200,7 +203,7 @@ class World:
             self._ledgers_of_workers[host].close()
             self.note("died", host=host, life=self._life(host), was_ordered=True)
             self.hosts_with_new_code ^= {host}
-            self.cluster.start(host, self._program(host))
+            self._start_programs(host)
             self.note("healed", id=number)
 
     def split(self, host: str) -> None:

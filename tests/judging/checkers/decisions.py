@@ -132,6 +132,9 @@ def _judge_done_task(history: History, key: str, flags: list[str]) -> Findings:
     if history.decisions(key, "cancel") and not is_lifted and "despite_cancellation" not in flags:
         yield Finding(f"{key} is done despite its cancellation, and has the flags {flags}")
     for order in history.decisions(key, "reopen", "reject", "rewind"):
+        # Reopening a failed task asks only for a result, which any machine may have.
+        if order.get("has_failed"):
+            continue
         is_redone = any(
             run.outcome == "done" and run.end >= order["t"] for run in history.runs[key]
         )

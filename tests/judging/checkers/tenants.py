@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from operator import le, lt
 
 from tests.judging.allowances import Allowance
 from tests.judging.findings import Finding, Findings, checker, named
@@ -11,6 +12,8 @@ from tests.judging.history import ALL, History, Run
 
 #: The runs with these outcomes have kept their claims until they ended.
 _UNINTERRUPTED = ("done", "restarted", "Halted")
+#: The lines with which a wait begins and ends.
+_WAITS = {"listens": "received", "sleeps": "woke", "maps": "mapped"}
 
 
 @checker
@@ -18,8 +21,20 @@ def tenant_limits(history: History) -> Findings:
     for keys in _rivals(history, "tenant"):
         for pair in itertools.product(*(history.runs[key] for key in keys)):
             earlier, run = sorted(pair, key=lambda run: run.start)
-            if run.start < earlier.end and earlier.outcome in _UNINTERRUPTED:
+            is_beside = run.start < earlier.end and earlier.start < run.end
+            is_counted = earlier.outcome in _UNINTERRUPTED and not _waits(history, earlier, run)
+            if is_beside and is_counted:
                 yield _finding(history, "in its tenant", earlier, run)
+
+
+def _waits(history: History, run: Run, other: Run) -> bool:
+    """Whether *run* lingers or waits for its map when *other* starts. It then has no slot."""
+
+    def count(event: str, compare: Callable[[float, float], bool]) -> int:
+        own = (it for it in history[event] if it.get("run") == run.name)
+        return sum(compare(it["t"], other.start) for it in own)
+
+    return any(count(begins, le) > count(ends, lt) for begins, ends in _WAITS.items())
 
 
 @checker
