@@ -129,7 +129,12 @@ SOUND = [
 ]
 
 
-@pytest.mark.parametrize(("kind", "value"), SOUND, ids=lambda it: str(it)[:40])
+def _id(parameter):
+    """Pytest's workers must agree on it, so it cannot show a value, which may hold a set."""
+    return getattr(parameter, "__name__", type(parameter).__name__)
+
+
+@pytest.mark.parametrize(("kind", "value"), SOUND, ids=_id)
 def test_a_value_arrives_as_it_was_sent(kind, value):
     sent = json.dumps(encoded(value, kind, "the input", is_exact=True))
     arrived = decoded(json.loads(sent), kind, "the input")
@@ -164,7 +169,7 @@ def test_a_value_arrives_as_it_was_sent(kind, value):
         (float, float("nan"), "nan"),
         (list[Login], [Login(password="hunter2")], "[0]['password']"),
     ],
-    ids=lambda it: str(it)[:30],
+    ids=_id,
 )
 def test_a_wrong_value_is_refused_with_its_place(kind, value, named):
     with pytest.raises(mesh.UsageError) as caught:
