@@ -40,10 +40,10 @@ def _may_be_uncounted(history: History, call: Line, used_up: Line, calls: list[L
     # In virtual time, several calls can come at the same instant.
     if call is not used_up and 0 <= call["t"] - used_up["t"] <= stopping_s:
         return True
-    # A host that is cut off stops at the end of its own share, before the whole is used up.
+    # A host that is cut off stops at the end of its own share, whenever the whole is used up.
     last = max(other["t"] for other in calls if other["host"] == call["host"])
     is_cut_off = any(fault.pairs for fault in history.faults_of([call["host"]], last, last))
-    if is_cut_off and last - stopping_s <= call["t"] <= used_up["t"]:
+    if is_cut_off and last - stopping_s <= call["t"]:
         return True
     return any(
         call["host"] in fault.hosts and fault.start - 60 <= call["t"] <= fault.end
