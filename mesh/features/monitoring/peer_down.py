@@ -143,7 +143,7 @@ def _silence_of(node: Node, member: NodeKey, name: str) -> Problem:
     if not node.beats.links:
         # Other machines will read this alert too, so it names this one.
         own = node.name or node.node_key.hex()[:8]
-        found = f"{own} reaches no other machine: it is offline, or the node {label} is down"
+        found = f"the node {label} is down, or {own} is offline: it reaches no other machine"
         return Problem(member.hex(), found, f"check the network of {own}; then see: mesh peers")
     remedy = f"check that machine; if it is gone: mesh forget {short} [--everywhere]"
     return Problem(member.hex(), f"the node {label} is down: its heartbeats have stopped", remedy)

@@ -78,7 +78,7 @@ def test_no_alert_ends_while_its_member_is_down_after_a_split_or_a_full_disk(tmp
 
     def states():
         alerts = map(json.loads, channel.read_text().splitlines())
-        return [it["state"] for it in alerts if "the node lost " in it["found"]]
+        return [it["state"] for it in alerts if it["found"].startswith("the node lost ")]
 
     def refuse(*_):
         raise StorageError("the disk is full")
