@@ -29,7 +29,7 @@ STEP_CHARACTERS_MAX: Final = 80
 #: The paused groups that a status lists.
 PAUSED_GROUPS_MAX: Final = 10
 #: The types of the fields of a `WorkerStatus`, and of a `RunningStep`.
-_STATUS_TYPES: Final = (str | None, str | None, str, str | None, int | None, int, int, list, tuple)
+_STATUS_TYPES: Final = (str | None, str | None, str, str | None, int | None, int, int, list, list)
 _STEP_TYPES: Final = (str, str, int)
 #: The year 3000.
 _TIME_MS_MAX: Final = 32_503_680_000_000
@@ -113,9 +113,8 @@ class StatusWriter:
 def parse_status(text: bytes) -> WorkerStatus | None:
     """Return None for an invalid text, as of a file that is being written. Ignore unknown keys."""
     try:
-        fields = {**json.loads(text)}
         # A worker of 0.10.0 has no groups.
-        fields["paused_groups"] = tuple(map(str, fields.get("paused_groups", ())))
+        fields = {"paused_groups": [], **json.loads(text)}
         status = WorkerStatus(*(fields[name] for name in WorkerStatus._fields))
         steps = tuple(RunningStep(*step) for step in status.steps)
     except (ValueError, LookupError, TypeError):
@@ -124,7 +123,9 @@ def parse_status(text: bytes) -> WorkerStatus | None:
         _has_types(it, _STEP_TYPES) for it in steps
     )
     is_timely = is_valid and all(0 <= step.since_ms <= _TIME_MS_MAX for step in steps)
-    return status._replace(steps=steps) if is_timely else None
+    if not is_timely or not all(isinstance(key, str) for key in status.paused_groups):
+        return None
+    return status._replace(steps=steps, paused_groups=tuple(status.paused_groups))
 
 
 def _has_types(values: tuple[object, ...], types: tuple[type | UnionType, ...]) -> bool:
