@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600
 UNRESTRICTED = {
     *("close", "closeForm", "deselect", "downloadBatch", "downloadFile", "downloadLog", "expand"),
     *("export", "filter", "nameView", "openBatch", "removeView", "shortcuts", "turnPage"),
-    *("chooseAttempt", "discardNotes", "search"),
+    *("chooseAttempt", "discardNotes", "findTenant", "search"),
     *("bulkPriority", "chooseFiles", "dropFile", "move", "reply", "save", "saveSubtask"),
     *("setBudget", "stopAll", "tellNow"),
 }
