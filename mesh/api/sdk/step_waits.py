@@ -195,7 +195,7 @@ class Waits:
             listener.has_rung = False
             seen = await self._look(wait)
             if wait.until_ms is None and wait.duration_s is not None:
-                wait.until_ms = seen["now_ms"] + math.ceil(1_000 * wait.duration_s)
+                wait.until_ms = _deadline_ms(seen["now_ms"], wait.duration_s)
             left_s = math.inf if wait.until_ms is None else (wait.until_ms - seen["now_ms"]) / 1_000
             message = seen["message"]
             if message is not None and not self._is_late(wait, message["at_ms"], left_s):
@@ -469,3 +469,8 @@ def _time_up_text(wait: _Wait) -> str:
     assert wait.until_ms is not None
     deadline = datetime.fromtimestamp(wait.until_ms / 1_000, UTC).isoformat(timespec="seconds")
     return json.dumps(f"{'no message by' if wait.is_receiving else 'until'} {deadline}")
+
+
+def _deadline_ms(now_ms: int, duration_s: float) -> int:
+    """The node rounds *now_ms* down, so a wait needs one more millisecond not to end early."""
+    return now_ms + math.ceil(1_000 * duration_s) + (1 if duration_s > 0 else 0)
