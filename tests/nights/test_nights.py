@@ -242,7 +242,7 @@ def test_a_costly_task_yields_stops_at_its_limit_and_returns_to_its_session(tmp_
     ("rule", "tasks", "invariant"),
     [
         ("runs.run_stops.work_ahead", 2, "a costly task yields"),
-        ("tasks.claiming.hard_budgets.per_task_micros", 1, "a limit per task holds"),
+        ("policy.spending.per_task_micros", 1, "a limit per task holds"),
         ("tasks.claiming.claims.awaits_its_machine", 1, "a stopped task returns to its session"),
     ],
 )
