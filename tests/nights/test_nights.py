@@ -273,7 +273,9 @@ def test_a_weakened_test_that_reads_as_checked_is_noticed(tmp_path, monkeypatch)
 @pytest.mark.parametrize("kind", tiered(("database", "modules"), quick=0, full=1))
 def test_a_check_over_a_kept_environment_is_noticed(kind, tmp_path, monkeypatch):
     monkeypatch.setattr("mesh.worker.git.worktrees.environments.Use.gives_verdict", False)
-    night = Night(0, tmp_path, [], route="push", agent="custom", merge=False, setup=True)
+    # In a stack, the second check could begin before the first has left its environment.
+    options = {"route": "push", "agent": "custom", "merge": False, "setup": True, "stack": False}
+    night = Night(0, tmp_path, [], **options)
     night.project.is_drawn, night.project.change, night.reviews.is_drawn = True, None, False
     # On one machine, the second task's check finds the environment of the first.
     night.planned = [Task("t0", (), False, False, ()), Task("t1", ("t0",), False, False, ())]
