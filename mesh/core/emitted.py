@@ -10,7 +10,6 @@ run's file. A record has one mark for its step, and one for the items outside st
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 from collections.abc import Iterator
@@ -86,6 +85,8 @@ def step_id(key: str) -> str:
 
 def outside_id(run: str, offset: int) -> str:
     """Return the id of the items outside steps that begin at *offset* in the run of that name."""
+    import hashlib  # noqa: PLC0415 - slow to import, and every command loads this module
+
     digest = hashlib.blake2b(f"{run} {offset}".encode()).hexdigest()
     return (_OUTSIDE + digest)[:ID_CHARACTERS]
 
