@@ -74,7 +74,9 @@ async def test_no_member_is_called_down_while_the_relay_is(tmp_path: Path, monke
     row = {"host": "http://relay", "problem": "refused", "remedy": "fix it", "needs_restart": True}
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
         alone = peer_down._silence_of(node, node.node_key, "ben")
-        assert "is offline: it reaches no other" in alone.found and "mesh forget" not in alone.remedy
+        assert (
+            "is offline: it reaches no other" in alone.found and "mesh forget" not in alone.remedy
+        )
         with monkeypatch.context() as linked:
             linked.setitem(node.beats.links, 1, node.node_key)
             assert "mesh forget" in peer_down._silence_of(node, node.node_key, "ben").remedy
