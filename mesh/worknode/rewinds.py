@@ -47,7 +47,7 @@ def kept_records(line: Line, cut: int, confirmations: Container[str]) -> list[St
     """Return what a rewind keeps of the records before the position *cut*."""
     before = [step for step in line.steps[:cut] if step.key not in _NEVER_COPIED or step.marks]
     is_cut = cut < len(line.steps)
-    # `task.patched` answers anew for the steps that run again.
+    # `task.patched` decides again for the steps that run again.
     while is_cut and before and step_keys.is_patch(before[-1].key):
         before.pop()
     # A yes is never copied, or one approval could be used for any number of payments.

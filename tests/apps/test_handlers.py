@@ -340,3 +340,16 @@ def test_a_broken_handler_pauses_alone_and_its_tasks_outlast_the_bug(shop, tenan
     assert "broken in" in str(shop.m.ask("worker_list"))
     is_broken = False
     assert [broken.result(shop.m, task, 120) for task in tasks] == list(range(40))
+
+
+def test_a_tasks_own_fields_may_have_the_names_of_the_new_keys(shop):
+    m = shop.m
+    own = dict.fromkeys(("handler", "tenant", "lock", "error", "worker_version"), "mine")
+    sell = shop.app.handler(name="sell")(lambda task: {name: task.fields[name] for name in own})
+    plain = m.create("Plain", under=m.create("Jobs", kind="swarm"), set=own)
+    m.serve(lambda task: [task.fields["handler"], task.tenant], under="/Jobs", until_empty=True)
+    shop.serve()
+
+    assert m.result(plain) == ["mine", None]
+    assert sell.run(m, None, set=own) == own
+    assert m.list(handler="mine") == []

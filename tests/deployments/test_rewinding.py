@@ -162,7 +162,7 @@ def test_an_error_that_has_ended_its_run_is_not_revived(desk):
     assert (desk.result(task), desk.paid) == (1, {"clean up": 2})
 
 
-def test_a_patch_before_the_step_is_answered_anew(desk):
+def test_a_patch_before_the_step_is_decided_again(desk):
     def new(task):
         desk.step(task, "hear")
         if task.patched("fee"):

@@ -19,7 +19,7 @@ async def go_on(task, *, is_first_run):
     if way == "restart" and not is_part:
         await task.restart([document, way, "part"])
     if way == "fail":
-        raise mesh.Fail("for good")
+        raise mesh.Fail("permanently")
     waits = {
         "sleep": lambda: task.sleep(10),
         "children": lambda: task.map("pages", ["child"] * 2, under="/App/acme"),

@@ -36,7 +36,7 @@ def test_a_task_that_no_worker_takes_costs_its_tenant_no_turn():
 
     with service() as app:
         app.m.update("/App", set={"respect_assignees": True})
-        app.add("quiet", set={"assignees": "somebody"})
+        app.add("quiet", set={"assignees": "ben"})
         app.add("flood", 12)
         app.add("quiet", 2)
         app.serve(handler, jobs=1)

@@ -1,7 +1,7 @@
 """
 Creating declared tasks, and guarding their exemption from a tenant's limits.
 
-Whoever may create a task outside any tenant can already spend the app's budget. So that right is
+Any caller who may create a task outside the tenants can spend the app's budget. So that right is
 what an exempt task needs, and a caller that is confined to one tenant has no way round its limit.
 """
 

@@ -54,8 +54,8 @@ def test_a_worker_goes_on_beside_a_tenant_that_fails_and_resumes_it(running):
     def is_done(task):
         return running.ok("show", task)["stage"] == "done"
 
-    mended = running.home.parent / "mended"
-    script = f'test "$MESH_TASK_TITLE" = good -o -e {mended} || {{ echo revoked >&2; exit 1; }}'
+    fixed = running.home.parent / "fixed"
+    script = f'test "$MESH_TASK_TITLE" = good -o -e {fixed} || {{ echo revoked >&2; exit 1; }}'
     bad = [create("bad") for _ in range(4)]
     with worker(running, "--jobs", "2", "--", "sh", "-c", script):
         wait_until(lambda: any(it["paused_groups"] for it in running.ok("agents", "--workers")))
@@ -63,5 +63,5 @@ def test_a_worker_goes_on_beside_a_tenant_that_fails_and_resumes_it(running):
         good = create("good")
         wait_until(lambda: is_done(good))
         assert running.ok("agents", "--workers")[0]["state"] != "paused"
-        mended.touch()
+        fixed.touch()
         wait_until(lambda: all(map(is_done, bad)))

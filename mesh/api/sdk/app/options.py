@@ -44,7 +44,7 @@ class Options(Limits, total=False):
     The options of one call.
 
     Attributes:
-        key: Makes the call idempotent among this handler's tasks of one tenant, whoever calls.
+        key: Makes the call idempotent among this handler's tasks of one tenant, for any caller.
         tenant: The tenant of the new task; by default, that of the calling task.
         lock: Sibling tasks with the same lock run one at a time, each to its end.
         under: Another parent within the app's swarm.
