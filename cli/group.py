@@ -120,15 +120,15 @@ COMMANDS: Final[Mapping[str, Sequence[str]]] = {
 }
 
 
-#: The commands that `mesh --help` shows. It must fit on one screen; `mesh help --all` has the rest.
+#: The commands that `mesh --help` shows, which the guides use most. They must fit on one screen;
+#: `mesh help --all` has the rest.
 _COMMON: Final = {
-    "Start here, in your repository": ("setup", "create", "work", "report"),
-    "Follow and steer the work": (
-        *("list", "show", "why", "ui"),
-        *("review", "answer", "pause", "cancel", "budget"),
+    "Run coding agents in your repository": ("setup", "create", "work", "report"),
+    "Follow and steer any work": (
+        *("list", "show", "why", "ui", "review"),
+        *("questions", "answer", "redrive", "budget", "pause", "cancel"),
     ),
-    "Work on tasks yourself": ("ready", "claim", "done"),
-    "Run machines": ("invite", "join", "init", "up", "status"),
+    "Run machines": ("init", "invite", "join", "up", "status"),
 }
 
 
@@ -183,14 +183,19 @@ class _Commands(click.Group):
 @click.group(
     cls=_Commands,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="\b\nFor batches from Python, read `mesh help --page run-a-batch`.\n"
-    "Run `mesh help --all` to list every command, `mesh COMMAND --help` for one.",
+    epilog="Run `mesh help --all` to list every command, `mesh COMMAND --help` for one.",
 )
 @click.version_option(VERSION, prog_name="mesh", message="%(prog)s %(version)s")
 @global_options
 @pass_app
 def mesh(_: App) -> None:
-    """Share tasks among agents and people on many machines, without a server."""
+    """
+    Share tasks among agents and people on many machines, without a server.
+
+    \b
+    For Python programs, read `mesh help --page python-swarm` or `run-a-batch`.
+    For coding agents, run `mesh setup`, or read `mesh help --page first-night`.
+    """  # noqa: D301 - click keeps the lines after a backspace character
 
 
 def run(app: App, arguments: Sequence[str]) -> int:
