@@ -126,7 +126,8 @@ class Execution:
         try:
             is_goal = cast("Mapping[str, Any]", self.assignment.task)["fields"].get("breakdown")
             if is_goal is True:
-                # A planner's prompt is made with its checkout.
+                # Take a planner's instructions first, since its prompt is made while its checkout
+                # is prepared.
                 self._take_instructions()
             checkout = self.toolkit.workspace.prepare(self.assignment)
             if is_goal is not True:
