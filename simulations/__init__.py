@@ -31,7 +31,7 @@ docs/development/simulator.md.
   writes HTML and JSON.
 - The command line: `command` serves both `mesh sim` and `__main__`.
 
-The tools are built on the simulator, which never imports them. Each is a `python -m` command:
-`drills` tests the checkers by seeding known `bugs`, `meetings` and `tally` count what has been run,
-and `sharing`, `spread` and `literature` measure.
+The tools are built on the simulator, which never imports them, and the wheel leaves them out. Each
+is a `python -m` command: `drills` tests the checkers by seeding known `bugs`, `meetings` and
+`tally` count what has been run, and `sharing` and `spread` measure.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from importlib.util import find_spec
 
 import click
 
@@ -55,6 +56,9 @@ def run(arguments: Sequence[str]) -> None:
 
 if __name__ == "__main__":
     if sys.argv[1:2] == ["drill"]:
+        if find_spec("simulations.drills") is None:
+            print("`drill` is not installed: run it in a clone of the project", file=sys.stderr)
+            sys.exit(UsageError.exit_code)
         from simulations import drills
 
         drills.main(sys.argv[2:])

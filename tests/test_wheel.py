@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import configparser
 import importlib.util
 import os
 import pkgutil
@@ -124,6 +125,19 @@ def test_short_package_names_resolve_to_ours_when_unused(installed: Environment)
     code = "import crdt, capability, mesh; print(crdt.encode(1), mesh.open_node.__name__)"
     assert "open_node" in installed.run("-c", code)
     assert "virtual time" in installed.run("-m", "simulations", "--help")
+
+
+def test_the_simulator_runs_without_its_tools(installed: Environment) -> None:
+    contracts = configparser.ConfigParser()
+    contracts.read(ROOT / ".importlinter")
+    tools = contracts["importlinter:contract:tools"]["forbidden_modules"].split()
+    shipped = {path.name for path in (installed.site / "_worknode_mesh/simulations").glob("*.py")}
+    left_out = {path.name for path in (ROOT / "simulations").glob("*.py")} - shipped
+    assert {f"simulations.{Path(name).stem}" for name in left_out} == set(tools)
+
+    assert "seed 1" in installed.mesh("sim", "--nodes", "3", "--minutes", "0.1", "--seed", "1")
+    with pytest.raises(AssertionError, match="run it in a clone"):
+        installed.run("-m", "simulations", "drill")
 
 
 def test_the_manual_is_installed(installed: Environment) -> None:

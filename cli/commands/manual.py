@@ -9,6 +9,8 @@ from mesh.core.errors import NotFound, UsageError
 
 #: The manual is beside the packages, both in a clone and in an installed wheel.
 FOLDER: Final = Path(__file__).parents[2] / "docs"
+#: Released pages that have been merged into others, whose names still work.
+MERGED: Final = {"development/literature.md": "development/decisions.md"}
 
 
 def find_page(name: str) -> Path:
@@ -23,11 +25,11 @@ def find_page(name: str) -> Path:
     """
     path = name.partition("#")[0].lstrip("./").removesuffix(".md")
     pages = sorted(page.relative_to(FOLDER).as_posix() for page in FOLDER.rglob("*.md"))
-    matches = [page for page in pages if f"/docs/{page}".endswith(f"/{path}.md")]
+    matches = [page for page in (*pages, *MERGED) if f"/docs/{page}".endswith(f"/{path}.md")]
     if not matches:
         raise NotFound(
             f"the manual has no page {name!r:.60}", hint="`mesh help --page index` lists the pages"
         )
     if len(matches) > 1:
         raise UsageError(f"several pages are named {name!r}", hint=f"use {' or '.join(matches)}")
-    return FOLDER / matches[0]
+    return FOLDER / MERGED.get(matches[0], matches[0])

@@ -48,3 +48,10 @@ def test_every_page_that_a_message_names_is_found():
     assert "queries" in names
     for name in names:
         assert manual.find_page(name).is_file()
+
+
+@pytest.mark.parametrize(("former", "present"), manual.MERGED.items())
+def test_a_merged_page_is_found_by_its_released_name(former, present):
+    assert not (manual.FOLDER / former).exists()
+    for name in (former, former.rpartition("/")[2].removesuffix(".md")):
+        assert manual.find_page(name).samefile(manual.FOLDER / present)
