@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import telemetry  # noqa: F401 - it sets the tracer provider
+import telemetry
 from documents import Upload, digest, review
 from fastapi import FastAPI, HTTPException, Request
 
@@ -17,6 +17,8 @@ async def lifespan(_app: FastAPI):
     async with mesh.connect() as m:
         await digest.schedule(m, "0 3 * * *", None)
         yield {"m": m}
+    # After SIGTERM, uvicorn runs no exit handler, so the last spans would be lost.
+    telemetry.provider.shutdown()
 
 
 app = FastAPI(lifespan=lifespan)
