@@ -27,6 +27,7 @@ _GUARDS: Final[tuple[str, ...]] = (
     "mesh.features.automation.ownership:check",
     "mesh.features.policy.protected_effects:check",
     "mesh.features.policy.tenants:check",
+    "mesh.features.policy.majority_setting:check",
     "mesh.features.policy.declarations:check",
     "mesh.features.policy.transitions:check",
     "mesh.features.policy.addresses:check",

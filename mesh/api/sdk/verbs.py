@@ -554,6 +554,15 @@ class Aliases(Verbs):
         """Let the child swarms of *swarm* take turns, each with at most *running* tasks at once."""
         await self.ask("update", node=name_of(swarm), tenants=True, tenant_max=running)
 
+    async def set_majority(self, swarm: Named, hosts: Iterable[str]) -> None:
+        """
+        Run the tasks of *swarm* only where most of *hosts*, by name or id, can be reached.
+
+        An empty list removes the setting. A change needs the permission ADMIN.
+        """
+        listed = hosts if isinstance(hosts, str) else ",".join(hosts)
+        await self.ask("update", node=name_of(swarm), majority_of=listed)
+
     async def tenant(self, swarm: Named, name: str) -> Worknode:
         """
         Return a tenant's item, which any other call takes. Raises NotFound if there is none.

@@ -193,7 +193,7 @@ def _check_register(context: Context, write: SetRegister) -> None:
             hint="ask a person: mesh ask",
         )
     if register == tenants.TENANTS:
-        _refuse_limited_token(context, "change the settings of tenants")
+        refuse_limited_token(context, "change the settings of tenants")
     if register == (NS_PLAIN, "title") and _is_renamed(context, write):
         _require_plan(context, write.node, "rename")
     if register == (NS_PLAIN, "agents_max") and _raises_limit(context, write):
@@ -229,10 +229,10 @@ def _require_plan(context: Context, item: WorknodeId, verb: str) -> None:
             "swarm",
             hint="ask a person who has it",
         )
-    _refuse_limited_token(context, f"{verb} a tenant")
+    refuse_limited_token(context, f"{verb} a tenant")
 
 
-def _refuse_limited_token(context: Context, action: str) -> None:
+def refuse_limited_token(context: Context, action: str) -> None:
     """A token for work may call `update` and `move`, but not the operations that set limits."""
     token = context.token
     if token is not None and not token.is_browser and "all" not in token.may:

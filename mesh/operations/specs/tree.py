@@ -419,6 +419,13 @@ UPDATE: Final = Operation(
             help="Make a swarm's tenants ordinary child swarms, without its limits for each.",
         ),
         Argument(
+            "majority_of",
+            "text",
+            value="HOSTS",
+            help="Run a swarm's tasks only where most of these machines, such as a,b,c, can be "
+            "reached. An empty list removes the setting. It needs ADMIN.",
+        ),
+        Argument(
             "local",
             "flag",
             default=False,

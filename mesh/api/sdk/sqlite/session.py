@@ -73,7 +73,7 @@ _UNSUPPORTED: Final = {
         "fields",
     ),
     "ready": ("explain", "offline", "brief", *(argument.name for argument in FILTERS)),
-    "update": ("append", "under", "tenants", "tenant_max", "no_tenants"),
+    "update": ("append", "under", "tenants", "tenant_max", "no_tenants", "majority_of"),
     "claim": ("offline",),
     "done": ("offline", "override"),
 }

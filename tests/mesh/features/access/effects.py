@@ -17,6 +17,7 @@ from mesh.features.policy.starts import rate_of
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode import stops, tenants
 from mesh.worknode.gates import gates_over, lineage
+from mesh.worknode.hosts import MAJORITY, hosts_named_by
 from mesh.worknode.inputs import input_of
 from mesh.worknode.steps import all_steps
 from mesh.worknode.text import id_bytes
@@ -178,6 +179,18 @@ async def _tenant_limits(member: Member, scene: Scene) -> object:
     return [tenants.stored_value(store, id_bytes(scene.other), it) for it in _OF_TENANTS]
 
 
+async def _with_hosts(anna: Member, under: str) -> Scene:
+    scene = await new_scene(anna, under)
+    scene.other = await anna.new("service", kind="swarm", under=scene.folder, key="service")
+    await anna.do("update", node=scene.other, majority_of="anna")
+    scene.changes.append({MAJORITY[1]: {"hosts": "x@" + 16 * "0", "has_set_share": False}})
+    return scene
+
+
+async def _hosts(member: Member, scene: Scene) -> object:
+    return hosts_named_by(member.node.replica.store, id_bytes(scene.other))
+
+
 async def _gate(member: Member, scene: Scene) -> object:
     gates = gates_over(member.node.replica.store, id_bytes(scene.task))
     return [gate.rules for gate in gates if gate.defined_on == id_bytes(scene.project)]
@@ -262,6 +275,9 @@ EFFECTS = {
         _with_tenants,
         lambda scene: ("update", {"node": scene.other, "tenant_max": 9}),
         _tenant_limits,
+    ),
+    "Change a swarm's hosts": Effect(
+        _with_hosts, lambda scene: ("update", {"node": scene.other, "majority_of": ""}), _hosts
     ),
     "Change a gate": Effect(
         _with_rule("gate_add", "on", f"_gate:{GATE}", name=GATE, human=True),
