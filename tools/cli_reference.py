@@ -9,9 +9,10 @@ from __future__ import annotations
 import inspect
 import re
 import textwrap
+from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
@@ -27,13 +28,23 @@ _HEADER: Final = """\
 
 Each entry has a command's help and options, the permission that it needs, the keys of its
 [JSON output](conventions.md#json-output), and its own [exit codes](conventions.md#exit-codes).
-Every command also takes the [global options](conventions.md#global-options).
+Every command also takes the [global options](conventions.md#global-options). An option that
+several commands share is described once here, and in full by each command's `--help`.
 Any command exits with 3 if something that you name does not exist, with 5 if it needs a running
 node and there is none, and with 6 if permission is denied.
 """
 #: The failures that the header describes, besides those that begin with `no such`.
 _COMMON_ERRORS: Final = {MISSING, (3, "no such task"), STOPPED, DENIED}
+#: A description this short is repeated, since a reference to it would be no shorter.
+_REPEATED_WORDS_MAX: Final = 6
 _GLOBAL_OPTIONS: Final = {"--home", "--json", "--session"}
+
+
+class _Option(NamedTuple):
+    """An option as the help shows it."""
+
+    names: str
+    meaning: str
 
 
 def leaves(name: str, command: click.Command | None) -> Iterator[tuple[str, click.Command]]:
@@ -79,15 +90,36 @@ def _description(command: click.Command) -> Iterator[str]:
                 yield _markdown(paragraph)
 
 
-def _options(command: click.Command) -> Iterator[str]:
-    """Yield a list item for each option that the help shows, except the global ones."""
+def _options(command: click.Command) -> list[_Option]:
+    """Return the options that the help shows, except the global ones."""
     context = click.Context(command)
-    for parameter in command.params:
-        if isinstance(parameter, click.Argument) or _GLOBAL_OPTIONS.intersection(parameter.opts):
-            continue
-        if record := parameter.get_help_record(context):
-            names, meaning = record
-            yield f"- `{names}`: {_markdown(meaning)}"
+    records = [
+        parameter.get_help_record(context)
+        for parameter in command.params
+        if isinstance(parameter, click.Option) and not _GLOBAL_OPTIONS.intersection(parameter.opts)
+    ]
+    return [_Option(*record) for record in records if record]
+
+
+def _option_items(name: str, options: list[_Option], described: dict[_Option, str]) -> list[str]:
+    """
+    Return the list items of a command's options, and add the new options to *described*.
+
+    An option that an earlier command has in the same words is only named, with that command.
+    *described* has the command under which each option is described.
+    """
+    items = []
+    repeated = defaultdict(list)
+    for option in options:
+        first = described.setdefault(option, name)
+        if first == name or len(option.meaning.split()) <= _REPEATED_WORDS_MAX:
+            items.append(f"- `{option.names}`: {_markdown(option.meaning)}")
+        else:
+            repeated[first].append(option)
+    for first, shared in repeated.items():
+        names = ", ".join(f"`{option.names}`" for option in shared)
+        items.append(f"- {names}: As for `mesh {first}`.")
+    return items
 
 
 def _details(operation: Operation) -> Iterator[str]:
@@ -114,13 +146,14 @@ def render() -> str:
     context = click.Context(mesh)
     specs = {" ".join(spec.words): spec for spec in OPERATIONS.values() if spec.is_command}
     paragraphs = [_HEADER.rstrip()]
+    described: dict[_Option, str] = {}
     for title, words in COMMANDS.items():
         paragraphs.append(f"## {title}")
         for word in words:
             for name, command in leaves(word, mesh.get_command(context, word)):
-                paragraphs += [f"### `mesh {name}`", f"```text\n{usage(name, command)}\n```"]
+                paragraphs.append(f"### `{usage(name, command)}`")
                 paragraphs += _description(command)
-                paragraphs.append("\n".join(_options(command)))
+                paragraphs.append("\n".join(_option_items(name, _options(command), described)))
                 if name in specs:
                     paragraphs += _details(specs[name])
     return "\n\n".join(filter(None, paragraphs)) + "\n"
