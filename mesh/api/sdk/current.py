@@ -174,6 +174,9 @@ class _TwinInOtherLoop(_Twin, Task):
         self._require_open_run()
         return self._call_loop(self._in_callers_step(partial(function, *args, **more)))
 
+    async def _recording(self, call: Callable[[], Awaitable[_T]]) -> _T:
+        return self._call_loop(self._in_callers_step(call))
+
     async def _wait_for(self, call: Callable[[], Awaitable[_T]]) -> _T:
         self._require_open_run()
         future = self._submit(self._in_callers_step(call))

@@ -17,10 +17,12 @@ from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.workers import is_job_session
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.authority import permission_filter
+from mesh.features.policy.host_lists import lost_members
 from mesh.features.policy.tenants import refuse_limited_token
 from mesh.features.policy.when_apart import member_name, warn_of_older_members
 from mesh.operations.context import Context
-from mesh.replica.transient import forgotten, lasting_members
+from mesh.replica.transient import lasting_members
+from mesh.worknode.host_lists import list_write
 from mesh.worknode.hosts import MAJORITY, Host, Hosts, Majority, majority_of, majority_write
 from mesh.worknode.names import short_id
 from mesh.worknode.task import SHARE, WHEN_APART
@@ -79,7 +81,7 @@ def setting_writes(
 
 def with_hosts(swarm: WorknodeId, majority: Majority) -> list[Write]:
     """Return the writes that store a new list. No list is written in any other way."""
-    return [majority_write(swarm, majority)]
+    return [majority_write(swarm, majority), list_write(swarm, majority.hosts)]
 
 
 def _keys(hosts: Hosts | None) -> set[bytes]:
@@ -132,7 +134,7 @@ def _require_old_majority(context: Context, hosts: Hosts) -> None:
     """Refuse to change *hosts* on a side that lacks their majority, apart from forgotten ones."""
     node = context.node
     linked = hosts.among([node.node_key, *node.hellos()])
-    missing = hosts.besides([*linked, *forgotten(node.replica)])
+    missing = hosts.besides([*linked, *lost_members(node)])
     if missing and len(missing) >= len(linked):
         raise Precondition(
             f"this machine has no link to {', '.join(host.name for host in missing)}, which may be "

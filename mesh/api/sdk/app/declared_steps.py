@@ -14,6 +14,7 @@ from types import NoneType
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar, overload
 
 import anyio
+from attrs import evolve
 
 from crdt.classes import frozen
 from mesh.api.sdk.app.shapes import hint_of
@@ -22,7 +23,7 @@ from mesh.api.sdk.errors import Fail, Snooze, Stopped, TaskFailed, Unsupported
 from mesh.api.sdk.failures import members
 from mesh.api.sdk.replay.branches import task_or_thread
 from mesh.api.sdk.replay.scopes import SCOPE
-from mesh.api.sdk.step_bodies import BODIES
+from mesh.api.sdk.step_bodies import BODIES, ONCE, Once
 from mesh.api.sdk.values import Duration, seconds_of, task_fields
 from mesh.api.sdk.work import BlockingTask
 from mesh.core.errors import UsageError
@@ -30,6 +31,8 @@ from mesh.core.errors import UsageError
 #: The pause between tries doubles up to this.
 DELAY_S_MAX: Final = 60.0
 _DOUBLINGS_MAX: Final = 30
+#: The attribute that marks the error of a step's own timeout.
+_TIMED_OUT: Final = "_mesh_timed_out"
 _NEVER_RETRIED: Final = (Fail, Snooze, Stopped, TaskFailed, Unsupported)
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -44,6 +47,13 @@ class _Tries:
     retries: int
     delay_s: float
     retry_on: _Errors
+    #: None unless the step runs at most once.
+    no_effect: _Errors | None
+
+    def had_no_effect(self, error: BaseException) -> bool:
+        # The step's own timeout is an OSError, and a stop can come at any point of the call.
+        is_ours = isinstance(error, Stopped) or hasattr(error, _TIMED_OUT)
+        return isinstance(error, self.no_effect or ()) and not is_ours
 
     def pause_s(self, error: Exception, failures: int) -> float | None:
         """Return the pause before the next try; None if *error* is the step's outcome."""
@@ -55,7 +65,8 @@ class _Tries:
             isinstance(it, self.retry_on) and not isinstance(it, _NEVER_RETRIED)
             for it in members(error)
         )
-        if failures > self.retries or has_inner_steps or not is_retried:
+        may_repeat_effect = self.no_effect is not None and not self.had_no_effect(error)
+        if failures > self.retries or has_inner_steps or not is_retried or may_repeat_effect:
             return None
         pause_s = self.delay_s * 2.0 ** min(failures - 1, _DOUBLINGS_MAX)
         return min(pause_s, max(self.delay_s, DELAY_S_MAX))
@@ -71,6 +82,8 @@ def step(
     retries: int = 0,
     retry_delay: Duration = 1,
     retry_on: _Errors = Exception,
+    once: bool = False,
+    no_effect: _Errors = (),
 ) -> Callable[[Callable[_P, _T]], Callable[_P, _T]]: ...
 def step(
     function: Callable[..., Any] | None = None,
@@ -81,6 +94,8 @@ def step(
     retries: int = 0,
     retry_delay: Duration = 1,
     retry_on: _Errors = Exception,
+    once: bool = False,
+    no_effect: _Errors = (),
 ) -> Any:
     """
     Make each call of a function within a handler a step, whose result has the annotated type.
@@ -93,32 +108,61 @@ def step(
         retries: How often a try is repeated within the run, before its error reaches the handler.
         retry_delay: The first pause between tries. It doubles, up to a minute.
         retry_on: The errors that are worth another try.
+        once: Call the function at most once for each task and name, in the whole mesh. If a call's
+            outcome is unknown, as after a crash, an error or the timeout, a person is asked.
+        no_effect: With *once*, the errors which prove that the call has done nothing. Only these
+            are retried, and reach the handler.
     """
     task_fields(timeout=timeout, retries=retries, fields=None)
-    classes: tuple[object, ...] = retry_on if isinstance(retry_on, tuple) else (retry_on,)
-    if not all(isinstance(it, type) and issubclass(it, Exception) for it in classes):
-        raise UsageError(
-            f"invalid retry_on: {retry_on!r:.60}",
-            hint="pass an exception class, or a tuple of them",
-        )
+    _check_errors("retry_on", retry_on)
+    _check_errors("no_effect", no_effect)
+    _check_once(once, no_effect, retries)
     timeout_s = None if timeout is None else seconds_of(timeout, "timeout")
-    tries = _Tries(timeout_s, retries, seconds_of(retry_delay, "retry_delay"), retry_on)
+    delay_s = seconds_of(retry_delay, "retry_delay")
+    tries = _Tries(timeout_s, retries, delay_s, retry_on, no_effect if once else None)
     decorate = partial(_declared, name, tries)
     return decorate if function is None else decorate(function)
+
+
+def _check_errors(option: str, errors: object) -> None:
+    classes = errors if isinstance(errors, tuple) else (errors,)
+    if not all(isinstance(it, type) and issubclass(it, Exception) for it in classes):
+        raise UsageError(
+            f"invalid {option}: {errors!r:.60}", hint="pass an exception class, or a tuple of them"
+        )
+
+
+def _check_once(once: object, no_effect: _Errors, retries: int) -> None:
+    if not isinstance(once, bool):
+        raise UsageError(f"invalid once: {once!r:.60}", hint="pass True or False")
+    if no_effect and not once:
+        raise UsageError("no_effect applies only to a `once` step", hint="pass once=True too")
+    if once and retries and not no_effect:
+        raise UsageError(
+            f"a `once` step repeats only a call that has had no effect, so retries={retries} "
+            "would do nothing",
+            hint="name the errors that prove it, as in no_effect=ConnectionRefusedError",
+        )
 
 
 def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> Callable[..., Any]:
     _check_function(function, tries)
     is_async = inspect.iscoroutinefunction(function)
-    body = (_async_body if is_async else _blocking_body)(function, tries)
-    name_of_call = _namer(function, name)
+    with_tries = partial(_async_body if is_async else _blocking_body, function)
+    plain = body = with_tries(tries)
+    is_once = tries.no_effect is not None
+    if is_once:
+        # In a task, each try needs a ticket of its own, so the step makes the tries.
+        body = with_tries(evolve(tries, retries=0))
+        ONCE[body] = Once(tries.had_no_effect, tries.pause_s)
+    name_of_call = _namer(function, name, needs_item=is_once)
     returns = cache(partial(hint_of, function, "return"))
 
     # This is no coroutine function, since a step is numbered when it is called, not when awaited.
     @wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
         if (task := _task_for(function.__name__, is_async=is_async)) is None:
-            return body(*args, **kwargs)
+            return plain(*args, **kwargs)
         kind = None if returns() in (Any, NoneType) else returns()
         return task.step(name_of_call(args, kwargs), partial(body, *args, **kwargs), returns=kind)
 
@@ -178,7 +222,7 @@ def _task_for(name: str, *, is_async: bool) -> Any:
 
 
 def _namer(
-    function: Callable[..., Any], name: str | None
+    function: Callable[..., Any], name: str | None, *, needs_item: bool
 ) -> Callable[[tuple[Any, ...], Mapping[str, Any]], str]:
     signature = inspect.signature(function)
     template = name or function.__name__
@@ -194,6 +238,13 @@ def _namer(
             )
 
     def name_of_call(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
+        if needs_item and not fields:
+            example = next((it for it in signature.parameters if it != "self"), "item")
+            raise Fail(
+                f"step {function.__name__} runs at most once for each name, so its name must say "
+                f'what it acts on; declare name="{function.__name__} {{{example}}}", or write: '
+                f'task.step("name", {function.__name__}, …)'
+            )
         if not fields:
             return template.format()
         bound = signature.bind(*args, **kwargs)
@@ -207,7 +258,10 @@ def _async_body(function: Callable[..., Any], tries: _Tries) -> Callable[..., An
     async def one_try(args: Any, kwargs: Any) -> Any:
         with anyio.move_on_after(tries.timeout_s):
             return await function(*args, **kwargs)
-        raise TimeoutError(f"step {function.__name__} took over {tries.timeout_s:g} s")
+        error = TimeoutError(f"step {function.__name__} took over {tries.timeout_s:g} s")
+        if tries.no_effect is not None:
+            setattr(error, _TIMED_OUT, True)
+        raise error
 
     attempt = function if tries.timeout_s is None else lambda *args, **more: one_try(args, more)
 
