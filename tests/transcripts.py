@@ -12,6 +12,7 @@ import signal
 import subprocess
 from contextlib import contextmanager
 
+from tests import manual
 from tests.cli.forked import write_launcher
 from tests.cli.machine import ROOT, Machine
 
@@ -24,6 +25,8 @@ VARYING = re.compile(
     r"|\b\d[\d.,]* ?(?:ms|s|m|min|h|[kKM]i?B|B|entries)\b"
 )
 END = "-- exit code "
+#: A guide that has this link begins with the commands of its target.
+PRACTICE_NODE = "(../start/install.md#a-practice-node)"
 
 
 class Shell:
@@ -92,6 +95,8 @@ def open_shell(folder):
 
 
 def follow(page, folder):
+    if PRACTICE_NODE in page:
+        page = manual.page("start/install.md", "## A practice node", "## Upgrade") + page
     with open_shell(folder) as shell:
         for language, block in BLOCK.findall(page):
             if language == "python" and (name := re.match(r"# (\w+\.py)\n", block)):

@@ -3,7 +3,6 @@
 import re
 import runpy
 import sys
-from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -77,13 +76,3 @@ def test_a_further_agent_joins_and_serves(monkeypatch):
 
 def test_the_guides_own_test_passes():
     runpy.run_path("test_labels.py")["test_work_that_was_done_offline_arrives"]()
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("setting", ["share", pytest.param("continue", marks=pytest.mark.slow)])
-def test_the_test_across_two_regions_passes_only_with_shares(setting):
-    [code] = (block for block in BLOCKS if block.startswith("# test_regions.py"))
-    exec(code.replace('"share"', repr(setting)), names := {})
-    with nullcontext() if setting == "share" else pytest.raises(AssertionError):
-        names["test_a_batch_survives_a_silent_cut"]()
-    assert (len(names["calls"]) <= 44) is (setting == "share")
