@@ -1,4 +1,4 @@
-"""Run the commands and agents of docs/reference/agents/machines.md as written."""
+"""The triggers of the manual's unattended run start a review, whose build fails and escalates."""
 
 from __future__ import annotations
 
@@ -24,7 +24,14 @@ from tests.mesh.node.nodes import founded
 
 __all__ = ["clock"]
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
-AGENT = re.compile(r"^`(\w+)` [^\n]*:\n\n```sh\n(#!/bin/sh\n.*?)^```", re.MULTILINE | re.DOTALL)
+#: The script of the worker that has each skill.
+AGENTS = {
+    "review": "mesh create 'Build the release' --key \"build of $MESH_TASK_ID\" "
+    "--set skills=build --set max_retries=1",
+    "build": "[ -e disk-has-room ] || { echo 'error: no space left on device' >&2; exit 1; }",
+    "debug": "mesh error find 'error: no space left on device'; echo 'The disk is full.'",
+}
+MORNING = "mesh inbox; touch disk-has-room; mesh redrive '/Build the release'"
 
 
 @define
@@ -53,11 +60,12 @@ class Terminal:
         return done.stdout
 
 
-def set_up_terminal(folder: Path, page: str) -> Terminal:
-    """Write the page's agent scripts and a `mesh` wrapper into *folder*, as executables."""
+def set_up_terminal(folder: Path) -> Terminal:
+    """Write the agents' scripts and a `mesh` wrapper into *folder*, as executables."""
     mesh = f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -m cli "$@"\n'
     (folder / "bin").mkdir()
-    for name, text in {"bin/mesh": mesh, **dict(AGENT.findall(page))}.items():
+    scripts = {skill: f"#!/bin/sh\n{script}\n" for skill, script in AGENTS.items()}
+    for name, text in {"bin/mesh": mesh, **scripts}.items():
         (folder / name).write_text(text)
         (folder / name).chmod(0o755)
     return Terminal(folder)
@@ -66,10 +74,8 @@ def set_up_terminal(folder: Path, page: str) -> Terminal:
 @pytest.mark.full
 async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) -> None:
     page = manual.page("reference/agents/machines.md", "## An unattended run")
-    terminal, stop = set_up_terminal(tmp_path, page), trio.Event()
-    once, work, *_, morning = (text for text in BLOCK.findall(page) if "#!" not in text)
-    agents = dict(re.findall(r"(mesh work --skills (\w+) .*)", work))
-    assert len(agents) == 3
+    terminal, stop = set_up_terminal(tmp_path), trio.Event()
+    [once] = BLOCK.findall(page)
     async with open_node(founded(tmp_path / "home"), listen=(), mdns=False) as node:
         # Use the test's clock, so that writes carry the simulated night's time.
         node._parts.driver._clock = clock.now
@@ -79,8 +85,7 @@ async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) 
                 runner = Runner(node)
 
                 async def agent_works(skill: str) -> None:
-                    (line,) = (line for line, needed in agents.items() if needed == skill)
-                    await terminal.type(line.replace("mesh work", "mesh work --until-empty"))
+                    await terminal.type(f"mesh work --until-empty --skills {skill} -- ./{skill}")
                     await run_until_idle(runner)
                     await run_until_idle(runner)
 
@@ -104,7 +109,7 @@ async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) 
 
                 inbox = await terminal.type("mesh inbox --keep", "anna")
                 assert inbox.count("Failed permanently: Build the release") == 1
-                await terminal.type(morning, "anna")
+                await terminal.type(MORNING, "anna")
                 await agent_works("build")
                 assert "completed" in await terminal.type("mesh show '/Build the release'")
                 assert "since" not in await terminal.type("mesh escalation show")

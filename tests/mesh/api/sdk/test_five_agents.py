@@ -1,31 +1,21 @@
-"""The example in docs/reference/python/swarms.md, run as written."""
+"""The five agents of examples/team."""
 
 from __future__ import annotations
 
-import re
+import runpy
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from mesh import connect
-from tests import manual
+from tests.cli.machine import ROOT
 from tests.mesh.api.sdk.serving import served
-
-PAGE = "reference/python/swarms.md"
 
 
 async def test_each_task_starts_after_its_dependencies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    code = re.search(
-        r"^```python\n(.*?)^```",
-        manual.page(PAGE, "## Dependencies and skills"),
-        re.MULTILINE | re.DOTALL,
-    )
-    assert code is not None
-    namespace: dict[str, Any] = {"__name__": "five_agents"}
-    exec(compile(code[1], PAGE, "exec", dont_inherit=True), namespace)
+    namespace = runpy.run_path(str(ROOT / "examples/team/team.py"))
     async with served(tmp_path / "a") as home:
         monkeypatch.setenv("MESH_HOME", str(home))
         await namespace["main"]()
