@@ -75,12 +75,11 @@ def test_the_guide_to_files_runs(reader: Reader) -> None:
     assert [file["state"] for file in reader.first.ok("file", "list", "Benchmark")] == ["deleted"]
 
 
-def test_the_readme_lands_a_task_and_shows_the_four_uses(reader: Reader) -> None:
+def test_the_readme_lands_a_task_and_shows_the_uses_of_several_machines(reader: Reader) -> None:
     origin, page = reader.make_shop(), (ROOT / "README.md").read_text()
     reader.type_in_shop(re.sub(r"(?m)^(pipx|cd) .*\n", "", BLOCK.findall(page)[1]))
     assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
 
-    # The simulation is a program, which `test_transcripts.py` runs.
     uses = page.partition("| To | Run |")[2].partition("\n\n")[0]
     join, invite, create, steal, up = re.findall(r"`(mesh [^`]+)`", uses)
     reader.type(invite)

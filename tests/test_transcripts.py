@@ -36,19 +36,12 @@ def test_the_simulations_print_what_their_guide_shows(tmp_path):
     follow(manual.page("guides/simulate-partitions.md", start=start), tmp_path)
 
 
-@pytest.mark.parametrize(
-    ("name", "start", "end"),
-    [
-        (
-            "guides/simulate-partitions.md",
-            "## Split your service for ten minutes",
-            "## Test that your agent works offline",
-        ),
-        ("../README.md", "## A split of two regions", "## A night of coding agents"),
-    ],
-)
-def test_the_virtual_clusters_print_the_kinds_of_lines_that_are_shown(tmp_path, name, start, end):
-    page = manual.page(name, start=start, end=end)
+def test_the_virtual_clusters_print_the_kinds_of_lines_that_are_shown(tmp_path):
+    page = manual.page(
+        "guides/simulate-partitions.md",
+        start="## Split your service for ten minutes",
+        end="## Test that your agent works offline",
+    )
 
     def blurred(block):
         # A seed repeats a run only of the same code, so which task meets the cut may change.

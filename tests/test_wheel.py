@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import configparser
 import importlib.util
+import json
 import os
 import pkgutil
 import re
@@ -11,6 +12,7 @@ import shutil
 import subprocess
 import sys
 import zipfile
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -35,6 +37,10 @@ class Finder:
 
 sys.meta_path.append(Finder)
 """
+ON_LOOPBACK = """
+import functools, mesh
+mesh.init = functools.partial(mesh.init, listen=[("127.0.0.1", 0)], mdns=False)
+"""
 
 
 @frozen
@@ -47,22 +53,30 @@ class Environment:
     def site(self) -> Path:
         return next(self.folder.glob("lib/python*/site-packages"))
 
-    def run(self, *arguments: str, at: Path | None = None) -> str:
-        """Run Python and return its output; in *at*, with the packages there first on its path."""
+    def start(self, *arguments: str, at: Path | None = None) -> subprocess.Popen[str]:
+        """Start Python; in *at*, with the packages there first on its path."""
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("MESH_", "PYTHON"))}
         environment["MESH_HOME"] = str(self.folder / "home")
         if at:
             environment["PYTHONPATH"] = "."
-        done = subprocess.run(
+        return subprocess.Popen(
             [str(self.folder / "bin/python"), *arguments],
             cwd=at or self.folder,
             env=environment,
-            capture_output=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
             text=True,
-            check=False,
         )
-        assert done.returncode == 0, done
-        return done.stdout
+
+    def run(self, *arguments: str, at: Path | None = None) -> str:
+        """Run Python as `start` does, and return its output."""
+        with self.start(*arguments, at=at) as process:
+            try:
+                output, errors = process.communicate()
+            finally:
+                process.kill()
+        assert process.returncode == 0, output + errors
+        return output
 
     def mesh(self, *arguments: str, at: Path | None = None) -> str:
         return self.run(str(self.folder / "bin/mesh"), *arguments, at=at)
@@ -152,6 +166,37 @@ def test_the_library_examples_print_what_they_say(installed: Environment) -> Non
         assert installed.run("-c", example).splitlines() == re.findall(r"print.*  # (.*)", example)
 
 
+def paste_from_readme(installed: Environment) -> None:
+    """Save the README's programs as they are, and keep their nodes off the network."""
+    programs = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text())
+    names = [program.partition("\n")[0].removeprefix("# ") for program in programs]
+    assert names == ["swarm.py", "refunds.py"], "each program needs a test below"
+    for name, program in zip(names, programs, strict=True):
+        (installed.folder / name).write_text(program)
+    (installed.site / "loopback.py").write_text(ON_LOOPBACK)
+    (installed.site / "z.pth").write_text("import loopback")
+
+
+def test_the_readmes_batch_yields_results_as_pasted(installed: Environment) -> None:
+    """The whole batch takes minutes, so `test_recipes.py` runs a shorter one to its end."""
+    paste_from_readme(installed)
+    with installed.start("-u", "swarm.py") as batch:
+        try:
+            printed = {batch.stdout.readline() for _ in range(12)}
+        finally:
+            batch.kill()
+    assert printed == {"Fast delivery {'words': 2}\n", "It broke in a day {'words': 5}\n"}
+
+
+def test_the_readmes_service_pays_once_as_pasted(installed: Environment) -> None:
+    paste_from_readme(installed)
+    assert installed.run("refunds.py") == "Refunded $30\n"
+    assert installed.run("refunds.py") == ""
+    listed = installed.mesh("--home", "desk", "list", "--kind", "task", "--json")
+    ended = Counter((task["handler"], task["stage"]) for task in json.loads(listed)["data"])
+    assert ended == {("complaint", "done"): 4, ("refund", "done"): 1}
+
+
 def test_short_package_names_resolve_on_each_python_version() -> None:
     # Python 3.15 and later read the second, which must name what the first calls.
     name = (ROOT / "worknode_mesh.start").read_text().strip()
@@ -232,8 +277,11 @@ def test_a_type_checker_finds_exactly_the_mistakes_in_an_app(
     lines = PROGRAM.splitlines()
     (project / "wrong.py").write_text(PROGRAM)
     (project / "right.py").write_text("\n".join(it for it in lines if not it.endswith("# wrong")))
+    [service] = re.findall(r"(?s)```python\n(# refunds.py.*?)```", (ROOT / "README.md").read_text())
+    (project / "readme.py").write_text(service)
     (project / "pyrightconfig.json").write_text('{"typeCheckingMode": "strict"}')
-    command = [*checker_command(checker, installed.folder / "bin/python"), "right.py", "wrong.py"]
+    programs = ["right.py", "wrong.py", "readme.py"]
+    command = [*checker_command(checker, installed.folder / "bin/python"), *programs]
 
     done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)
 

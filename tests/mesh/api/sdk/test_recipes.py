@@ -159,18 +159,6 @@ def test_the_readmes_swarm_survives_a_killed_machine(tmp_path, killed):
     assert (len(made), len(set(made))) == (44, 40)
 
 
-def test_the_readmes_agent_pays_after_its_approval(tmp_path):
-    def has_asked():
-        with suppress(mesh.MeshError), mesh.connect(home=tmp_path / "desk") as m:
-            return m.questions()
-
-    with python("-u", "-c", readme_program("refunds.py"), stdout=subprocess.PIPE) as agent:
-        wait_until(has_asked, "the question")
-        with mesh.connect(home=tmp_path / "desk") as m:
-            m.answer("/Refunds/Order 17", "yes")
-        assert agent.stdout.readline() == "Refunded $30\n"
-
-
 def test_the_agents_program_runs_as_the_guide_says(tmp_path, monkeypatch):
     for name in ("support.py", "shop.py"):
         (tmp_path / name).write_text(block("guides/call-tools.md", name))

@@ -266,7 +266,6 @@ def printed_in_each(capsys, handler, **options):
 @pytest.mark.parametrize(
     ("page", "name", "options", "outcome"),
     [
-        ("../README.md", "refund", {}, (["Refunded $30"], None)),
         ("guides/manage-access.md", "refund", {}, (["paying $30"], None)),
         (
             "guides/resume-and-approve.md",
@@ -287,7 +286,7 @@ def printed_in_each(capsys, handler, **options):
             (["sending the invoice for A17", *["sending a reminder"] * 3], "unpaid"),
         ),
     ],
-    ids=["readme", "approver", "refund", "paid", "unpaid"],
+    ids=["approver", "refund", "paid", "unpaid"],
 )
 def test_a_guides_handler_raises_no_alarm(capsys, page, name, options, outcome):
     handler = getattr(defined(code_of(page, f"def {name}(task)")), name)
