@@ -42,7 +42,9 @@ class EmptySubtrees:
 
     def _wake(self, store: Store) -> None:
         touched = set(self._sleeps) if self._feed.attach(store, rarely=True) else set()
-        for item in self._feed.changed if self._sleeps else ():
+        # Reading the tree applies its queued moves, which adds further items to the feed.
+        while self._sleeps and self._feed.changed:
+            item = self._feed.changed.pop()
             touched.update((item, *ancestors_of(store, item)))
         self._feed.changed.clear()
         for subtree in touched:
