@@ -130,7 +130,7 @@ class History:
     def faults_of(self, hosts: Iterable[str], since: float, until: float) -> list[Fault]:
         """Return the faults and stalls of that time that affect *hosts*, or their connection."""
         hosts = set(hosts)
-        return [it for it in self.faults_anywhere(since, until) if self._affects(it, hosts)]
+        return [it for it in self.faults_anywhere(since, until) if self.affects(it, hosts)]
 
     def faults_that_hide(self, hosts: Iterable[str], since: float, until: float) -> list[Fault]:
         """Return the faults for which a write made at *since* may not have arrived by *until*."""
@@ -154,7 +154,7 @@ class History:
         faults = self.faults + self.stalls
         return [it for it in faults if it.start <= until and since <= it.end + self.aftermath_s]
 
-    def _affects(self, fault: Fault, hosts: set[str]) -> bool:
+    def affects(self, fault: Fault, hosts: set[str]) -> bool:
         if fault.hosts & hosts:
             return True
         if self._middle:

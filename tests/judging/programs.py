@@ -38,6 +38,10 @@ Job = dict[str, Any]
 Result = dict[str, Any]
 
 
+class Declined(Exception):
+    """The bank has certainly not paid."""
+
+
 def root_of(key: str) -> str:
     """Return the key of the task whose program has led to this one."""
     return re.split(r"[./]", key)[0]
@@ -212,6 +216,36 @@ class Run:
         if is_patched and await self._store(step, perform) == self.name:
             self.note("stored", step=step, at=self.at)
 
+    async def pay(self, seconds: float, mishap: str | None = None) -> None:
+        """
+        Call a bank that has no idempotency key, in a step that runs at most once.
+
+        With a *mishap*, the first call is `declined`, or its reply is `lost`.
+        """
+        name = f"{self.key} once{self.at}"
+
+        async def call_bank(name: str) -> str:
+            has_mishap = mishap is not None and self._is_first_time()
+            if has_mishap and mishap == "declined":
+                self.note("declined", name=name)
+                raise Declined(PLANNED)
+            self.note("pays", name=name)
+            await self._pause(seconds)
+            if has_mishap:
+                raise ConnectionError(PLANNED)
+            self.note("paid", name=name)
+            return self.name
+
+        def in_thread(name: str) -> str:
+            return drive(call_bank(name))
+
+        declare = mesh.step(name="{name}", once=True, no_effect=Declined)
+        step = declare(in_thread if self.is_threaded else call_bank)
+        try:
+            self.note("receipt", name=name, value=await finished(step(name)))
+        except ConnectionError:
+            self.note("doubts", name=name)
+
     async def restart(self) -> None:
         self._is_restarting = True
 
@@ -228,10 +262,14 @@ class Run:
         await finished((time.sleep if self.is_threaded else asyncio.sleep)(seconds))
 
     async def _raise_once(self, error: type[Exception]) -> None:
-        place = f"{self.key} {self.at}"
-        if place not in self.worker.planned:
-            self.worker.planned.add(place)
+        if self._is_first_time():
             raise error(PLANNED)
+
+    def _is_first_time(self) -> bool:
+        place = f"{self.key} {self.at}"
+        is_first = place not in self.worker.planned
+        self.worker.planned.add(place)
+        return is_first
 
     async def _perform(
         self, step: str, seconds: float = 0.3, action: Callable[[], Any] | None = None, **facts: Any

@@ -129,6 +129,25 @@ def error(method, kind, message):
     return [line(100, "error", host="h1", method=method, subject="a1", error=kind, message=message)]
 
 
+def served(host, start, end, steps=()):
+    """Return a run of a task that needs the majority, with steps that begin at these times."""
+    lines = run("x", host, start, end, kind="served", outcome="Stopped")
+    named = {"run": lines[0]["run"]}
+    return lines + [it | named for t in steps for it in step("x", host, t, f"step{t}")]
+
+
+def stalled(host):
+    return line(125, "stalled", host=host, since=105, key="x", stage="ready", why="")
+
+
+def once(t, event, host="h1", **facts):
+    return line(t, event, key="x", name="x once1", host=host, run=f"{host}.1/1", **facts)
+
+
+def asked(t, word):
+    return line(t, "answers", key="x", id=t, host="h1", text="Step 'x once1' …", word=word)
+
+
 def tick(minute):
     return time.strftime("tick %Y-%m-%d %H:%M", time.localtime(minute * 60))
 
@@ -169,6 +188,11 @@ SOUND = [
     *health(900, event="final_health"),
     line(900, "finished"),
 ]
+MAJORITY = [
+    line(0, "majority", type="served"),
+    *decision("hosts", ALL, 0, names=["h1", "h2", "h3"]),
+]
+H1_CUT_OFF = fault("split", 100, 135, pairs=[("h1", "h2"), ("h1", "h3")])
 REPEAT = run("x", "h1", 100, 110) + run("x", "h2", 130, 140)
 OVERLAP = run("x", "h1", 100, 110) + run("x", "h2", 105, 115)
 STEP_TWICE = step("x", "h1", 100, "pay") + step("x", "h2", 130, "pay")
@@ -346,6 +370,33 @@ VIOLATIONS = {
             *decision("cancel", "x", 100),
             line(900, "final", key="x", stage="cancelled", flags=[]),
         ]
+    },
+    "minority_starts": {"cut off": MAJORITY + H1_CUT_OFF + run("x", "h1", 110, 111, kind="served")},
+    "minority_steps": {"cut off": MAJORITY + H1_CUT_OFF + served("h1", 99, 104, steps=(100, 102))},
+    "minority_stops": {"late": MAJORITY + H1_CUT_OFF + served("h1", 99, 120)},
+    "takeovers": {"early": MAJORITY + H1_CUT_OFF + served("h1", 99, 110) + served("h2", 105, 120)},
+    "majority_repeats": {
+        "at the reunion": [
+            *MAJORITY,
+            *H1_CUT_OFF,
+            *paying("x", "h2", 134, kind="served"),
+            *paying("x", "h1", 136, kind="served"),
+        ]
+    },
+    "stalls": {"beside a majority": MAJORITY + H1_CUT_OFF + [stalled("h2")]},
+    "host_changes": {
+        "cut off": MAJORITY + H1_CUT_OFF + decision("hosts", ALL, 120, names=["h1"]),
+    },
+    "second_payments": {
+        "apart": [once(100, "pays"), once(101, "pays", "h2"), *SPLIT],
+        "after a no": [once(100, "pays"), asked(101, "no"), once(102, "pays")],
+        "twice after one yes": [asked(101, "yes"), *(once(t, "pays") for t in (100, 102, 103))],
+    },
+    "receipts": {"of no call": [once(100, "pays"), once(101, "receipt", value="h1.1/1")]},
+    "unknown_outcomes": {"caught": [once(100, "pays"), once(101, "doubts")]},
+    "needless_questions": {
+        "after the result": [once(100, "pays"), once(101, "paid"), asked(120, "no")],
+        "after a refusal": [once(100, "declined"), asked(120, "no")],
     },
     "tenant_limits": {"beside": BESIDE_IN_TENANT},
     "locks": {"beside": done("x", lock="doc") + done("y", lock="doc")},

@@ -36,14 +36,18 @@ def main() -> None:
 @click.argument("first", type=int)
 @click.argument("last", type=int)
 @click.option(
-    "--with", "feature", type=click.Choice(list(FEATURES)), help="Skip the seeds without it."
+    "--with",
+    "features",
+    type=click.Choice(list(FEATURES)),
+    multiple=True,
+    help="Skip the seeds without it; may be repeated.",
 )
-def run(first: int, last: int, feature: str | None) -> None:
+def run(first: int, last: int, features: tuple[str, ...]) -> None:
     """Play the seeds from FIRST to LAST. Exit with 1 after a violation."""
     totals: Counter[str] = Counter()
     for seed in range(first, last + 1):
         scenario = draw_scenario(seed)
-        if feature and feature not in scenario["features"]:
+        if not all(feature in scenario["features"] for feature in features):
             continue
         outcome = play_in_child(scenario)
         found = outcome.violations

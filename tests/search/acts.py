@@ -138,7 +138,7 @@ def no(person: Person, *_: str) -> None:
 def _answer_all(person: Person, word: str) -> None:
     for question in person.session.questions():
         key = key_of(person.session.show(question["task"])["title"])
-        person.ledger.note("answers", key=key, text=question["text"], word=word)
+        person.ledger.note("answers", key=key, id=question["id"], text=question["text"], word=word)
         if word == "yes" and not question.get("confirmation"):
             person.ledger.note("by_hand", action="answer for an interrupted task", key=key)
         with person.trying("answer", key):

@@ -16,20 +16,40 @@ from tests.search.world import World
 
 FINAL_STAGES = {"done", "cancelled"}
 LOOK_PERIOD_S = 3
-#: Longer than any sleep of a program.
-SILENCE_S_MAX = 75
-SETTLE_S_MAX = 400
+#: Longer than any sleep of a program, and than the wait for a lost call's outcome by a wrong clock.
+SILENCE_S_MAX = 300
+SETTLE_S_MAX = 1_200
 REDRIVES_MAX = 4
 
 
 def settle(world: World) -> None:
     """Do whatever a person must, until every task has ended or nothing happens any more."""
+    has_lasting_fault = any(feature.has_lasting_fault() for feature in world.features)
+    if has_lasting_fault:
+        _wind_down(world)
+        _finish_apart(world)
     world.heal()
     for host in world.cluster.names:
         world.start(host)
     world.cluster.sleep(CATCH_UP_S)
+    if not has_lasting_fault:
+        _wind_down(world)
+    _finish(world)
+
+
+def _wind_down(world: World) -> None:
     for feature in world.features:
         feature.wind_down()
+
+
+def _finish_apart(world: World) -> None:
+    _finish(world)
+    since_s = time.time() - SILENCE_S_MAX
+    for task in _open_tasks(world):
+        world.note("stalled", host=FOUNDER, since=since_s, **_why_open(world, task))
+
+
+def _finish(world: World) -> None:
     paused = History(read_ledger(world.ledger.folder)).acks("pause", "brake")
     for key in sorted({ack["key"] for ack in paused}):
         world.act("resume", FOUNDER, key)
@@ -38,6 +58,7 @@ def settle(world: World) -> None:
     redrives: Counter[str] = Counter()
     began_s = changed_s = time.time()
     while tasks := _open_tasks(world):
+        world.tend()
         size = ledger_file.stat().st_size
         world.act("yes", FOUNDER, ALL)
         world.act("approve", FOUNDER, ALL)
@@ -110,8 +131,7 @@ def _read_what_is_open(world: World) -> None:
     founder = world.founder
     stuck = _open_tasks(world)
     for task in stuck:
-        why = "; ".join(str(reason["why"]) for reason in founder.ask("why", node=task["id"]))
-        world.note("stuck", key=key_of(task["title"]), stage=task["stage"], why=why)
+        world.note("stuck", **_why_open(world, task))
     if stuck:
         return
     for part in founder.list(under=SWARM, kind="subtask"):
@@ -119,6 +139,11 @@ def _read_what_is_open(world: World) -> None:
             world.note("leftover", what=f"the part {part['path']}")
     for question in founder.questions():
         world.note("leftover", what=f"the question {question['text']!r}")
+
+
+def _why_open(world: World, task: Any) -> dict[str, str]:
+    why = "; ".join(str(reason["why"]) for reason in world.founder.ask("why", node=task["id"]))
+    return {"key": key_of(task["title"]), "stage": task["stage"], "why": why}
 
 
 def _view(session: Any, task: str) -> dict[str, Any]:

@@ -14,7 +14,8 @@ from tests.search.programs import draw_program
 #: The `seed`, the `hosts` with their regions, `is_threaded`, the `tasks`, the `events`, and the
 #: settings of its `features`.
 Scenario = dict[str, Any]
-#: The time `at`, the `act` or fault, its `host`, and for an act the `key` of its task.
+#: The time `at`, the `act` or fault, its `host`, and for an act the `key` of its task. A fault is
+#: a method of the world or of a feature, and may have further `arguments`.
 Event = dict[str, Any]
 
 #: The events fall into this many seconds.
@@ -42,13 +43,19 @@ def draw_scenario(seed: int) -> Scenario:
         "events": _draw_faults(dice, list(hosts)) + _draw_acts(dice, list(hosts), keys),
         "features": {},
     }
-    for name, feature in FEATURES.items():
-        # With dice of its own, a new feature changes only the scenarios that have it.
-        own_dice = Random(f"{name} {seed}")
-        if own_dice.random() < feature.chance:
-            scenario["features"][name] = feature.draw(own_dice, scenario)
+    for name, own_dice in _draw_features(seed).items():
+        scenario["features"][name] = FEATURES[name].draw(own_dice, scenario)
     scenario["events"].sort(key=lambda event: event["at"])
     return scenario
+
+
+def _draw_features(seed: int) -> dict[str, Random]:
+    """With dice of its own, a new feature changes only the scenarios that have it."""
+    dice = {name: Random(f"{name} {seed}") for name in FEATURES}
+    drawn = [name for name, feature in FEATURES.items() if dice[name].random() < feature.chance]
+    drawn = [name for name in drawn if FEATURES[name].needs in {None, *drawn}]
+    excluded = {other for name in drawn for other in FEATURES[name].excludes}
+    return {name: dice[name] for name in drawn if name not in excluded}
 
 
 def _draw_faults(dice: Random, hosts: list[str]) -> list[Event]:

@@ -60,6 +60,7 @@ class World:
         self.workers: dict[str, Worker] = {}
         #: The hosts whose workers know the instruction `patch`.
         self.hosts_with_new_code: set[str] = set()
+        self.frozen_hosts: set[str] = set()
         self.features = [FEATURES[name](self, it) for name, it in scenario["features"].items()]
         self._stack = stack
         self._lives: Counter[str] = Counter()
@@ -88,7 +89,12 @@ class World:
             self._create(task)
         for event in self.scenario["events"]:
             self.cluster.sleep(max(0, began_s + event["at"] - time.time()))
+            self.tend()
             self._cause(event)
+
+    def tend(self) -> None:
+        for feature in self.features:
+            feature.tend()
 
     def _set_up(self) -> None:
         for path in (SWARM, MAIN, ELSEWHERE, MAPS):
@@ -117,8 +123,10 @@ class World:
         if host not in self.cluster.names:
             return
         if "key" not in event:
-            getattr(self, event["act"])(host)
-        elif host in self.people:
+            # A shrunk scenario may have lost the feature.
+            for owner in (it for it in (self, *self.features) if hasattr(it, event["act"])):
+                getattr(owner, event["act"])(host, *event.get("arguments", ()))
+        elif self.is_awake(host):
             self.act(event["act"], host, self._aim(event))
 
     # Workers.
@@ -163,6 +171,9 @@ class World:
         session = self._stack.enter_context(self.cluster.connect(host))
         self.people[host] = Person(session, self.ledger.stamped(host=host), self._numbers)
 
+    def is_awake(self, host: str) -> bool:
+        return host in self.people and host not in self.frozen_hosts
+
     def act(self, name: str, host: str, key: str, task: str | None = None) -> None:
         """Have the person at *host* act. A task that the scenario does not list needs its id."""
         if task := task or (SWARM if key == ALL else self.ids.get(key)):
@@ -183,7 +194,7 @@ class World:
 
     def kill(self, host: str) -> None:
         if host in self.people:
-            self._deaths[host] = self._note_fault("kill", hosts=[host])
+            self._deaths[host] = self.note_fault("kill", hosts=[host])
             self._ledgers_of_workers[host].close()
             self.note("died", host=host, life=self._life(host), was_ordered=True)
             self.cluster.kill(host)
@@ -198,7 +209,7 @@ class World:
     def deploy(self, host: str) -> None:
         """Stop a host's worker as SIGTERM does, and start one with the other code."""
         if host in self.people:
-            number = self._note_fault("terminate", hosts=[host])
+            number = self.note_fault("terminate", hosts=[host])
             self.cluster.stop(host)
             self._ledgers_of_workers[host].close()
             self.note("died", host=host, life=self._life(host), was_ordered=True)
@@ -207,29 +218,33 @@ class World:
             self.note("healed", id=number)
 
     def split(self, host: str) -> None:
-        self._note_cut("split", host)
+        self.note_cut("split", host, self.others(host))
         self.cluster.partition(host)
 
     def silence(self, host: str) -> None:
         """Cut a host off without closing a connection."""
-        self._note_cut("silence", host)
-        self.cluster.link(host, self._others(host), silent=True)
+        self.note_cut("silence", host, self.others(host))
+        self.cluster.link(host, self.others(host), silent=True)
 
     def heal(self, _: str = "") -> None:
         self.cluster.heal()
         while self._cuts:
             self.note("healed", id=self._cuts.pop())
 
-    def _others(self, host: str) -> list[str]:
+    def others(self, host: str) -> list[str]:
         return [other for other in self.cluster.names if other != host]
 
-    def _note_cut(self, kind: str, host: str) -> None:
-        pairs = [(host, other) for other in self._others(host)]
-        self._cuts.append(self._note_fault(kind, pairs=pairs))
+    def note_cut(self, kind: str, host: str, others: list[str]) -> None:
+        """Note a fault of links, which the next `heal` ends."""
+        pairs = [(host, other) for other in others]
+        self._cuts.append(self.note_fault(kind, pairs=pairs))
 
-    def _note_fault(self, kind: str, hosts: Any = (), pairs: Any = ()) -> int:
+    def note_fault(self, kind: str, hosts: Any = (), pairs: Any = (), **facts: Any) -> int:
+        # The cluster can cause a fault only when every node answers.
+        while self.frozen_hosts:
+            self.cluster.sleep(0.1)
         number = next(self._numbers)
-        self.note("fault", id=number, kind=kind, hosts=hosts, pairs=pairs)
+        self.note("fault", id=number, kind=kind, hosts=hosts, pairs=pairs, **facts)
         return number
 
 

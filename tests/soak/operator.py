@@ -12,6 +12,7 @@ from tests.judging.history import History
 from tests.judging.ledger import read_ledger
 from tests.soak.lab import Host, Lab
 from tests.soak.service import CORE, VAULT, CallFailed
+from tests.soak.workload import SERVED
 
 #: A restored node that gives this reason needs no repair.
 WAITS_FOR_PEERS = "before it writes again it waits"
@@ -30,6 +31,7 @@ class Operator:
             with suppress(CallFailed):
                 await self.look_at_health(host, "health")
                 await self._release_exclusive_tasks(host)
+                await self._look_up_payments(host)
             is_free = host.name in CORE and not host.lock.locked()
             if is_free and await self._needs_repair(host):
                 self.lab.spawn(self._mend_later(host))
@@ -143,3 +145,13 @@ class Operator:
                 action = "answer for an exclusive task"
                 host.note("by_hand", action=action, key=key, question=question["text"])
                 await host.call("answer", question, "go on", wait_s=10)
+
+    async def _look_up_payments(self, host: Host) -> None:
+        """Answer for a step with `once` by the bank's records, when no run can call it any more."""
+        for question in await host.call("questions", under=SERVED, wait_s=10):
+            key = (await host.call("show", question["task"], wait_s=10))["title"]
+            history = History(read_ledger(self.lab.out))
+            if all(run.has_ended for run in history.runs[key]):
+                word = "no" if history.of(key, "pays") else "yes"
+                host.note("answers", key=key, id=question["id"], text=question["text"], word=word)
+                await host.call("answer", question, word, wait_s=10)

@@ -65,6 +65,8 @@ async def _go_through_phases(lab: Lab, plan: Plan) -> None:
         lab,
         has_commands=not plan.is_virtual,
         has_restarts=not plan.is_mixed,
+        # The faults leave most voters their keys, as a majority of hosts needs too.
+        hosts_of_majority=() if plan.is_mixed else lab.voters,
         tick_s=60 if plan.days == 1 else DAY_S // 4,
     )
     operator = Operator(lab)

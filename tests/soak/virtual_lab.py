@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import io
 import itertools
-import json
 import logging
 import shutil
 import signal
@@ -13,12 +11,11 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from cli.main import main
 from mesh import MeshError
 from mesh.core.errors import StorageError
 from mesh.storage.blobs import BlobStore
@@ -31,6 +28,7 @@ from tests.soak.handlers import Client, reply, serve
 from tests.soak.lab import RESTART_DELAY_S, Host, Lab, Shape
 from tests.soak.network import Loss
 from tests.soak.service import CORE, FOUNDER, REGIONS, CallFailed, becomes_true
+from tests.virtual_commands import run_command
 
 #: The faults that need no process, address or further member.
 DECK = (
@@ -178,16 +176,9 @@ class VirtualHost(Host):
         return awaited.result() if awaited.done() and not awaited.cancelled() else LOST
 
     async def run_command(self, words: Sequence[str]) -> tuple[int, dict[str, Any]]:
-        def run() -> tuple[int, dict[str, Any]]:
-            with redirect_stdout(io.StringIO()) as output, redirect_stderr(io.StringIO()):
-                try:
-                    main(["--home", str(self.home), *words])
-                except SystemExit as ending:
-                    return ending.code, json.loads(output.getvalue() or "{}")
-
         self.is_repaired |= words[0] in {"restore", "doctor"}
         async with self._console:
-            return await asyncio.to_thread(run)
+            return await asyncio.to_thread(run_command, self.home, *words)
 
 
 def _sockets(folder: str, names: list[str]) -> list[str]:

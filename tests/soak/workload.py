@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from random import Random
 from typing import Any
 
+from tests.judging.history import ALL
 from tests.judging.ledger import digest
 from tests.judging.programs import Job, Program
 from tests.soak.service import (
@@ -16,6 +18,7 @@ from tests.soak.service import (
     CARD_FILE_BYTES,
     CARDS,
     COMMANDS,
+    FOUNDER,
     JOBS,
     MESSAGES,
     RATE_PERIOD_S,
@@ -44,12 +47,15 @@ MIX = {
     "rated": 2,
     "exclusive": 8,
     "keyed": 4,
+    "served": 10,
     "edit": 25,
 }
 REGIONAL_SWARMS = (f"{ASYNC}/eu", f"{ASYNC}/us")
 CHILDREN = f"{ASYNC}/children"
 PAID = f"{ASYNC}/paid"
 RATED = f"{ASYNC}/rated"
+#: The swarm with a majority of hosts.
+SERVED = f"{ASYNC}/served"
 CRON = f"{ASYNC}/cron"
 #: Tasks of the other types go to a regional swarm. A `keyed` task is ordinary even in the vault.
 PARENT_OF_TYPE = {
@@ -57,6 +63,7 @@ PARENT_OF_TYPE = {
     "rated": RATED,
     "exclusive": VAULT,
     "keyed": VAULT,
+    "served": SERVED,
     "threaded": THREADS,
     "command": COMMANDS,
 }
@@ -85,6 +92,7 @@ def _job(key: str, task_type: str, seconds: float = 0.2, sleep_s: float = 0) -> 
         "refund": [brief, ["confirm", None]],
         "large": [["attach", 100_000]],
         "paid": [["step", 1]] * 3,
+        "served": [["step", seconds], brief, ["pay", seconds], brief],
     }
     program = programs.get(task_type, [["work", seconds]])
     return {"key": key, "type": task_type, "program": program, "is_paid": task_type == "paid"}
@@ -92,14 +100,22 @@ def _job(key: str, task_type: str, seconds: float = 0.2, sleep_s: float = 0) -> 
 
 class Users:
     def __init__(
-        self, service: Service, *, has_commands: bool, has_restarts: bool, tick_s: int
+        self,
+        service: Service,
+        *,
+        has_commands: bool,
+        has_restarts: bool,
+        hosts_of_majority: Sequence[str],
+        tick_s: int,
     ) -> None:
         self.service = service
         self._mix = {
             **MIX,
             "command": MIX["command"] if has_commands else 0,
             "chat": MIX["chat"] if has_restarts else 0,
+            "served": MIX["served"] if hosts_of_majority else 0,
         }
+        self._hosts_of_majority = list(hosts_of_majority)
         self._tick_s = tick_s
         self._arrivals = service.dice("arrivals")
         self._numbers = itertools.count()
@@ -114,7 +130,7 @@ class Users:
     async def set_up(self) -> None:
         for swarm in REGIONAL_SWARMS:
             await self._create(swarm, "swarm", region=swarm.rpartition("/")[2])
-        for swarm in (CHILDREN, PAID, RATED, CRON):
+        for swarm in (CHILDREN, PAID, RATED, SERVED, CRON):
             await self._create(swarm, "swarm")
         await self._create(VAULT, "swarm", exclusive="always")
         await self._create(BOARD, "folder")
@@ -127,6 +143,10 @@ class Users:
         # A handler starts a little after its claim.
         limit = {"starts": RATE_STARTS, "period_s": RATE_PERIOD_S, "lateness_s": 3}
         self.note("rate", **limit, jobs=JOBS, type="rated")
+        if names := self._hosts_of_majority:
+            await call("set_majority", SERVED, names)
+            self.note("ack", what="hosts", host=FOUNDER, key=ALL, names=names)
+            self.note("majority", type="served")
         cron = CRON_OF_TICK[self._tick_s]
         trigger = await call("schedule", cron, "tick {date} {time}", under=CRON, key="tick")
         self._schedule = trigger["id"]
@@ -301,7 +321,8 @@ class Users:
             host = await self.service.client(dice)
             with suppress(CallFailed):
                 for question in await host.call("questions", wait_s=10):
-                    if question.get("confirmation"):
+                    # The operator answers for the steps that run at most once.
+                    if question.get("confirmation") and question["text"].startswith("Pay"):
                         text = question["text"]
                         word = "yes" if self.service.dice(text).random() < 0.7 else "no"
                         self.note("answers", text=text, word=word, host=host.name)

@@ -39,6 +39,10 @@ class Feature:
 
     #: The share of the scenarios that have the feature.
     chance: ClassVar[float]
+    #: A scenario has it only beside this feature.
+    needs: ClassVar[str | None] = None
+    #: A scenario that has it lacks these features.
+    excludes: ClassVar[tuple[str, ...]] = ()
 
     def __init_subclass__(cls) -> None:
         FEATURES[cls.__name__] = cls
@@ -64,6 +68,13 @@ class Feature:
 
     def prepare(self, task: NewTask) -> None:
         """Change one of the scenario's tasks."""
+
+    def tend(self) -> None:
+        """Act before each event, and then every few seconds until the tasks have ended."""
+
+    def has_lasting_fault(self) -> bool:
+        """Whether the last fault lasts until the founder's side has finished what it can."""
+        return False
 
     def wind_down(self) -> None:
         """Lift what would keep the tasks from ending."""
