@@ -17,7 +17,8 @@ _MASKS = (
     (re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?"), "<time>"),
     (re.compile(r"\b\d+(\.\d+)? ?(ms|s|min|minutes?|seconds?)\b"), "<duration>"),
     (re.compile(r"\b([0-9a-f]{64}|[0-9a-f]{32}|[0-9a-z]{26}|[0-9a-f]{8})\b"), "<id>"),
-    (re.compile(r"\b[0-9a-f]{15}\b"), "<timestamp>"),
+    (re.compile(r"\b([0-9a-f]{15}|\d{13})\b"), "<timestamp>"),
+    (re.compile(r"\b[0-9a-f]{12}\b"), "<run>"),
     (re.compile(r"python-\d+([ :][\d:]+)?|^\d+-\d+$"), "<worker>"),
     (re.compile(r"/[^ ]*/mesh-\w+"), "<folder>"),
 )

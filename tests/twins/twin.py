@@ -17,6 +17,7 @@ import mesh
 from mesh.api.embedded import Node
 from mesh.core.errors import MeshError
 from mesh.testing import Cluster
+from mesh.testing.virtual.turns import patiently
 from mesh.worknode.text import id_bytes
 from tests.twins.answers import Names
 from tests.twins.features import PAUSE_S, Feature
@@ -119,7 +120,12 @@ class Twin:
 def open_twin(feature: Feature, *, rounds: int, round_s: float) -> Iterator[Twin]:
     logging.disable(logging.ERROR)
     try:
-        with Cluster([NODE], virtual=True) as cluster, cluster.connect(NODE) as m:
+        with (
+            Cluster([NODE], virtual=True) as cluster,
+            # On a busy machine, a slow import would let the clock run in only one of the twins.
+            patiently(),
+            cluster.connect(NODE) as m,
+        ):
             swarm = m.create("Work", kind="swarm", under=m.create("Service", kind="swarm")).id
             feature.prepare(m, swarm)
             yield Twin(feature, cluster, m, swarm, rounds, round_s)
