@@ -122,7 +122,7 @@ async def test_others_see_only_slow_steps_below_a_swarm_with_alert_after(tmp_pat
         task = await worker.take()
 
         async def steps_after(age_ms):
-            worker.beat(steps=(RunningStep(task, "embed", round(1_000 * time.time()) - age_ms),))
+            worker.beat(steps=(RunningStep(task, "embed", int(1_000 * time.time()) - age_ms),))
             found = [*await published(mesh, anna, ben, "runs"), *await listed(anna, "runs")]
             return [runs[0]["step"] for (runs,) in found]
 
