@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from cli.output import diagnostics, pruning
 from cli.output.diagnostics import Finding, count
+from cli.output.majorities import majority_text
 from cli.output.processes import size
 from cli.output.render import UNKNOWN, one_line, or_dash, peer_name, table
 from mesh.core.relays import WEB
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from mesh.features.cluster.handlers import StatusResult
     from mesh.features.monitoring.disk import DiskUsage
     from mesh.features.monitoring.node_status import JoinRequestStatus, PeerStatus, RevocationStatus
+    from mesh.features.reporting.majorities import MajorityView
 
 _SIZE: Final = (80, 24)
 #: On a smaller terminal, the output overflows.
@@ -32,6 +34,7 @@ _LINES_MIN: Final = 24
 #: Lines for a problem and for its remedy; `mesh doctor` prints them in full.
 _FOUND_LINES_MAX: Final = 3
 _REMEDY_LINES_MAX: Final = 2
+_MAJORITIES_MAX: Final = 2
 #: Blank lines around the peer table.
 _BLANK_LINES: Final = 2
 #: Lines reserved for the peer table, however many problems there are.
@@ -103,6 +106,15 @@ def _tickets(tickets: list[TicketView]) -> Iterator[str]:
         yield f"         and {len(tickets) - _TICKETS_MAX} more: mesh status --json"
 
 
+def _majorities(views: list[MajorityView], columns: int) -> Iterator[str]:
+    lacking_first = sorted(views, key=lambda view: view["has_majority"])
+    for view in lacking_first[:_MAJORITIES_MAX]:
+        text = f"{one_line(view['path'])}: {majority_text(view)}"
+        yield from _wrap("hosts    ", text, columns, _REMEDY_LINES_MAX)
+    if len(views) > _MAJORITIES_MAX:
+        yield f"         and {len(views) - _MAJORITIES_MAX} more: mesh status --json"
+
+
 def _storage(data: StatusResult, columns: int) -> Iterator[str]:
     if disk := data.get("disk"):
         yield from _wrap("disk     ", _disk(disk), columns, 1)
@@ -123,6 +135,7 @@ def _summary(data: StatusResult, columns: int) -> Iterator[str]:
     yield from _wrap("pending  ", ", ".join(pending) or "nothing", columns, _FOUND_LINES_MAX)
     if duplicates := data.get("duplicates"):
         yield f"repeated {count(duplicates, 'task', 'tasks')} worked on more than once: mesh report"
+    yield from _majorities(data.get("majorities") or [], columns)
     if data.get("provisional"):
         yield "joining  provisional, until the inviter's confirmation arrives"
     if old := data.get("outdated"):
@@ -209,6 +222,10 @@ def _problems(data: StatusResult) -> Iterator[Finding]:
         yield space
     if not data["running"]:
         return
+    for view in data.get("majorities") or ():
+        if view["stops_work"]:
+            found = f"without the majority, this node starts no task of {one_line(view['path'])}"
+            yield Finding("majority", False, found, "for the remedy: mesh health")
     clock = diagnostics.clock(data)
     if clock is not None and not clock.ok:
         yield clock

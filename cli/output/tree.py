@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
+from cli.output.majorities import majority_lines
 from cli.output.policy import history_lines
 from cli.output.render import done, fits, one_line, or_dash, short, table, truncate
 from cli.output.reporting import outcome_lines, wait_lines
@@ -116,7 +117,7 @@ def show(item: FullWorknodeDetails | FullTaskDetails) -> str:
         # Older nodes do not send `subitems`.
         f"  children  {item.get('subitems', item['children'])}",
     ]
-    lines += [*_part_lines(item), *role_lines(item)]
+    lines += [*_part_lines(item), *role_lines(item), *majority_lines(item)]
     if "input_preview" in item:
         lines += _field("input", item["input_preview"])
     lines += map(by_machine, _task_state(item) + _wait(item) + outcome_lines(item))

@@ -29,6 +29,14 @@ groups:
           summary: "{{ $labels.swarm }} has ready tasks, and no worker takes them"
           description: "`mesh agents --workers` lists the workers that are left."
 
+      - alert: MeshMajorityLost
+        expr: max by (swarm) (mesh_swarm_majority) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node reaches most of the hosts of {{ $labels.swarm }}"
+          description: "`mesh status` names the missing hosts. Reconnect or restart them."
+
       - alert: MeshQueueOld
         expr: max by (swarm) (mesh_swarm_oldest_ready_seconds) > 900
         for: 1m

@@ -17,6 +17,7 @@ class Cause(StrEnum):
     PARTITION = "partition"
     PARTITION_WITH_SHARE = "partition_with_share"
     PARTITION_WITH_SHARE_BY_REGION = "partition_with_share_by_region"
+    PARTITION_WITH_MAJORITY = "partition_with_majority"
     KILL = "kill"
     INTERRUPTION = "interruption"
     OTHER = "other"

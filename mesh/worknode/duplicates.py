@@ -70,12 +70,16 @@ def distinct_alternates(record: Worknode, task_state: TaskState) -> list[Step]:
     return [one for one in task_state.alternates if not (is_reviewed and run_of(one) == winner)]
 
 
-def _has_started(record: Worknode, task_state: TaskState, claim: Step) -> bool:
-    """Whether work has probably begun under a lost claim."""
+def was_given_back(record: Worknode, task_state: TaskState, claim: Step) -> bool:
+    """Whether a split overtook *claim*, so that its run never started."""
     given_back = task_state.order(dot_entry(claim.at))[0], f"{SPLIT} {claim.attempt}"
     ends = signed_values(record, task_state, (NS_WORK, RUN_ENDS, LOG))
-    is_given_back = any((author, text) == given_back for author, _, text in ends)
-    return not is_given_back and _lasted_ms(record, claim) > _RACE_MS
+    return any((author, text) == given_back for author, _, text in ends)
+
+
+def _has_started(record: Worknode, task_state: TaskState, claim: Step) -> bool:
+    """Whether work has probably begun under a lost claim."""
+    return not was_given_back(record, task_state, claim) and _lasted_ms(record, claim) > _RACE_MS
 
 
 def _lasted_ms(record: Worknode, claim: Step) -> int:

@@ -18,6 +18,7 @@ from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister, Write
+from mesh.worknode.duplicates import was_given_back
 from mesh.worknode.overlaps import revived_hlc
 from mesh.worknode.store import Store
 
@@ -53,7 +54,7 @@ def lock_writes(task: WorknodeId, name: str | None) -> list[Write]:
 
 def begun_hlc(store: Store, parts: Collection[WorknodeId]) -> int | None:
     """Return a task's first claim since it last ended. *parts* has the task and its current one."""
-    claims = [claim.hlc for part in parts for claim in store.task_state(part).claims.values()]
+    claims = [hlc for part in parts for hlc in _started_hlcs(store, part)]
     if not claims:
         return None
     revived = max(revived_hlc(store, part) for part in parts)
@@ -61,6 +62,13 @@ def begun_hlc(store: Store, parts: Collection[WorknodeId]) -> int | None:
     holders = (store.task_state(part).holder for part in parts)
     held = [holder.hlc for holder in holders if holder is not None]
     return min((hlc for hlc in claims if hlc > revived or hlc in held), default=None)
+
+
+def _started_hlcs(store: Store, task: WorknodeId) -> list[int]:
+    """Leave out a claim that a split has overtaken, since the other side may have the lock now."""
+    state = store.task_state(task)
+    claims = state.claims.values()
+    return [it.hlc for it in claims if not was_given_back(store.worknodes[task], state, it)]
 
 
 @define

@@ -69,6 +69,7 @@ HEALTHY = {
     'mesh_worker_oldest_step_seconds{swarm="/S",': "300x20",
     'mesh_run_seconds_count{swarm="/S",outcome="done",': "0+9x20",
     'mesh_run_seconds_count{swarm="/S",outcome="failed",': "0+2x20",
+    'mesh_swarm_majority{swarm="/S",': "1x9 0 1x9",
 }
 
 
@@ -81,6 +82,7 @@ HEALTHY = {
         ('state="claimed"', "2x15 0x5", "MeshSwarmUnserved"),
         ("oldest_ready", "0+60x20", "MeshQueueOld"),
         ('version="2"', "_x11 1x4 stale", "MeshWorkersGone"),
+        ("swarm_majority", "1x15 0x5", "MeshMajorityLost"),
         ("oldest_step", "0+16x20", "MeshStepHangs"),
         ('outcome="failed"', "0+3x20", "MeshRunsFail"),
     ],
@@ -175,7 +177,7 @@ def test_each_rule_fires_at_a_real_fault(network, folder):
             ("MeshRunsFail", "Failing"),
             ("MeshCheckFails", ""),
         )
-        assert {name for name, _ in firing()} == ALERTS - {"MeshNodeDown"}
+        assert {name for name, _ in firing()} == ALERTS - {"MeshNodeDown", "MeshMajorityLost"}
         assert curl("/health/workers", "-w", "%{http_code}") == b"503"
         metrics = curl("/metrics", "--oauth2-bearer", TOKEN)
         subprocess.run(["promtool", "check", "metrics"], input=metrics, check=True)

@@ -1,0 +1,1 @@
+"""A swarm with hosts on clusters in virtual time, judged by what the handlers saw."""

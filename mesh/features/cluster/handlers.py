@@ -33,6 +33,7 @@ from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import down_peers, resolve_writes
 from mesh.features.pruning.status import PruningStatus, pruning_status
+from mesh.features.reporting.majorities import MajorityView, majority_views
 from mesh.features.tasks.managing.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import (
@@ -86,6 +87,8 @@ class StatusResult(NodeStatus):
     expiring: list[ExpiringGrant]
     tickets: list[TicketView]
     pruning: PruningStatus | None
+    #: Nodes up to 0.10.0 omit it.
+    majorities: NotRequired[list[MajorityView]]
 
 
 class SyncResult(TypedDict):
@@ -155,6 +158,7 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "expiring": expiring_grants(context),
         "tickets": ticket_views(context),
         "pruning": pruning_status(context),
+        "majorities": majority_views(context),
     }
 
 

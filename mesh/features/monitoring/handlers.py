@@ -50,7 +50,9 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     # The check `landing` reads the index only if there is one.
     with suppress(MeshError):
         await lagging_index(context.node)
-    for check in (check for check in CHECKS if not check.is_warning):
+    for check in CHECKS:
+        if check.is_warning or not check.applies(context.node):
+            continue
         started_s = trio.current_time()
         problems = await run_check(context.node, check, folder)
         # A node removes its socket when it stops in good order.

@@ -8,12 +8,14 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from mesh.core.timing import BUCKETS_S, Timing
+from mesh.features.runs.swarm_labels import SWARMS_MAX
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from mesh.features.monitoring.stats import Scrape
     from mesh.features.monitoring.swarm_metrics import SwarmMetrics
+    from mesh.features.reporting.majorities import MajorityView
 
 #: Each metric's section and key in `stats`, its exported name and its help text.
 _GAUGES: Final = (
@@ -33,6 +35,10 @@ _GAUGES: Final = (
     ("disk", "bytes", "disk_bytes", "Disk space used by the home."),
     ("disk", "free_bytes", "disk_free_bytes", "Free space on the home's disk."),
 )
+_OF_MAJORITY: Final = {
+    "majority": "1 while this node has links to most of the swarm's hosts.",
+    "hosts_missing": "The swarm's hosts to which this node has no link.",
+}
 _TAG: Final = re.compile(r"([,= \\])")
 
 
@@ -55,6 +61,8 @@ class _Snapshot:
         help_ = "Problems that a check has found for long enough to raise an alert."
         yield _gauge("problems", help_, ["check", "severity"], self._scrape.problems)
         yield from _of_swarms(self._scrape.swarms)
+        if majorities := self._scrape.stats.get("majorities"):
+            yield from _of_majorities(majorities[:SWARMS_MAX])
 
     def _of_node(self) -> Iterator[Metric]:
         from prometheus_client.core import (  # noqa: PLC0415 - as above
@@ -122,6 +130,18 @@ def _of_swarms(metrics: SwarmMetrics) -> Iterator[Metric]:
         yield from _of_handlers(metrics)
 
 
+def _of_majorities(views: list[MajorityView]) -> Iterator[Metric]:
+    figures = {view["path"]: _majority_figures(view) for view in views}
+    for name, help_ in _OF_MAJORITY.items():
+        by_swarm = {swarm: values[name] for swarm, values in figures.items()}
+        yield _gauge(f"swarm_{name}", help_, ["swarm"], by_swarm)
+
+
+def _majority_figures(view: MajorityView) -> dict[str, int]:
+    missing = sum(not host["is_linked"] for host in view["hosts"])
+    return {"majority": int(view["has_majority"]), "hosts_missing": missing}
+
+
 def _of_handlers(metrics: SwarmMetrics) -> Iterator[Metric]:
     from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415 - as above
 
@@ -162,7 +182,7 @@ def _buckets(steps: list[int], bounds_s: tuple[float, ...] = BUCKETS_S) -> list[
 
 
 def influx(metrics: Mapping[str, Any]) -> str:
-    """Render metrics in the InfluxDB line protocol: a line per node, operation and agent."""
+    """Render InfluxDB lines: one per node, operation, agent and swarm with hosts."""
     at_ns = time.time_ns()
     node = {"node": metrics["node"]["name"] or metrics["node"]["id"][:8]}
     gauges = {name: metrics[section][key] for section, key, name, _ in _GAUGES}
@@ -174,6 +194,9 @@ def influx(metrics: Mapping[str, Any]) -> str:
     for agent in metrics["agents"]:
         fields = {key: agent[key] for key in ("completed", "mean_s", "busy")}
         lines.append(_line("mesh_agent", node | {"agent": agent["name"]}, fields, at_ns))
+    for view in metrics.get("majorities", ()):
+        tags = node | {"swarm": view["path"]}
+        lines.append(_line("mesh_swarm", tags, _majority_figures(view), at_ns))
     return "".join(f"{line}\n" for line in lines)
 
 

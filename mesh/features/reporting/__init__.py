@@ -12,6 +12,7 @@ Why tasks wait:
 - `untaken` says why no running worker takes a ready task.
 - `unserved_swarms` finds the swarms without a worker and the frozen workers, and their alerts.
 - `takeovers` says when another machine may take over the task of a silent one.
+- `majorities` says whether this node reaches most of each swarm's hosts.
 - `survey` finds which tasks hold up which.
 - `causes` groups the waits, and decides which causes raise an alert.
 - `result_waits` tells a program why the tasks that it awaits have not ended.

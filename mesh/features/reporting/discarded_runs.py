@@ -18,7 +18,11 @@ from mesh.core import step_keys
 from mesh.core.agent_steps import tag_drawn_by, without_drawn_tags
 from mesh.features.agents.claim_views import result_summary
 from mesh.features.agents.questions import threads_of
-from mesh.features.reporting.repeat_advice import DESPITE_SHARE, DESPITE_SHARE_BY_REGION
+from mesh.features.reporting.repeat_advice import (
+    DESPITE_MAJORITY,
+    DESPITE_SHARE,
+    DESPITE_SHARE_BY_REGION,
+)
 from mesh.features.tasks.steering.step_questions import confirmation_steps
 from mesh.operations.context import Context
 from mesh.operations.timeslice import query_slices
@@ -101,6 +105,8 @@ def _remedy(context: Context, task: WorknodeId) -> str:
     """Name the setting that would have kept a partition from repeating the steps of *task*."""
     replica = context.node.replica
     above = lineage(replica.store, task)[1:]
+    if context.node.tasks.hosts_of(above) is not None:
+        return f"steps ran twice {DESPITE_MAJORITY}"
     if context.node.tasks.shared_since_ms(above) is not None:
         is_by_region = context.node.tasks.is_shared_by_region(task)
         return f"steps ran twice {DESPITE_SHARE_BY_REGION if is_by_region else DESPITE_SHARE}"

@@ -35,6 +35,7 @@ from mesh.features.reporting.commits import (
 from mesh.features.reporting.discarded_runs import Repeats, repeats
 from mesh.features.reporting.handler_rows import HandlerRow, handler_rows
 from mesh.features.reporting.late_writes import late_results
+from mesh.features.reporting.majorities import majority_view
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.overdue_runs import OverdueRun, overdue_runs
 from mesh.features.reporting.part_views import PartView, input_keys, with_part
@@ -211,9 +212,10 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
         results = late_results(context, item)
         return StubDetails(**plain, wait=wait, late_results=results)
     if kind_of(replica.store, item) not in CLAIMABLE:
-        return cast(
-            "items.WorknodeDetails", {**await items.show(context, args), **role(context, item)}
-        )
+        shown = {**await items.show(context, args), **role(context, item)}
+        if kind_of(replica.store, item) == "swarm" and (view := majority_view(context, item)):
+            shown["majority"] = view
+        return cast("items.WorknodeDetails", shown)
     details = await _task_details(context, item, args)
     part = last_part(context.node.replica, item)
     if part == item or not context.node.replica.store.exists(part):

@@ -69,7 +69,7 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
             await perform_all(context, args["calls"])
         await context.node.settled()
         state = finished_state(context, task, args["attempt"])
-        claim = worker_queue.held_claim(context, besides=task)
+        claim = await worker_queue.held_claim(context, besides=task)
         if claim is None and wanted is not None and is_held and state is not ClaimState.HELD:
             # A failure to claim the next task must not fail this call, whose result stands. The
             # worker's next request for a task will meet the error again.

@@ -35,6 +35,7 @@ from mesh.features.agents.claim_views import (
     is_lease_expired,
     work_view,
 )
+from mesh.features.policy.majority import is_claim_stored
 from mesh.features.runs import takers
 from mesh.features.runs.due_schedules import is_task_due
 from mesh.features.runs.empty_subtrees import EmptySubtrees
@@ -533,11 +534,12 @@ def _claimed(context: Context, view: WorkView) -> WorkerClaim:
     }
 
 
-def held_claim(context: Context, *, besides: WorknodeId | None = None) -> WorkerClaim | None:
+async def held_claim(context: Context, *, besides: WorknodeId | None = None) -> WorkerClaim | None:
     """
     Return a task that the calling worker has already claimed, if any.
 
-    This happens when the response to its earlier request was lost.
+    This happens when the response to its earlier request was lost. That request may have ended
+    before a majority had stored the claim, which is released if that fails now.
     """
     node = context.node
     caller = Caller.of(context)
@@ -548,7 +550,17 @@ def held_claim(context: Context, *, besides: WorknodeId | None = None) -> Worker
         if task == besides or is_stub(node.replica.store, task):
             continue
         if claim.session == caller.session and not is_called_off(node, task):
-            return _claimed(context, work_view(context, task))
+            return await _if_stored(context, task, claim.attempt)
+    return None
+
+
+async def _if_stored(context: Context, task: WorknodeId, attempt: int) -> WorkerClaim | None:
+    is_stored = await is_claim_stored(context.node, task)
+    if not holds_attempt(context, task, attempt):
+        return None
+    if is_stored:
+        return _claimed(context, work_view(context, task))
+    await context.submit([ReleaseTask(task)])
     return None
 
 
@@ -563,7 +575,7 @@ async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     await context.node.settled()
     _note_filter(context, args)
     await note_worker(context, args["under"], VALIDATE if args["checks"] else args["skills"])
-    if (held := held_claim(context)) is not None:
+    if (held := await held_claim(context)) is not None:
         return held
     queue = context.services.get(WorkerQueue)
     return await _Waiter(context, args, queue, _deadline_s(context, args)).run()

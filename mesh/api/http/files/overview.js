@@ -80,6 +80,7 @@ export async function overview({ under, since }) {
   const items = inbox([...others, ...untaken], outsideBatchesFirst(questions, report), withHeldUp(reviews, report), pullStacks(queues), withDisplaced(columns.stuck, report), under);
   const slowed = causes.filter(({ code }) => code === 'worker_slowed');
   const snoozing = causes.filter(({ code }) => code === 'only_snoozing');
+  const hosts = causes.filter(({ code }) => code === 'hosts_missing');
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
@@ -98,6 +99,7 @@ export async function overview({ under, since }) {
       !isSwarm && report && trouble(report),
       h('div.split', {},
         h('div.stack', {}, summary && [
+          hosts.length > 0 && panel('Missing hosts', null, h('ul.inbox', {}, hosts.map(causeItem))),
           slowed.length > 0 && panel('Rate limits', null, h('ul.inbox', {}, slowed.map(causeItem))),
           snoozing.length > 0 && panel('Only snoozing', null, h('ul.inbox', {}, snoozing.map(causeItem))),
           report && batches(report),

@@ -221,6 +221,8 @@ function properties(task) {
     ['Reason', ['waiting', 'paused'].includes(task.stage) && task.why && sentence(task.why.replace(/^is /, ''))],
     ['Part', task.part && [h('a', { href: toTask(task.part.id) }, task.part.number.toLocaleString()), ', since its last restart']],
     ['Part', task.part_of && [`${task.part_of.number.toLocaleString()} of `, h('a', { href: toTask(task.part_of.address) }, 'a restarted task')]],
+    ['Hosts', task.majority && [task.majority.hosts.map(({ name, is_linked: isLinked }) => (isLinked ? name : `${name} (no link)`)).join(', '),
+      !task.majority.has_majority && h('p.warn', {}, 'This machine lacks the majority')]],
     ['Priority', PRIORITIES[task.priority]],
     ['Labels', fields.labels && h('span.tags', {}, [fields.labels].flat().map(plain).map(label))],
     ['Claimed by', isHeld && [claim.name, ' ', time(claim.since),

@@ -1,0 +1,163 @@
+"""Whether this node has the majority of each swarm's hosts, and which of them it misses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple, TypedDict
+
+from capability.ids import NodeKey, WorknodeId
+from mesh.core.waits import new_wait
+from mesh.features.policy.majority import works_in
+from mesh.features.policy.majority_setting import FIRST_VERSION
+from mesh.features.policy.when_apart import heard_hosts, member_name, minority_remedy, minority_text
+from mesh.features.reporting.waits import Found
+from mesh.operations.context import Context
+from mesh.worknode.hosts import Hosts
+from mesh.worknode.names import path_of
+from mesh.worknode.text import id_text
+
+HOSTS_MISSING: Final = "hosts_missing"
+
+
+class HostView(TypedDict):
+    """One of a swarm's hosts. `node_id` is the start of its id, and `name` the one it had then."""
+
+    name: str
+    node_id: str
+    is_linked: bool
+
+
+class MajorityView(TypedDict):
+    """
+    A swarm's hosts, as this node reaches them.
+
+    Attributes:
+        needed: How many hosts are a majority.
+        only_once_steps: Whether other work goes on without it, under `when_apart=continue`.
+        stops_work: Whether this node is a host or has workers there, and must start nothing.
+        older: The connected hosts and workers whose version ignores the majority.
+    """
+
+    id: str
+    path: str
+    hosts: list[HostView]
+    needed: int
+    has_majority: bool
+    only_once_steps: bool
+    stops_work: bool
+    older: list[str]
+
+
+class _Reach(NamedTuple):
+    """The hosts of *swarm* to which this node has a link, and itself if it is one."""
+
+    swarm: WorknodeId
+    hosts: Hosts
+    linked: frozenset[NodeKey]
+    only_once_steps: bool
+    #: Whether this node is a host or has a worker there. Any other node needs no such links.
+    takes_part: bool
+
+    @property
+    def has_majority(self) -> bool:
+        return len(self.linked) >= self.hosts.majority
+
+    @property
+    def stops_work(self) -> bool:
+        return self.takes_part and not self.has_majority and not self.only_once_steps
+
+
+def _reaches(context: Context) -> Iterator[_Reach]:
+    node = context.node
+    for swarm, hosts in node.tasks.named_hosts().items():
+        if context.can_see(swarm):
+            linked = hosts.among([node.node_key, *node.hellos()])
+            only_once_steps = node.tasks.hosts_of([swarm]) is None
+            takes_part = node.node_key in linked or works_in(node, node.node_key, swarm)
+            yield _Reach(swarm, hosts, linked, only_once_steps, takes_part)
+
+
+def _older_members(context: Context, reach: _Reach) -> list[NodeKey]:
+    node = context.node
+    older = (key for key, hello in node.hellos().items() if hello.is_older_than(*FIRST_VERSION))
+    return sorted(key for key in older if key in reach.linked or works_in(node, key, reach.swarm))
+
+
+def _view(context: Context, reach: _Reach) -> MajorityView:
+    missing = reach.hosts.besides(reach.linked)
+    return {
+        "id": id_text(reach.swarm),
+        "path": path_of(context.node.replica, reach.swarm),
+        "hosts": [
+            {"name": host.name, "node_id": host.key_start.hex(), "is_linked": host not in missing}
+            for host in reach.hosts.all
+        ],
+        "needed": reach.hosts.majority,
+        "has_majority": reach.has_majority,
+        "only_once_steps": reach.only_once_steps,
+        "stops_work": reach.stops_work,
+        "older": [member_name(context, key) for key in _older_members(context, reach)],
+    }
+
+
+def majority_views(context: Context) -> list[MajorityView]:
+    return [_view(context, reach) for reach in _reaches(context)]
+
+
+def majority_view(context: Context, swarm: WorknodeId) -> MajorityView | None:
+    """Return None unless *swarm* itself names hosts."""
+    return next((_view(context, it) for it in _reaches(context) if it.swarm == swarm), None)
+
+
+# -- problems -----------------------------------------------------------------------------------
+# None needs a person by itself. The check `majority` and the waiting tasks raise the alerts.
+
+
+def lost_majorities(context: Context) -> Iterator[Found]:
+    """Name the swarms in which this node starts nothing."""
+    for reach in _reaches(context) if context.is_running else ():
+        if reach.stops_work:
+            path = path_of(context.node.replica, reach.swarm)
+            message = minority_text(reach.hosts, reach.linked, path)
+            hint = minority_remedy(context, reach.swarm, reach.hosts, reach.linked)
+            yield _found(reach, message, hint)
+
+
+def missing_hosts(context: Context) -> Iterator[Found]:
+    """Name the hosts that are missing from any other swarm."""
+    node = context.node
+    for reach in _reaches(context) if context.is_running else ():
+        hosts = reach.hosts
+        near = reach.linked if reach.takes_part else reach.linked | heard_hosts(node, hosts)
+        if reach.stops_work or len(near) == len(hosts.all):
+            continue
+        names = ", ".join(host.name for host in hosts.besides(near))
+        message = (
+            f"this machine reaches {len(near)} of the {len(hosts.all)} hosts of "
+            f"{path_of(node.replica, reach.swarm)}, and misses {names}"
+        )
+        work = "`once` steps" if reach.only_once_steps else "tasks"
+        yield _found(reach, message, f"its {work} run only where {hosts.majority} are reached")
+
+
+def _found(reach: _Reach, message: str, hint: str) -> Found:
+    return Found(new_wait(HOSTS_MISSING, message, hint, needs_person=False), id_text(reach.swarm))
+
+
+def older_member_warnings(context: Context) -> Iterator[str]:
+    """Say what each connected host or worker lacks, if it is too old for the majority."""
+    node = context.node
+    for reach in _reaches(context):
+        path = path_of(node.replica, reach.swarm)
+        for key in _older_members(context, reach):
+            lacks = []
+            if key in reach.linked:
+                lacks.append("as a host it counts as absent for `once` steps")
+            if not reach.only_once_steps and works_in(node, key, reach.swarm):
+                lacks.append(
+                    "its workers ignore the majority, so their share waits while it is out of reach"
+                )
+            yield (
+                f"{member_name(context, key)} runs a version before 0.11.0: in {path}, "
+                f"{', and '.join(lacks) or 'its workers cannot run `once` steps'}; upgrade it"
+            )
