@@ -17,8 +17,8 @@ from tests.search.shrinking import shrink
 SEEDS_PER_CASE = 25
 
 
-def search(first, last):
-    command = (sys.executable, "-m", "tests.search", "run", str(first), str(last))
+def search(first, last, *options):
+    command = (sys.executable, "-m", "tests.search", "run", str(first), str(last), *options)
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     assert done.returncode == 0, (
         f"{done.stdout}{done.stderr}\nSee: python -m tests.search show SEED"
@@ -37,6 +37,12 @@ def test_a_seed_has_no_violation(seed):
 @pytest.mark.parametrize("first", range(101, 401, SEEDS_PER_CASE))
 def test_hundreds_of_seeds_have_no_violation(first):
     search(first, first + SEEDS_PER_CASE - 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(2_001, 3_001, 200))
+def test_payments_below_a_majority_have_no_violation(first):
+    search(first, first + 199, "--with=Majority", "--with=Once", "--with=RoughFaults")
 
 
 @pytest.mark.slow

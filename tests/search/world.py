@@ -37,9 +37,13 @@ WARM_UP_S = 8
 @contextmanager
 def open_world(scenario: Scenario, folder: Path) -> Iterator[World]:
     """Start the scenario's hosts. The ledger goes into *folder*."""
-    options = {"virtual": True, "seed": scenario["seed"], "beat_s": HEARTBEAT_S}
+    options = {"virtual": True, "seed": scenario["seed"], "beat_s": _heartbeat_s(scenario)}
     with Cluster(scenario["hosts"], **options) as cluster, ExitStack() as stack:
         yield World(scenario, cluster, folder, stack)
+
+
+def _heartbeat_s(scenario: Scenario) -> float:
+    return scenario.get("heartbeat_s", HEARTBEAT_S)
 
 
 class World:
@@ -82,7 +86,8 @@ class World:
     def play(self) -> None:
         self._set_up()
         began_s = time.time()
-        self.note("begin", aftermath_s=CATCH_UP_S, spread_s=0.5, heartbeat_s=HEARTBEAT_S)
+        heartbeat_s = _heartbeat_s(self.scenario)
+        self.note("begin", aftermath_s=CATCH_UP_S, spread_s=0.5, heartbeat_s=heartbeat_s)
         for feature in self.features:
             feature.begin()
         for task in self.scenario["tasks"]:

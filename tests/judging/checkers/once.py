@@ -60,13 +60,16 @@ def unknown_outcomes(history: History) -> Findings:
 @checker
 def needless_questions(history: History) -> Findings:
     """No person is asked about a call that was declined, or whose result has arrived."""
-    for name in sorted({line["name"] for line in history["pays"] + history["declined"]}):
+    declined = {line["name"] for line in history["declined"]}
+    for name in sorted({*_payments(history), *declined}):
         payments = _payments(history)[name]
         results = [it for it in history["paid"] if it["name"] == name]
         for answer in _answers_about(history, name):
             known = [it for it in results if _must_know_result(history, answer, it)]
             is_calm = not history.faults_anywhere(-math.inf, answer["t"])
-            is_unpaid = is_calm and not any(it["t"] <= answer["t"] for it in payments)
+            # In virtual time, the call after a yes can follow at the same instant.
+            has_paid = any(it["t"] < answer["t"] for it in payments)
+            is_unpaid = is_calm and name in declined and not has_paid
             # After a fresh start, a person decides whether an earlier result stands.
             if (known or is_unpaid) and not history.has_begun_afresh(answer["key"], answer["t"]):
                 yield Finding(f"{answer['host']} is asked about {name!r}: {answer['text'][:200]}")

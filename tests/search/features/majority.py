@@ -19,9 +19,12 @@ SPAN_S = 32 * STRETCH
 LONG_STEP_S = 40
 
 
-def _add(scenario, at, act, host, *arguments):
-    event = {"at": round(at, 2), "act": act, "host": host, "arguments": list(arguments)}
-    scenario["events"].append(event)
+def event_of(at, act, host, *arguments):
+    return {"at": round(at, 2), "act": act, "host": host, "arguments": list(arguments)}
+
+
+def _add(scenario, *event):
+    scenario["events"].append(event_of(*event))
 
 
 def _insert(dice, program, instruction):
