@@ -32,6 +32,7 @@ BENCHMARKS = (
     "tenants",
     "apps",
     "steps",
+    "majority",
     "latency",
     "streams",
     "model_calls",
