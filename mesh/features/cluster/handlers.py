@@ -8,6 +8,7 @@ from typing import Any, Final, NotRequired, TypedDict
 
 import trio
 
+from capability.entry import LANE_DATA
 from capability.errors import FormError
 from capability.ids import NodeKey
 from capability.ticket import decode_ticket
@@ -240,9 +241,12 @@ def _unlisted(context: Context, listed: set[str]) -> list[PeerStatus]:
     """
     Return placeholder peer statuses for mesh members that are not in this node's peer list.
 
-    Other nodes may still list them, so they can be named in `mesh forget --everywhere`.
+    Other nodes may still list them, so they can be named in `mesh forget --everywhere`. So can a
+    swarm's host that has left or was revoked, since a change of the hosts may need that.
     """
     node = context.node
+    authors = [row.author for row in node.replica.port.rows(LANE_DATA)]
+    hosts = (key for it in node.tasks.named_hosts().values() for key in it.among(authors))
     label = context.labels()
     return [
         {
@@ -255,7 +259,7 @@ def _unlisted(context: Context, listed: set[str]) -> list[PeerStatus]:
             "in_sync": None,
             "last_heard_s": None,
         }
-        for key in current_members(node.replica, ())
+        for key in sorted({*current_members(node.replica, ()), *hosts})
         if key != node.node_key and key.hex() not in listed
     ]
 

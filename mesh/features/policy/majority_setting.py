@@ -8,18 +8,21 @@ its share. The majority decides about ordinary work only while the swarm has tha
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import ADMIN
-from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.errors import Conflict, Denied, Precondition, UsageError
+from mesh.core.inputs import Barrier, Quorum
 from mesh.core.workers import is_job_session
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.authority import permission_filter
-from mesh.features.policy.host_lists import lost_members
+from mesh.features.policy.host_lists import able_to_pass, lost_members
 from mesh.features.policy.tenants import refuse_limited_token
 from mesh.features.policy.when_apart import member_name, warn_of_older_members
+from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import lasting_members
 from mesh.worknode.host_lists import list_write
@@ -38,7 +41,7 @@ _ID_DIGITS_MIN: Final = 8
 _WHEN_APART: Final = (NS_PLAIN, WHEN_APART)
 
 
-def setting_writes(
+async def setting_writes(
     context: Context, swarm: WorknodeId, listed: str | None, beside: Sequence[Write]
 ) -> list[Write]:
     """
@@ -57,13 +60,18 @@ def setting_writes(
             hint="create one: mesh create TITLE --kind swarm",
         )
     old = majority_of(replica.store, swarm)
-    hosts = _hosts(context, listed) if listed.strip() else None
+    hosts = _hosts(context, listed, old.hosts.all if old else ()) if listed.strip() else None
     # A program states its setting at each start, perhaps on a member that may not change it.
     if _keys(hosts) == _keys(old and old.hosts):
         return []
     _require_admin(context, swarm)
     if old is not None:
-        _require_old_majority(context, old.hosts)
+        await _require_old_majority(context, old.hosts)
+        if majority_of(replica.store, swarm) != old:
+            raise Conflict(
+                "another member has just changed the list of hosts",
+                hint=f"see the new list: mesh show {short_id(replica, swarm)}",
+            )
     names_when_apart = any(
         isinstance(it, SetRegister) and (it.node, it.ns, it.name) == (swarm, *_WHEN_APART)
         for it in beside
@@ -88,8 +96,8 @@ def _keys(hosts: Hosts | None) -> set[bytes]:
     return set() if hosts is None else {host.key_start for host in hosts.all}
 
 
-def _hosts(context: Context, listed: str) -> Hosts:
-    named = [_host(context, word.strip()) for word in listed.split(",")]
+def _hosts(context: Context, listed: str, present: Sequence[Host]) -> Hosts:
+    named = [_host(context, word.strip(), present) for word in listed.split(",")]
     for host in named:
         if named.count(host) > 1:
             raise UsageError(
@@ -103,18 +111,38 @@ def _hosts(context: Context, listed: str) -> Hosts:
     return Hosts(tuple(named))
 
 
-def _host(context: Context, word: str) -> Host:
-    def is_meant(key: NodeKey) -> bool:
-        is_id = len(word) >= _ID_DIGITS_MIN and key.hex().startswith(word)
-        return is_id or member_name(context, key) == word
+def _host(context: Context, word: str, present: Sequence[Host]) -> Host:
+    """
+    Return the member that *word* names.
 
-    found = list(filter(is_meant, lasting_members(context.node.replica.entry_store)))
-    if len(found) != 1:
-        raise UsageError(
-            f"{word!r:.60} names {'several permanent members' if found else 'no permanent member'}",
-            hint="separate names or ids by commas; list them: mesh peers",
-        )
-    return Host.of(member_name(context, found[0]), found[0])
+    A program states its list at each start. So the name of a *present* host stays valid when that
+    host has left, or when a second member has its name.
+    """
+
+    def is_meant(host: Host) -> bool:
+        digits = host.key_start.hex()
+        is_id = len(word) >= _ID_DIGITS_MIN and digits.startswith(word[: len(digits)])
+        return is_id or host.name == word
+
+    keys = lasting_members(context.node.replica.entry_store)
+    members = {key: Host.of(member_name(context, key), key) for key in keys}
+    found = {key: host for key, host in members.items() if is_meant(host)}
+    lost = lost_members(context.node)
+    candidates = [host for key, host in found.items() if key not in lost] or [*found.values()]
+    if len(candidates) == 1:
+        return candidates[0]
+    if len(kept := list(filter(is_meant, present))) == 1:
+        if candidates:
+            old_id = kept[0].key_start.hex()[:_ID_DIGITS_MIN]
+            context.warn(
+                f"several members are named {word!r:.60}, and {old_id} stays the host; to replace "
+                f"it, first run: mesh forget {old_id} --everywhere"
+            )
+        return kept[0]
+    raise UsageError(
+        f"{word!r:.60} names {'several permanent members' if found else 'no permanent member'}",
+        hint="separate names or ids by commas; list them: mesh peers",
+    )
 
 
 def _warn_of_weaknesses(context: Context, hosts: Hosts) -> None:
@@ -130,7 +158,7 @@ def _warn_of_weaknesses(context: Context, hosts: Hosts) -> None:
     warn_of_older_members(context, "the majority", FIRST_VERSION, harm)
 
 
-def _require_old_majority(context: Context, hosts: Hosts) -> None:
+async def _require_old_majority(context: Context, hosts: Hosts) -> None:
     """Refuse to change *hosts* on a side that lacks their majority, apart from forgotten ones."""
     node = context.node
     linked = hosts.among([node.node_key, *node.hellos()])
@@ -142,6 +170,22 @@ def _require_old_majority(context: Context, hosts: Hosts) -> None:
             hint="change the list on their side; or for each host that will never return, first "
             f"run: mesh forget {missing[0].key_start.hex()[:8]} --everywhere",
         )
+    if not await _do_hosts_answer(node, linked, needed=(len(linked) + len(missing)) // 2 + 1):
+        raise Precondition(
+            "too few of the present hosts have answered, as when a split has just begun",
+            hint="try again, and see which hosts are missing: mesh status",
+        )
+
+
+async def _do_hosts_answer(node: Node, linked: frozenset[NodeKey], *, needed: int) -> bool:
+    """A link stays open for seconds after a cut. An older host cannot be asked, and counts."""
+    asked = (linked & able_to_pass(node)) - {node.node_key}
+    quorum = Quorum(needed - len(linked - asked), tuple(sorted(asked)))
+    if quorum.needed <= 0:
+        return True
+    has_passed = await node.request(partial(Barrier, quorums=(quorum,)))
+    await node.settled()
+    return has_passed is True
 
 
 # -- the guard ----------------------------------------------------------------------------------
