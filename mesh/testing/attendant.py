@@ -16,11 +16,15 @@ from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.run import RUNNING
 from mesh.api.sdk.session import Session
 from mesh.core.errors import UsageError
+from mesh.core.step_keys import OnceQuestion
+from mesh.features.agents.questions import open_threads
+from mesh.features.runs.once_questions import question_of
 from mesh.features.tasks.steering.step_questions import close_overdue
 from mesh.node.clock import THREAD_OFFSET
 from mesh.testing.points import Interrupter
 from mesh.testing.virtual.turns import Turns
 from mesh.worknode.parts import current_part
+from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.suspension import ENDLESS_MS
 from mesh.worknode.text import id_text, parse_nanoseconds
@@ -132,12 +136,27 @@ class Attendant:
         for question in questions:
             key = question["task"]["id"], question["id"]
             if key not in self._timeouts_ms:
-                if (answer := self._answer(question["text"])) is not None:
+                answer = self._true_answer(question) or self._answer(question["text"])
+                if answer is not None:
                     await self._session.answer(question, answer)
                     continue
                 self._timeouts_ms[key] = _deadline_ms(question)
             deadlines_ms.append(self._timeouts_ms[key])
         return min(deadlines_ms) if 0 < len(deadlines_ms) == len(questions) else None
+
+    def _true_answer(self, question: Mapping[str, Any]) -> str | None:
+        """Answer about the interrupted `once` call, as a person would who has looked it up."""
+        if self._interrupter.truth is None:
+            return None
+        step, result = self._interrupter.truth
+        about = self._node.call(partial(_once_question, question["task"]["id"], question["id"]))
+        if about is None or about.step != step or about.is_about_repeat:
+            return None
+        if result is not None and about.topic == "unknown":
+            return "no"
+        # Later questions about that step are not due to the interruption.
+        self._interrupter.truth = None
+        return "yes" if result is None else result
 
     async def _end_first_wait(self, waiting: dict[str, _OpenTask]) -> None:
         """Set the clock forward to the next time at which a task becomes ready."""
@@ -173,6 +192,11 @@ def _deadline_ms(question: Mapping[str, Any]) -> int:
         )
     # Add a second, since the deadline's text may have lost the fraction of one.
     return parse_nanoseconds(question["deadline"]) // 1_000_000 + 1_000
+
+
+async def _once_question(task: str, question: str, node: Node) -> OnceQuestion | None:
+    threads = open_threads(node.replica, resolve(node.replica, task))
+    return next((question_of(it) for it in threads if it.question["id"] == question), None)
 
 
 async def _open_tasks(node: Node) -> dict[str, _OpenTask]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import Final
+from typing import Final, NoReturn
 
 import anyio
 
@@ -13,6 +13,7 @@ from mesh.api.sdk.replay.line import Line
 from mesh.api.sdk.replay.scopes import Scope
 from mesh.api.sdk.replay.traffic import Traffic
 from mesh.api.sdk.run import Run
+from mesh.core import step_keys
 
 #: How long a stop waits for the other running steps. The wait is limited, since they may be waiting
 #: for the stopped step. A guess.
@@ -25,6 +26,8 @@ class Cut(Enum):
     STOP_BEFORE_STEP = auto()
     STOP_BEFORE_RESULT = auto()
     ERROR_IN_STEP = auto()
+    #: Of a `once` step: after its effect, and before its outcome is recorded.
+    STOP_IN_CALL = auto()
 
 
 @frozen
@@ -40,6 +43,8 @@ class Point:
             return f"stopped before {step}"
         if self.cut is Cut.ERROR_IN_STEP:
             return f"with an error in {step}"
+        if self.cut is Cut.STOP_IN_CALL:
+            return f"stopped during the call of {step}"
         return "stopped before its result"
 
 
@@ -50,6 +55,7 @@ class Interrupter:
     Attributes:
         begun: The kind of each step that has been begun, such as `step`, `map` or `restart`.
         step_name: The name of the step at *point*, once a run has got there.
+        truth: The key of an interrupted `once` step, and its result; None if it has had no effect.
         last_error: What the latest run has ended with.
     """
 
@@ -59,6 +65,10 @@ class Interrupter:
         self._error = error
         self._stopping: Run | None = None
         self.begun: list[str] = []
+        #: The number of each `once` step, and those numbers whose function has returned.
+        self._once_steps: dict[Scope, int] = {}
+        self._returned: list[int] = []
+        self.truth: tuple[str, str | None] | None = None
         self.step_name: str | None = None
         self.last_error: Exception | None = None
 
@@ -66,6 +76,7 @@ class Interrupter:
         """Return the points that the task has passed."""
         numbered = list(enumerate(self.begun, start=1))
         points = [Point(Cut.STOP_BEFORE_STEP, number) for number, _ in numbered]
+        points += [Point(Cut.STOP_IN_CALL, number) for number in self._returned]
         points.append(Point(Cut.STOP_BEFORE_RESULT))
         if with_errors:
             points += [Point(Cut.ERROR_IN_STEP, it) for it, kind in numbered if kind == "step"]
@@ -83,7 +94,9 @@ class Interrupter:
         if run is not self._stopping:
             run.raise_if_stopped()
             self.begun.append(step.kind)
-            if self._take(Point(Cut.ERROR_IN_STEP, len(self.begun))):
+            if step.is_once:
+                self._once_steps[step] = len(self.begun)
+            elif self._take(Point(Cut.ERROR_IN_STEP, len(self.begun))):
                 assert self._error is not None
                 self.step_name = step.name
                 step.error = self._error
@@ -92,6 +105,27 @@ class Interrupter:
                 return
             self.step_name = step.name
             self._stopping = run
+        await self._stop_at(step, run, traffic)
+
+    def error_of_call(self, run: Run, step: Scope) -> Exception | None:  # noqa: ARG002
+        if not self._take(Point(Cut.ERROR_IN_STEP, self._once_steps.get(step, 0))):
+            return None
+        assert self._error is not None
+        self.step_name = step.name
+        self.truth = step_keys.once_key(step.given_name), None
+        return self._error.with_traceback(None)
+
+    async def after_call(self, run: Run, traffic: Traffic, step: Scope, result: str) -> None:
+        if (number := self._once_steps.get(step)) is None:
+            return
+        self._returned.append(number)
+        if self._take(Point(Cut.STOP_IN_CALL, number)):
+            self.step_name = step.name
+            self.truth = step_keys.once_key(step.given_name), result
+            self._stopping = run
+            await self._stop_at(step, run, traffic)
+
+    async def _stop_at(self, step: Scope, run: Run, traffic: Traffic) -> NoReturn:
         # Let the running steps finish first. After this step's error, a task group would cancel
         # them, perhaps between an effect and the storing of its result.
         traffic.rest(step)

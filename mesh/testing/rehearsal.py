@@ -100,7 +100,8 @@ def rehearsals(
             rehearsal.run()
             assert payments == [(17, 30)], rehearsal
 
-    The points are before each step, before each restart and before the result. The handler is
+    The points are before each step, before each restart and before the result. A `once` step is
+    also stopped during its call, and the questions about that call get true answers. The handler is
     served with `replay=True`, and really calls its steps' functions, so give it fake providers.
     Sleeps, timeouts and retries take no time.
 

@@ -11,11 +11,11 @@ from typing import Final
 from crdt.classes import field, frozen
 from mesh.core.durations import span
 from mesh.features.reporting.repeat_advice import (
+    DECLARE_ONCE,
     DESPITE_MAJORITY,
     DESPITE_SHARE,
     DESPITE_SHARE_BY_REGION,
     GIVE_KEY,
-    MAKE_EXCLUSIVE,
 )
 from mesh.testing.picture import Picture, draw
 from mesh.testing.records import Call, Cause, Fault, HandlerRun, Wait
@@ -36,7 +36,7 @@ _ADVICE: Final = {
     Cause.PARTITION_WITH_SHARE: DESPITE_SHARE,
     Cause.PARTITION_WITH_SHARE_BY_REGION: DESPITE_SHARE_BY_REGION,
     Cause.PARTITION_WITH_MAJORITY: DESPITE_MAJORITY,
-    Cause.KILL: f"after a kill: {GIVE_KEY}; or, so that a person decides, {MAKE_EXCLUSIVE}",
+    Cause.KILL: f"after a kill: {GIVE_KEY}; or, so that a person decides, {DECLARE_ONCE}",
     Cause.INTERRUPTION: (
         f"after a budget, the brake or the end of a grace had cut the step off: {GIVE_KEY}"
     ),

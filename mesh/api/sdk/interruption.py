@@ -85,13 +85,18 @@ class Interruption:
 
     def cancel_later(self) -> None:
         """Give the block `CLEAN_UP_S` to end by itself, as by an exception; then cancel it."""
-        if self._is_given_time or self.has_begun:
+        if not self._is_given_time:
+            self.cancel_in(CLEAN_UP_S)
+
+    def cancel_in(self, delay_s: float) -> None:
+        """Like `cancel_later`, but replace any time that the block has been given."""
+        if self.has_begun:
             return
         self._is_given_time = True
         if self._task is None:
-            self._scope.deadline = anyio.current_time() + CLEAN_UP_S
+            self._scope.deadline = anyio.current_time() + delay_s
         else:
-            self._cancel_task_in(CLEAN_UP_S)
+            self._cancel_task_in(delay_s)
 
     def cancel_after(self, raised: BaseException) -> None:
         """

@@ -22,5 +22,11 @@ class Points(Protocol):
     async def before_step(self, run: Run, traffic: Traffic, line: Line, step: Scope) -> None:
         """Raise if *step*, which *line* lacks, must not be computed now."""
 
+    def error_of_call(self, run: Run, step: Scope) -> Exception | None:
+        """Return an error that the `once` *step* raises in place of calling its function."""
+
+    async def after_call(self, run: Run, traffic: Traffic, step: Scope, result: str) -> None:
+        """Raise Stopped if the *result* of the `once` *step*, as JSON, is to be lost."""
+
     def before_outcome(self, run: Run, error: Exception | None) -> Exception | None:
         """Return the error with which *run* ends, now that its handler has ended with *error*."""

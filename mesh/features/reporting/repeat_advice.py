@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 GIVE_KEY: Final = "give the step's effect an idempotency key, such as task.id"
-MAKE_EXCLUSIVE: Final = (
-    "set exclusive=always on the swarm, if its tasks have no key and never restart"
-)
+DECLARE_ONCE: Final = "declare its function with @mesh.step(once=True)"
 DESPITE_SHARE: Final = (
     "in spite of when_apart=share, which covers neither a schedule nor the seconds around a cut: "
     f"add share_by=region to the swarm, or {GIVE_KEY}"

@@ -305,4 +305,4 @@ def _note(function: Callable[..., Any], failures: int, error: Exception) -> str:
 
 
 def _pause(task: Any, note: str, pause_s: float) -> Any:
-    return task._perform(partial(task._before_next_try, note, pause_s))  # noqa: SLF001 - hidden only from programs
+    return task._perform(partial(task._steps.before_next_try, note, pause_s))  # noqa: SLF001 - hidden only from programs

@@ -1,0 +1,100 @@
+"""
+What a person reads about a `once` step.
+
+A question begins with what a yes does, since lists and notices show only its beginning.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from mesh.api.sdk.errors import Halted, Stopped
+from mesh.api.sdk.values import json_text
+from mesh.core.errors import UsageError
+
+#: The characters of one argument, and of a whole call, an error or a result. Guesses.
+_ARGUMENT_CHARACTERS_MAX: Final = 200
+_CHARACTERS_MAX: Final = 600
+#: Narrower than the rule for environment variables: a `key` or a `ticket` is what a person needs.
+_SECRET_NAME: Final = re.compile(
+    r"api_?key|authorization|credential|passphrase|passw(?:or)?d|secret|token(?!s)", re.IGNORECASE
+)
+_HIDDEN: Final = "***"
+_Mask = Callable[[str], str]
+
+
+def call_text(function: str, arguments: Mapping[str, Any], mask: _Mask) -> str:
+    """Return a call such as `pay(order="A-17", amount=30)`, without the secrets that are known."""
+    shown = (f"{name}={_argument_text(name, value, mask)}" for name, value in arguments.items())
+    return _shortened(f"{function}({', '.join(shown)})", _CHARACTERS_MAX)
+
+
+def _argument_text(name: str, value: object, mask: _Mask) -> str:
+    if _SECRET_NAME.search(name):
+        return _HIDDEN
+    try:
+        text = json_text(value, name, is_lenient=True)
+    except UsageError:
+        # The `repr` of a client may show its key.
+        return f"<{type(value).__name__}>"
+    text = json.dumps(json.loads(text, object_hook=_without_secrets), ensure_ascii=False)
+    return _shortened(mask(text), _ARGUMENT_CHARACTERS_MAX)
+
+
+def _without_secrets(members: dict[str, Any]) -> dict[str, Any]:
+    return {name: _HIDDEN if _SECRET_NAME.search(name) else it for name, it in members.items()}
+
+
+def _shortened(text: str, characters_max: int) -> str:
+    text = text.encode(errors="replace").decode()
+    return text if len(text) <= characters_max else f"{text[: characters_max - 1]}…"
+
+
+def error_text(error: BaseException, mask: _Mask) -> str:
+    """Return what became of a call, as in `raised TimeoutError: no reply`."""
+    if isinstance(error, Stopped | Halted) or not isinstance(error, Exception):
+        return "was interrupted"
+    try:
+        message = mask(str(error))
+    except Exception:  # noqa: BLE001 - the error must be recorded all the same
+        message = ""
+    return _shortened(f"raised {type(error).__name__}: {message}".strip(": "), _CHARACTERS_MAX)
+
+
+def _earlier_call(begun: Mapping[str, Any]) -> str:
+    if not begun["by"]:
+        return "A machine whose entries are revoked may have called it"
+    return f"Machine {begun['by']} called {begun['call']} at {begun['at']}"
+
+
+def about_unknown_outcome(name: str, begun: Mapping[str, Any]) -> str:
+    if begun["error"]:
+        seen = f"The call {begun['error'].rstrip('.')}."
+    else:
+        seen = "The call has reported nothing, and may still be running there."
+    return (
+        f"Run step {name!r:.200} again? Its outcome is unknown. {_earlier_call(begun)}. {seen} "
+        "Look the call up in the system that it acts on. Say no if it has taken effect. Say yes "
+        "only if it has not, and no longer can."
+    )
+
+
+def about_repeat(name: str, begun: Mapping[str, Any], call: str, *, is_same_call: bool) -> str:
+    result = _shortened(begun["result"], _CHARACTERS_MAX) or "a result that was not kept"
+    wanted = "the same call" if is_same_call else f"other arguments: {call}"
+    return (
+        f"Run step {name!r:.200} a second time? It has taken effect. {_earlier_call(begun)}, and "
+        f"got {result}. The task has come to this step again, with {wanted}. Say no to go on with "
+        "the first call's result. Say yes only if you want the effect twice."
+    )
+
+
+def about_result(name: str, begun: Mapping[str, Any], problem: str) -> str:
+    return (
+        f"What is the result of step {name!r:.200}? {_earlier_call(begun)}. Look it up in the "
+        "system that the call acts on, and answer with what the function would have returned, as "
+        f"JSON or text.{problem and f' The last answer was refused: {problem:.{_CHARACTERS_MAX}}'}"
+    )

@@ -1,0 +1,142 @@
+"""
+What a person is asked about a `once` step: which yes counts, and when the question is obsolete.
+
+The run words and asks the question. The node checks the yes before it voids a ticket, so that no
+caller can skip the person.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from capability.ids import WorknodeId
+from mesh.core.errors import Denied
+from mesh.core.step_keys import OnceQuestion
+from mesh.features.agents.questions import NO, YES, Thread, open_threads, threads_of
+from mesh.features.policy import host_lists
+from mesh.features.tasks.steering.answers import record_withdrawal, resume
+from mesh.features.tasks.steering.step_questions import Call, Outcome, outcome_of
+from mesh.node.node import Node
+from mesh.node.polling import poll
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
+from mesh.replica.replica import Replica
+from mesh.worknode import once
+from mesh.worknode.change_feed import ChangeFeed
+from mesh.worknode.parts import address_of, current_part, part_of
+from mesh.worknode.steps import era_of
+
+_PERIOD_S: Final = 0.2
+_QUIET_S: Final = 60.0
+
+
+def known_tickets(node: Node, address: WorknodeId, step: str) -> dict[str, once.Ticket]:
+    """Return a step's tickets by id. A revocation voids a ticket's entry, but not its call."""
+    tickets = once.tickets_of(node.replica, address, step)
+    for ticket in once.tickets_asked_in(host_lists.invalid_operations(node, address), step):
+        tickets.setdefault(ticket.id, ticket)
+    return tickets
+
+
+def question_of(thread: Thread) -> OnceQuestion | None:
+    """Return what *thread* asks about a `once` step, if it does."""
+    if thread.step is None or thread.is_imported:
+        return None
+    return OnceQuestion.read(thread.call.partition(" ")[2])
+
+
+def has_approval(replica: Replica, task: WorknodeId) -> bool:
+    """Whether an approver has said yes to a confirmation on *task* that needs one."""
+    threads = (thread for thread in threads_of(replica, task) if thread.needs_approver)
+    return any(reply.has_approval for thread in threads for reply in thread.replies)
+
+
+def needs_approver(node: Node, task: WorknodeId, tickets: Iterable[once.Ticket]) -> bool:
+    """Whether a second call needs APPROVE. Cost: O(the parts of the task)."""
+    if any(ticket.is_approved for ticket in tickets):
+        return True
+    store = node.replica.store
+    address = address_of(store, task)
+    parts = [child for child in store.tree.family(address) if part_of(store, child) is not None]
+    return any(has_approval(node.replica, it) for it in (address, *parts))
+
+
+def has_yes(node: Node, task: WorknodeId, question: OnceQuestion, *, needs_approver: bool) -> bool:
+    """Whether *question* has a yes that counts, by the rules of any confirmation."""
+    for thread in threads_of(node.replica, task):
+        if question_of(thread) == question:
+            approved_text = thread.action if needs_approver else None
+            call = Call(str(thread.step), is_confirmation=True, approved_text=approved_text)
+            if outcome_of(node.replica, task, call) == Outcome(YES):
+                return True
+    return False
+
+
+def is_repeat_refused(node: Node, task: WorknodeId, step: str, ticket: str) -> bool:
+    """Whether a second call after *ticket* has had a no since the task's last fresh start."""
+    era = era_of(node.replica, task)
+    for thread in threads_of(node.replica, task):
+        question = question_of(thread)
+        if question is None or not question.is_about_repeat or thread.era != era:
+            continue
+        call = Call(str(thread.step), is_confirmation=True)
+        is_about_ticket = (question.step, question.ticket) == (step, ticket)
+        if is_about_ticket and outcome_of(node.replica, task, call) == Outcome(NO):
+            return True
+    return False
+
+
+def _is_obsolete(question: OnceQuestion, tickets: dict[str, once.Ticket]) -> bool:
+    """Whether a run would now ask something else, or nothing."""
+    if (ticket := tickets.get(question.ticket)) is None:
+        return False
+    if not once.is_live(ticket):
+        return True
+    results = [it.result for it in tickets.values() if once.is_live(it)]
+    if question.topic == "unknown":
+        return any(result is not None for result in results)
+    return question.is_about_result and any(results)
+
+
+async def _close_obsolete(node: Node, address: WorknodeId) -> None:
+    """Let a task go on that has asked about a call whose outcome has since arrived."""
+    task = current_part(node.replica.store, address)
+    obsolete = []
+    for thread in open_threads(node.replica, task):
+        if (question := question_of(thread)) is None:
+            continue
+        tickets = known_tickets(node, address, question.step)
+        # The machine that has asked may be dead, so those with a ticket close the question too.
+        closers = {thread.signer, *(ticket.by for ticket in tickets.values())}
+        if node.node_key in closers and _is_obsolete(question, tickets):
+            obsolete.append(thread)
+    if not obsolete:
+        return
+    context = Context(node, is_running=True)
+    with suppress(Denied):
+        await record_withdrawal(context, task, obsolete)
+        if not open_threads(node.replica, task):
+            await resume(context, task)
+
+
+async def keep_closing(node: Node) -> None:
+    """Close the questions that a late outcome has made obsolete, until cancelled."""
+    feed = ChangeFeed()
+
+    async def step() -> None:
+        await node.settled()
+        if feed.attach(node.replica.store):
+            feed.changed.update(node.replica.store.unfinished())
+        changed = sorted(feed.changed)
+        feed.changed.clear()
+        slices = TimeSlices(node)
+        for item in changed:
+            await slices.next()
+            store = node.replica.store
+            address = address_of(store, item)
+            if store.cell(address, once.RECORDS) is not None:
+                await _close_obsolete(node, address)
+
+    await poll(node, "once questions", step, _PERIOD_S, starts_now=True, quiet_s=_QUIET_S)
