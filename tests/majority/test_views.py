@@ -35,8 +35,8 @@ def test_status_health_metrics_and_the_report_name_the_missing_hosts():
         ]
         assert "a, b, c (no link); this node has the majority" in status.status(near.ask("status"))
         assert (gauges(lost), health(lost)["ok"]) == ([0, 2], False)
-        assert causes(lost) == [health(lost)["problems"][0]["found"]]
-        assert "no link to a, b" in causes(lost)[0]
+        assert "no link to a, b" in health(lost)["problems"][0]["found"]
+        assert "misses a, b" in causes(lost)[0]
         assert "starts no task of /test/Service" in status.status(lost.ask("status"))
         assert "a (no link), b (no link), c" in tree.show(lost.ask("show", node=SWARM))
         assert "majority=0.0,hosts_missing=2.0" in lost.ask("stats", format="influx")["lines"]

@@ -110,38 +110,33 @@ def majority_view(context: Context, swarm: WorknodeId) -> MajorityView | None:
 
 
 # -- problems -----------------------------------------------------------------------------------
-# None needs a person by itself. The check `majority` and the waiting tasks raise the alerts.
 
 
-def lost_majorities(context: Context) -> Iterator[Found]:
-    """Name the swarms in which this node starts nothing."""
-    for reach in _reaches(context) if context.is_running else ():
+def lost_majorities(context: Context) -> Iterator[tuple[WorknodeId, str, str]]:
+    """Yield each swarm in which this node must start nothing, with a message and a remedy."""
+    for reach in _reaches(context):
         if reach.stops_work:
             path = path_of(context.node.replica, reach.swarm)
-            message = minority_text(reach.hosts, reach.linked, path)
-            hint = minority_remedy(context, reach.swarm, reach.hosts, reach.linked)
-            yield _found(reach, message, hint)
+            remedy = minority_remedy(context, reach.swarm, reach.hosts, reach.linked)
+            yield reach.swarm, minority_text(reach.hosts, reach.linked, path), remedy
 
 
 def missing_hosts(context: Context) -> Iterator[Found]:
-    """Name the hosts that are missing from any other swarm."""
+    """Name them. This raises no alert, since the checks `peers` and `majority` do."""
     node = context.node
     for reach in _reaches(context) if context.is_running else ():
         hosts = reach.hosts
         near = reach.linked if reach.takes_part else reach.linked | heard_hosts(node, hosts)
-        if reach.stops_work or len(near) == len(hosts.all):
-            continue
-        names = ", ".join(host.name for host in hosts.besides(near))
-        message = (
-            f"this machine reaches {len(near)} of the {len(hosts.all)} hosts of "
-            f"{path_of(node.replica, reach.swarm)}, and misses {names}"
-        )
-        work = "`once` steps" if reach.only_once_steps else "tasks"
-        yield _found(reach, message, f"its {work} run only where {hosts.majority} are reached")
-
-
-def _found(reach: _Reach, message: str, hint: str) -> Found:
-    return Found(new_wait(HOSTS_MISSING, message, hint, needs_person=False), id_text(reach.swarm))
+        if missing := hosts.besides(near):
+            message = (
+                f"this machine reaches {len(near)} of the {len(hosts.all)} hosts of "
+                f"{path_of(node.replica, reach.swarm)}, and misses "
+                f"{', '.join(host.name for host in missing)}"
+            )
+            work = "`once` steps" if reach.only_once_steps else "tasks"
+            hint = f"its {work} need {hosts.majority} hosts; see why they are away: mesh peers"
+            wait = new_wait(HOSTS_MISSING, message, hint, needs_person=False)
+            yield Found(wait, id_text(reach.swarm))
 
 
 def older_member_warnings(context: Context) -> Iterator[str]:

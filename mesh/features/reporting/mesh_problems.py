@@ -13,7 +13,7 @@ from typing import Final, Literal
 from crdt.classes import field, frozen
 from mesh.features.reporting.clocks import wrong_clocks
 from mesh.features.reporting.late_machines import late_machines
-from mesh.features.reporting.majorities import lost_majorities, missing_hosts
+from mesh.features.reporting.majorities import missing_hosts
 from mesh.features.reporting.reused_tickets import reused_tickets
 from mesh.features.reporting.revoked_members import still_members
 from mesh.features.reporting.setup_needed import (
@@ -62,7 +62,6 @@ MESH_PROBLEMS: Final = (
     MeshProblem(_paused_workers, check="workers"),
     MeshProblem(frozen_alerts, check="workers", topic="swarms"),
     MeshProblem(outage_alerts, check="workers", topic="swarms", is_timed=True),
-    MeshProblem(lost_majorities, check=None),
     MeshProblem(missing_hosts, check=None, is_warning=True),
     MeshProblem(slowed_workers, check=None),
     MeshProblem(snoozing_tasks, check=None, is_warning=True),
