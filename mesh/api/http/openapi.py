@@ -235,7 +235,7 @@ _STREAM: Final = {
     "summary": "Stream what a task's handler emits, until the task has ended.",
     "parameters": [
         {"name": "task", "in": "path", "required": True, "schema": {"type": "string"}},
-        _query("after", "Resume after this cursor, or `latest`.", {"type": "string"}),
+        _query("after", "Resume after this cursor, `latest` or `part`.", {"type": "string"}),
         {"name": "Last-Event-ID", "in": "header", "schema": {"type": "string"}},
     ],
     "responses": {

@@ -28,6 +28,7 @@ from mesh.node.output_server import RunKey, is_at_end
 from mesh.worknode.parts import Part
 
 LATEST: Final = "latest"
+CURRENT_PART: Final = "part"
 #: A silent run is read again this often, in case its node has forgotten the watch unnoticed.
 _RENEW_S: Final = 30.0
 #: A mark can arrive before its lines. After this long, the reader asks whether they were lost.
@@ -84,6 +85,8 @@ class Reader:
         self._read_at_s = -math.inf
         if after == LATEST:
             self._enter_latest_run()
+        elif after == CURRENT_PART:
+            self._enter_part(last_part_of(node.replica, address))
         elif after:
             self.cursor = Cursor.parse(after, address)
 

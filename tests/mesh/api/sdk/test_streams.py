@@ -116,6 +116,7 @@ def test_a_stream_spans_restarts_and_ends_with_a_failure(m, jobs):
     task = run(m, jobs, handler, input=0)
 
     assert Page().read(m, task).values == [0, "end", 1, "end", 2, "end"]
+    assert [it.value for it in m.stream(task, after="part")] == [2, "end"]
 
 
 @pytest.mark.full
