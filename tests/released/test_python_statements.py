@@ -18,6 +18,7 @@ PROGRAMS = Path(__file__).parent / "python"
         ("0.6.0", "", "2 xfailed"),
         ("0.7.0", "test_steps_page.py", " passed in"),
         ("0.9.0", "test_waiting_page.py", " passed in"),
+        ("0.10.0", "test_own_names.py", " passed in"),
     ],
 )
 def test_the_programs_hold_on_their_release(version, files, summary):

@@ -1,5 +1,5 @@
 """
-Programs that follow the Python pages of 0.6.0, 0.7.0 and 0.9.0, whose own tests have the rest.
+Programs that follow the Python pages of 0.6.0 to 0.10.0, whose own tests have the rest.
 
 Each docstring gives the statement. They use only what those pages document, and import nothing from
 `tests`, so that `../test_python_statements.py` can run them on those releases too.
