@@ -1,0 +1,87 @@
+"""The web application. A real one signs its users in, and checks its webhooks' signatures."""
+
+import json
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Annotated
+
+from assistant import Chat, app, converse, erase, refund
+from fastapi import Body, FastAPI, Header
+from fastapi.responses import FileResponse, JSONResponse, StreamingResponse
+
+import mesh
+
+Text = Annotated[str, Body(min_length=1, max_length=1000)]
+m: mesh.Session
+
+
+@asynccontextmanager
+async def lifespan(_web: FastAPI):
+    global m
+    async with mesh.connect() as m:
+        yield
+
+
+web = FastAPI(lifespan=lifespan)
+
+
+@web.exception_handler(mesh.MeshError)
+async def refuse(_request, error: mesh.MeshError) -> JSONResponse:
+    may_repeat = error.retryable or isinstance(error, mesh.Unknown)
+    return JSONResponse({"detail": error.message}, 503 if may_repeat else 409)
+
+
+@web.get("/")
+async def page() -> FileResponse:
+    return FileResponse(Path(__file__).with_name("page.html"))
+
+
+async def conversation(customer: str, chat: str) -> str:
+    """Return the conversation's task, which its first use creates."""
+    return await converse.submit(m, Chat(), tenant=customer, key=chat)
+
+
+@web.post("/customers/{customer}/chats/{chat}")
+async def say(customer: str, chat: str, text: Text, key: Text) -> None:
+    await m.send(await conversation(customer, chat), text, key=key)
+
+
+@web.get("/customers/{customer}/chats/{chat}")
+async def listen(customer: str, chat: str, last_event_id: Annotated[str, Header()] = "part"):
+    items = m.stream(await conversation(customer, chat), after=last_event_id)
+    events = (f"id: {item.cursor}\ndata: {json.dumps(item._asdict())}\n\n" async for item in items)
+    return StreamingResponse(events, media_type="text/event-stream")
+
+
+@web.delete("/customers/{customer}/chats/{chat}")
+async def cancel(customer: str, chat: str) -> None:
+    await m.cancel(await conversation(customer, chat))
+
+
+@web.post("/customers/{customer}/returns/{order}")
+async def returned(customer: str, order: int) -> str:
+    """Take the warehouse's webhook, which may come several times and to several hosts."""
+    return await refund.submit(m, order, tenant=customer, key=f"order {order}")
+
+
+@web.get("/customers/{customer}")
+async def overview(customer: str) -> dict:
+    tenant = await m.tenant(app.path, customer)
+    questions = await m.questions(under=tenant)
+    return {"cost": tenant["usage"]["cost_usd"], "why": tenant["why"], "questions": questions}
+
+
+@web.post("/customers/{customer}/questions/{question}")
+async def decide(customer: str, question: str, text: Text, employee: Text) -> None:
+    # Only this customer's questions can be answered here.
+    for asked in await m.questions(under=await m.tenant(app.path, customer)):
+        if asked["id"] == question:
+            await m.answer(asked, text, by=employee)
+
+
+@web.delete("/customers/{customer}")
+async def forget(customer: str) -> str:
+    tenant = await m.tenant(app.path, customer)
+    erasure = await erase.submit(m, tenant.id, key=tenant.id)
+    await m.archive(tenant)
+    return erasure
