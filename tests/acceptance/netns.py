@@ -7,13 +7,14 @@ was started from here. The host's own network is never touched.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -50,6 +51,12 @@ def run(*command: str, text: str | None = None) -> None:
     """Run a system command that must succeed."""
     done = _try(*command, text=text)
     assert done.returncode == 0, (command, text, done.stderr)
+
+
+def _enter(namespace: int) -> None:
+    # `os.setns` needs Python 3.12.
+    if ctypes.CDLL(None, use_errno=True).setns(namespace, 0):
+        raise OSError(ctypes.get_errno(), "cannot enter the network namespace")
 
 
 @define(eq=False)
@@ -126,6 +133,29 @@ class Lan:
         run("ip", "-n", namespace, "-batch", "-", text=inside)
         run("ip", "-n", self.switch, "link", "set", port, "master", "br0", "up")
         return self.hosts[-1]
+
+    @contextmanager
+    def on_switch(self) -> Iterator[str]:
+        """
+        Move this thread to the switch, and yield its address there.
+
+        The threads and processes that it starts meanwhile are there too. They reach every host,
+        also while the hosts drop each other's packets.
+        """
+        address = f"{self.network}.254"
+        run("ip", "-n", self.switch, "addr", "add", f"{address}/24", "dev", "br0")
+        # Otherwise the bridge takes the lowest address of its ports, which may change.
+        run("ip", "-n", self.switch, "link", "set", "br0", "address", "02:00:00:00:01:00")
+        run("ip", "-n", self.switch, "link", "set", "lo", "up")
+        with (
+            Path("/proc/thread-self/ns/net").open() as own,
+            Path("/run/netns", self.switch).open() as switch,
+        ):
+            _enter(switch.fileno())
+            try:
+                yield address
+            finally:
+                _enter(own.fileno())
 
     def clean(self) -> None:
         for host in self.hosts:

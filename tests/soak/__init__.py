@@ -14,6 +14,7 @@ Its handler, its ledger and most of its checkers are in `tests.judging`.
 | The faults | `faults` causes them, and `operator` does what the manual then asks of a person |
 | The checkers | `checkers` has those that only the soak needs, and `report` prints all |
 | A run | `run` has its phases, and `observing` copies the mesh's state into the ledger |
+| The example | `assistant` runs `examples/assistant` under the same faults |
 
 The workload and the checkers know of no process and no namespace.
 """

@@ -16,7 +16,7 @@ from tests.judging.ledger import read_ledger
 from tests.soak.lab import RELAY, Host, Lab
 from tests.soak.network import Loss, both_ways, one_way
 from tests.soak.operator import Operator
-from tests.soak.service import CORE, FOUNDER, REGIONS
+from tests.soak.service import FOUNDER, REGIONS
 from tests.soak.workload import Users
 
 #: A fault that is listed twice is drawn twice as often.
@@ -49,8 +49,9 @@ class Nemesis:
             await getattr(self, self._deck.pop())(dice)
 
     @asynccontextmanager
-    async def _victim(self, dice: Random, names: Sequence[str] = CORE) -> AsyncIterator[Host]:
+    async def _victim(self, dice: Random, names: Sequence[str] = ()) -> AsyncIterator[Host]:
         """Reserve one of the hosts, and prefer one that has no other fault."""
+        names = names or self.lab.core
         hosts = [self.lab.hosts[name] for name in dice.sample(names, len(names))]
         host = min(hosts, key=lambda host: host.lock.locked())
         async with host.lock:
@@ -59,11 +60,11 @@ class Nemesis:
     # Processes.
 
     async def kill(self, dice: Random) -> None:
-        async with self._victim(dice) as host:
+        async with self._victim(dice, self.lab.mortal) as host:
             await self._restart(host, signal.SIGKILL, after_s=dice.choice([1, 10, 40, 110]))
 
     async def terminate(self, dice: Random) -> None:
-        async with self._victim(dice) as host:
+        async with self._victim(dice, self.lab.mortal) as host:
             await self._restart(host, signal.SIGTERM, after_s=dice.choice([1, 10, 40]))
 
     async def kill_all(self, dice: Random) -> None:
@@ -71,7 +72,7 @@ class Nemesis:
             async with host.lock:
                 await self._restart(host, signal.SIGKILL, after_s=after_s)
 
-        hosts = [self.lab.hosts[name] for name in CORE]
+        hosts = [self.lab.hosts[name] for name in self.lab.mortal]
         free = [host for host in hosts if not host.lock.locked()]
         await asyncio.gather(*(kill(host, dice.uniform(1, 20)) for host in free))
 
@@ -82,7 +83,7 @@ class Nemesis:
         for _ in range(30):
             await asyncio.sleep(1)
             runs = History(read_ledger(self.lab.out)).runs[key]
-            if runs and runs[0].host in CORE:
+            if runs and runs[0].host in self.lab.core:
                 async with self._victim(dice, [runs[0].host]) as host:
                     await self._restart(host, dice.choice(self.lab.signals), after_s=1)
                 return
@@ -116,7 +117,7 @@ class Nemesis:
     async def clock(self, dice: Random) -> None:
         offset_s = dice.choice([-3600, -150, -40, 40, 150])
         # Only the node's program can shift its clock, so a host must have no other process.
-        names = [name for name in CORE if name not in self.lab.worker_hosts]
+        names = [name for name in self.lab.core if name not in self.lab.worker_hosts]
         async with self._victim(dice, names) as host:
             with self.lab.fault("clock", [host.name], offset_s=offset_s):
                 await host.shift_clock(offset_s)
@@ -142,7 +143,7 @@ class Nemesis:
 
     async def bridge(self, dice: Random) -> None:
         """Split the network, but let one host reach both sides."""
-        middle = dice.choice(CORE)
+        middle = dice.choice(self.lab.core)
         one, other = ([name for name in side if name != middle] for side in self._sides(dice))
         await self._drop("bridge", dice, both_ways(one, other))
 
@@ -154,7 +155,7 @@ class Nemesis:
         names = dice.sample(machines, len(machines))
         if dice.random() < 0.3:
             names.sort(key=lambda name: REGIONS.get(name, "us"))
-        size = dice.randint(2, 3)
+        size = min(dice.randint(2, 3), len(names) - 1)
         return names[:size], names[size:]
 
     async def _drop(self, kind: str, dice: Random, losses: list[Loss]) -> None:
@@ -172,7 +173,7 @@ class Nemesis:
 
     async def address(self, dice: Random) -> None:
         # Nobody could find a hub at a new address, since it can dial nobody.
-        name = dice.choice([name for name in CORE if name != self.lab.middle])
+        name = dice.choice([name for name in self.lab.core if name != self.lab.middle])
         with self.lab.fault("address", [name]):
             self.lab.network.change_address(name, dice.randint(1, 20))
             await self.lab.pause(10)
@@ -190,7 +191,7 @@ class Nemesis:
 
     async def restore(self, dice: Random) -> None:
         is_backup = dice.random() < 0.5
-        names = [name for name in CORE if name != FOUNDER and self._may_restore(name)]
+        names = [name for name in self.lab.core if name != FOUNDER and self._may_restore(name)]
         await self._restore(dice, dice.choice(names), is_backup=is_backup)
 
     async def restore_founder(self, dice: Random) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 
 from tests.judging.ledger import Ledger, internal_errors
 from tests.soak.network import Loss
-from tests.soak.service import FOUNDER, CallFailed, Service
+from tests.soak.service import CORE, FOUNDER, CallFailed, Service
 
 RELAY = "relay"
 RESTART_DELAY_S = 10
@@ -123,6 +123,9 @@ class Lab(Service, ABC):
     hosts: Mapping[str, Host]
     founder: Host
     network: Any
+    #: The permanent members, and those of them that a fault may end.
+    core: tuple[str, ...] = CORE
+    mortal: tuple[str, ...] = CORE
     #: A folder for backups and snapshots.
     scratch: Path
     #: The signals that can end a host.

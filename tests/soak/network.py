@@ -34,8 +34,9 @@ class Network:
     """It has no clean-up, since it ends with the namespaces in which the whole soak runs."""
 
     def __init__(self, folder: Path, names: Sequence[str]) -> None:
-        self._lan = Lan(folder)
-        self.machines = dict(zip(names, self._lan.build(names), strict=True))
+        self.lan = Lan(folder)
+        self.machines = dict(zip(names, self.lan.build(names), strict=True))
+        self.addresses = {name: machine.address for name, machine in self.machines.items()}
         self._losses: list[Loss] = []
         for name in names:
             self._ip(name, "link", "set", INTERFACE, "address", self._hardware_address(name))
@@ -45,9 +46,9 @@ class Network:
 
     def change_address(self, name: str, block: int) -> None:
         """Give a machine its address in another block of ten, which no other machine can have."""
-        address = f"{NETWORK}.{10 * block + self._number(name)}/24"
+        self.addresses[name] = f"{NETWORK}.{10 * block + self._number(name)}"
         self._ip(name, "-4", "addr", "flush", "dev", INTERFACE)
-        self._ip(name, "addr", "add", address, "dev", INTERFACE)
+        self._ip(name, "addr", "add", f"{self.addresses[name]}/24", "dev", INTERFACE)
 
     @contextmanager
     def dropping(self, losses: Sequence[Loss]) -> Iterator[None]:
@@ -64,7 +65,7 @@ class Network:
     def delaying(self, name: str, round_trip_s: float) -> Iterator[None]:
         """Put a slow cable between a machine and the switch."""
         port, bridge, near, far = f"p{name}", f"b{name}", f"tapn{name}", f"tapf{name}"
-        switch = self._lan.switch
+        switch = self.lan.switch
         words = (sys.executable, wire.__file__, str(round_trip_s / 2), near, far)
         command = ("ip", "netns", "exec", switch, *words)
         with subprocess.Popen(command, stdout=subprocess.PIPE) as cable:
@@ -106,4 +107,4 @@ class Network:
         run("ip", "-n", self.machines[name].namespace, *words)
 
     def _on_switch(self, *commands: str) -> None:
-        run("ip", "-n", self._lan.switch, "-batch", "-", text="\n".join(commands) + "\n")
+        run("ip", "-n", self.lan.switch, "-batch", "-", text="\n".join(commands) + "\n")

@@ -128,10 +128,15 @@ class NodeProgram(Supervised):
         if self.standby is None:
             self.standby = await self._load(self.lives + 1)
 
+    async def drop_standby(self) -> None:
+        if self.standby and self.standby.returncode is None:
+            self.standby.kill()
+            await self.standby.wait()
+
     async def _load(self, life: int) -> Process:
         with self.log_of(life).open("w") as log:
             return await self.host.start_module(
-                "tests.soak.program", stdin=PIPE, stdout=PIPE, stderr=log
+                self.host.module, stdin=PIPE, stdout=PIPE, stderr=log
             )
 
     async def launch(self) -> Process:
@@ -211,6 +216,9 @@ def _write_line(process: Process, value: dict[str, Any]) -> None:
 
 
 class ProcessHost(Host):
+    #: The program that has the node.
+    module = "tests.soak.program"
+
     def __init__(self, name: str, prefix: Sequence[str], ledger: Ledger, product: Path) -> None:
         self.disk = SCRATCH / name
         super().__init__(name, self.disk / "home", ledger)

@@ -68,10 +68,11 @@ class ProcessLab(Lab):
 
     async def close(self) -> None:
         """End the processes that no supervisor has."""
-        for process in (self.relay, *(host.program.standby for host in self.hosts.values())):
-            if process and process.returncode is None:
-                process.kill()
-                await process.wait()
+        for host in self.hosts.values():
+            await host.program.drop_standby()
+        if self.relay and self.relay.returncode is None:
+            self.relay.kill()
+            await self.relay.wait()
 
     async def start_relay(self) -> str:
         """Start the relay, and return its URL."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Coroutine
 from pathlib import Path
+from typing import Any
 
 from attrs import frozen
 
@@ -50,8 +52,12 @@ def soak(plan: Plan, out: Path) -> None:
 
 
 async def _run(lab: Lab, plan: Plan) -> None:
+    await run_and_close(lab, _go_through_phases(lab, plan))
+
+
+async def run_and_close(lab: Lab, phases: Coroutine[Any, Any, None]) -> None:
     # As an activity, the run has its errors noted, so the logs are saved in any case.
-    await lab.spawn(_go_through_phases(lab, plan))
+    await lab.spawn(phases)
     for activity in list(lab.activities):
         activity.cancel()
     await asyncio.gather(*(host.stop() for host in lab.hosts.values()))
