@@ -182,7 +182,7 @@ async def _tenant_limits(member: Member, scene: Scene) -> object:
 async def _with_hosts(anna: Member, under: str) -> Scene:
     scene = await new_scene(anna, under)
     scene.other = await anna.new("service", kind="swarm", under=scene.folder, key="service")
-    await anna.do("update", node=scene.other, majority_of="anna")
+    await anna.do("update", node=scene.other, majority_of=anna.node.node_key.hex())
     scene.changes.append({MAJORITY[1]: {"hosts": "x@" + 16 * "0", "has_set_share": False}})
     return scene
 
