@@ -45,9 +45,10 @@ def minority_starts(history: History) -> Findings:
 def minority_steps(history: History) -> Findings:
     """No step begins before a majority has stored the one before it."""
     for run in _runs(history):
-        finished = _of_run(history, run, "performed")
-        for before, effect in zip(finished, _of_run(history, run, "effect")[1:], strict=False):
-            if Majorities(history).lacks(run.host, before["t"], effect["t"]):
+        finished = {line["step"]: line["t"] for line in _of_run(history, run, "performed")}
+        for before, effect in itertools.pairwise(_of_run(history, run, "effect")):
+            since = finished.get(before["step"])
+            if since is not None and Majorities(history).lacks(run.host, since, effect["t"]):
                 yield Finding(
                     f"{run.key}: {run.name} begins {effect['step']!r} at "
                     f"{history.at(effect['t'])}, although no majority has {before['step']!r}"
