@@ -35,3 +35,14 @@ def test_a_host_waits_for_its_run_that_another_host_has_released():
     assert outcome.violations == []
     stopped, second = outcome.history.runs["T0"]
     assert stopped.host == second.host == "b" and stopped.end <= second.start
+
+
+@pytest.mark.full
+def test_a_step_that_is_withdrawn_twice_gets_two_resets():
+    """A thread stores its step after the cancellation, and a person then has it run again."""
+    events = [(2, "cancel", "a"), (14, "rewind", "b")]
+    features = {"Regions": {"T0": "us"}, "Streams": {"T0": "a"}}
+    outcome = play(scenario([["step", 5]], events, **features) | {"is_threaded": True})
+    assert outcome.violations == []
+    live, _late = outcome.history["streamed"]
+    assert live["gaps"] == 1

@@ -274,6 +274,9 @@ class Reader:
         self, kind: Kind, step: str | None, name: str | None = None, value: object = None
     ) -> Item:
         cursor = self.cursor
+        if kind != "reset":
+            # The step may be withdrawn once more, and the reader must then get that reset too.
+            cursor.given = ""
         # Each part has steps with the same keys.
         step = step and f"{cursor.part}-{step}"
         return {"kind": kind, "step": step, "name": name, "value": value, "cursor": cursor.text()}
