@@ -26,6 +26,10 @@ class Allowance(Enum):
     )
     HOLDER_GONE = (GUARANTEES, "If the holder of a task disappears, the mesh offers the task again")
     FAR_CLOCK = (GUARANTEES, "The machine that is behind then repeats ordinary tasks.")
+    PARKED_REOPENING = (
+        GUARANTEES,
+        "bring back the same restarted task meanwhile, it can end up cancelled",
+    )
     UNSEEN_STEP = (
         GUARANTEES,
         (

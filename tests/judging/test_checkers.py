@@ -435,6 +435,14 @@ VIOLATIONS = {
 
 #: For each sentence of the manual, an addition that only this sentence allows.
 ALLOWED = {
+    Allowance.PARKED_REOPENING: [
+        *created("x", "cancelled"),
+        *run("x", "h2", 100, 101, outcome="restarted"),
+        *decision("cancel", "x", 110),
+        *fault("clock", 120, 140, ["h2"], offset_s=150),
+        *decision("rewind", "x", 125, host="h2", kept=[]),
+        *decision("reopen", "x", 130),
+    ],
     Allowance.PRUNED_ITEMS: [*streamed("b/1", gaps=1), line(500, "pruned", items=1)],
     Allowance.EARLIER_PARTS: [
         *run("x", "h1", 100, 110, outcome="restarted"),

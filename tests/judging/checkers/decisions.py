@@ -7,7 +7,7 @@ from attrs import evolve
 from tests.judging.allowances import Allowance
 from tests.judging.checkers.repeats import STOPPING_S
 from tests.judging.findings import Finding, Findings, checker
-from tests.judging.history import ALL, History
+from tests.judging.history import ALL, SKEW_S_MAX, History
 from tests.judging.ledger import Line
 from tests.judging.programs import is_in_map, root_of
 
@@ -110,7 +110,10 @@ def outcomes(history: History) -> Findings:
     """A task's last stage agrees with the decisions about it, or a flag says that it does not."""
     for final in history["final"]:
         if final["stage"] == "cancelled" and _is_brought_back(history, final["key"]):
-            yield Finding(f"{final['key']} is cancelled, although a person has brought it back")
+            yield Finding(
+                f"{final['key']} is cancelled, although a person has brought it back",
+                Allowance.PARKED_REOPENING if _has_parked_rival(history, final["key"]) else None,
+            )
         elif final["stage"] == "done" and "flags" in final:
             yield from _judge_done_task(history, final["key"], final["flags"])
 
@@ -123,6 +126,15 @@ def _is_brought_back(history: History, key: str) -> bool:
         any(history.must_know(lift, end) for lift in history.decisions(key, *lift_of[end["what"]]))
         for end in ends
     )
+
+
+def _has_parked_rival(history: History, key: str) -> bool:
+    """Whether a restarted task was brought back on two hosts whose clocks were far apart."""
+    lifts = history.decisions(key, "reopen", "rewind")
+    hosts = {lift["host"] for lift in lifts}
+    has_restarted = any(run.outcome == "restarted" for run in history.runs[key])
+    faults = history.faults_of(hosts, lifts[0]["t"], lifts[-1]["t"]) if len(hosts) > 1 else []
+    return has_restarted and any(abs(fault.clock_offset_s) > SKEW_S_MAX for fault in faults)
 
 
 def _judge_done_task(history: History, key: str, flags: list[str]) -> Findings:
