@@ -240,3 +240,36 @@ def test_the_run_that_takes_a_message_links_to_its_sender(chats, spans, linger):
 def test_an_invalid_linger_is_refused(chats):
     with pytest.raises(mesh.UsageError, match="not a duration"):
         chats.m.serve(chats.handle, linger="a while")
+
+
+@pytest.mark.parametrize("hard", [False, True])
+@pytest.mark.parametrize("is_own", [False, True], ids=["inherited", "own"])
+def test_a_lingering_run_ends_when_its_own_spending_has_used_up_its_tenants_budget(
+    chats, hard, is_own
+):
+    async def handler(task):
+        message = await task.receive()
+        while True:
+            incoming = asyncio.create_task(task.receive())
+            try:
+                await task.step("reply", reply, task, message)
+                message = await incoming
+            finally:
+                incoming.cancel()
+
+    async def reply(task, message):
+        chats.reply(message)
+        await asyncio.sleep(0.3)
+        await task.spend(cost=0.4)
+
+    chats.m.set_tenants(chats.swarm)
+    chats.m.set_budget(chats.swarm, cost=5 if is_own else 1, per="30d", hard=hard, each_tenant=True)
+    chats.serve(handler)
+    task = chats.begin(tenant="acme")
+    for number in range(8):
+        chats.say(task, f"message {number}")
+        if is_own and number == 2:
+            chats.m.set_budget("/Chats/acme", cost=1, per="30d")
+            chats.cluster.sleep(1)
+
+    assert len(chats.heard) == 3
