@@ -1,14 +1,20 @@
 """The programs in `examples/` do what their docstrings say."""
 
 import csv
+import os
 import re
 import shutil
 import subprocess
 import sys
+from contextlib import suppress
+from subprocess import PIPE
 
+import httpx
 import pytest
 
 from tests.cli.machine import ROOT
+from tests.ports import free_port
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
 #: Runs a program like `python PROGRAM`, but keeps its node off the network.
@@ -63,17 +69,30 @@ def test_batch_refuses_a_table_that_it_cannot_read_at_once(python, tmp_path, con
     assert not (tmp_path / "home").exists()
 
 
-def test_refund_waits_for_a_yes_and_pays_once(python):
-    asked = python("-c", ON_LOOPBACK, "refunds.py")
-    assert "assessing" in asked
-    assert "refunded" not in asked
-    python("-m", "cli", *asked.partition("to approve: mesh ")[2].split())
-    assert python("-c", ON_LOOPBACK, "refunds.py") == "refunded $30\nrefunded\n"
-    assert python("-c", ON_LOOPBACK, "refunds.py") == "refunded\n"
+def test_assistant_starts_with_one_command_and_its_own_mocks(python, tmp_path):
+    port = free_port()
+    variables = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "PORT": str(port)}
+    command = [sys.executable, "-u", "-c", ON_LOOPBACK, "main.py"]
+    with (
+        subprocess.Popen(command, cwd=tmp_path, env=variables, stdout=PIPE, text=True) as program,
+        httpx.Client(base_url=f"http://127.0.0.1:{port}/customers/", trust_env=False) as http,
+    ):
 
+        def questions():
+            with suppress(httpx.TransportError):
+                http.post("acme/chats/first", json={"text": "refund 17", "key": "1"})
+                return http.get("acme").raise_for_status().json()["questions"]
 
-def test_refund_passes_its_rehearsals(python):
-    assert "2 passed" in python("-m", "pytest", "-q", "-p", "no:cacheprovider")
+        try:
+            (question,) = wait_until(questions, "the refund's question")
+            http.post("globex/returns/17").raise_for_status()
+            for customer, text in [("globex", "no"), ("acme", "yes")]:
+                answer = {"text": text, "employee": "ann"}
+                http.post(f"{customer}/questions/{question['id']}", json=answer).raise_for_status()
+            assert program.stdout.readline() == "The mock bank has refunded order 17 of acme\n"
+        finally:
+            program.terminate()
+    assert program.returncode == 143
 
 
 def test_regions_both_work_and_finish_the_batch(python):

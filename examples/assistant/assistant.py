@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import re
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from providers import bank, model
@@ -73,10 +74,11 @@ async def answer(task: mesh.Task, chat: Chat, incoming: asyncio.Task) -> Message
 async def converse(task: mesh.Task, chat: Chat) -> None:
     await task.step("history", show, task, chat.history)  # a page that is loaded begins here
     for _ in range(10):
+        # The next message is awaited during the reply, since it may be a stop.
         incoming = asyncio.create_task(task.receive(name="message"))
         try:
             if chat.message not in (None, STOP):
-                chat.history = [*chat.history[-8:], *await answer(task, chat, incoming)]
+                chat.history = [*chat.history[-6:], *await answer(task, chat, incoming)]
             chat.message = await incoming
         finally:
             incoming.cancel()
@@ -99,8 +101,7 @@ def refund(task: mesh.BlockingTask, order: int) -> str:
 @app.handler(timeout="1h", retries=10)
 def erase(task: mesh.BlockingTask, tenant_id: str) -> None:
     """Remove an archived tenant from every member. Only the keeper serves this handler."""
-    try:
+    with suppress(mesh.NotFound):
         task.mesh.ask("prune", node=tenant_id, yes=True)
-    except mesh.NotFound:
-        return
-    raise mesh.Snooze(2, "a pruning keeps the tasks that are still running")
+        task.mesh.show(tenant_id)  # raises once the tenant is gone
+        raise mesh.Snooze(5, "a pruning keeps the tasks that are still running")

@@ -82,6 +82,5 @@ async def decide(customer: str, question: str, text: Text, employee: Text) -> No
 @web.delete("/customers/{customer}")
 async def forget(customer: str) -> str:
     tenant = await m.tenant(app.path, customer)
-    erasure = await erase.submit(m, tenant.id, key=tenant.id)
     await m.archive(tenant)
-    return erasure
+    return await erase.submit(m, tenant.id, key=tenant.id)

@@ -132,8 +132,8 @@ class Service:
         self.request(host, "POST", f"{customer}/questions/{question}", text="yes", employee="ann")
 
     def wait_for_stage(self, task, stage):
+        wait_equal(self.hosts, within_s=WAIT_S_MAX)
         for host in self.hosts:
-            wait_equal(self.hosts, within_s=WAIT_S_MAX)
             until(lambda host=host: host.call("show", node=task)["stage"] == stage, stage)
 
 
@@ -230,7 +230,7 @@ def a_chat_in_the_browser(service):
     assert len(service.seen["model"]) == 11
     page.driver.refresh()
     reloaded = page.wait_for_last(last)
-    assert 10 <= len(reloaded) < len(whole) and reloaded == whole[-len(reloaded) :]
+    assert 8 <= len(reloaded) < len(whole) and reloaded == whole[-len(reloaded) :]
     page.driver.get("about:blank")
 
 
@@ -265,11 +265,12 @@ def a_revoked_key(service):
 def a_spent_budget(service):
     a, b, _ = service.hosts
     a.mesh("budget", "set", "/Assistant/hooli", "--cost", "0.00001", "--per", "30d")
+    until(lambda: not a.call("list", under="/Assistant/hooli", stage="running"), "the stop")
     wait_equal(service.hosts, within_s=WAIT_S_MAX)
     service.say(b, "hooli/chats/first", "Too dear")
     service.request(b, "POST", "hooli/returns/2")
     page = ChatPage(service.driver, f"{service.url(b)}/?customer=hooli")
-    page.one("#overview", "budget")
+    page.one("#why", "budget")
     page.one("li", "Refund order 2?")
     page.photograph("budget")
     page.click("li button", "yes")
@@ -359,25 +360,26 @@ def an_erased_customer(service):
     service.request(c, "POST", "leaver/returns/6")
     service.question(c, "leaver", 6)
     wait_equal(service.hosts, within_s=WAIT_S_MAX)
-    assert all(files_with(secret, host) for host in service.hosts)
+    texts = [secret, "Refund order 6?"]
+    assert all(files_with([text], host) for text in texts for host in service.hosts)
 
     service.wait_for_stage(service.request(c, "DELETE", "leaver"), "done")
     for host in service.hosts:
         wait_until(
-            lambda host=host: not files_with(secret, host),
+            lambda host=host: not files_with(texts, host),
             f"the erasure on {host}",
-            details=lambda host=host: files_with(secret, host),
+            details=lambda host=host: files_with(texts, host),
         )
     with pytest.raises(httpx.HTTPStatusError, match="409"):
         service.say(c, "leaver/chats/first", "Back again")
     assert service.reply(a, "acme/chats/first", "Still here").endswith(END)
 
 
-def files_with(text, host):
+def files_with(texts, host):
     found = []
     for path in host.path.rglob("*"):
         # A pruning replaces files meanwhile.
         with suppress(FileNotFoundError):
-            if path.is_file() and text.encode() in path.read_bytes():
+            if path.is_file() and any(text.encode() in path.read_bytes() for text in texts):
                 found.append(path)
     return found
