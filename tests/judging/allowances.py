@@ -33,8 +33,8 @@ class Allowance(Enum):
     UNSEEN_STEP = (
         GUARANTEES,
         (
-            "The step that was under way at a death runs again, and so may one that the other "
-            "side of a partition has not seen."
+            "The step that was under way at a death runs again, and without a majority so may any "
+            "that the other side of a partition has not seen."
         ),
     )
     OTHER_STEPS = (
@@ -42,8 +42,8 @@ class Allowance(Enum):
         "The next run uses the steps of one machine, and ignores the other's.",
     )
     NEAR_THE_CUT = (
-        GUARANTEES,
-        "a partition repeats only tasks that were started within seconds of the cut",
+        "reference/tasks/workers.md",
+        "tasks that start at the cut run twice",
     )
     STILL_STOPPING = (GUARANTEES, "Another machine may start the task while that run is stopping.")
     EARLIER_CHILDREN = (
@@ -79,7 +79,7 @@ class Allowance(Enum):
     RATE_APART = ("reference/tasks/budgets.md", "The rate on each side.")
     TENANTS_APART = (
         "reference/tasks/tenants.md",
-        "Each side has its own holder of a lock, and allows a tenant its whole limit",
+        "each side has its own holder of a lock, and allows a tenant its whole limit",
     )
     REVOKED = (GUARANTEES, "A revocation takes effect on each node when it arrives there.")
     REVOKED_LOOP = (

@@ -68,7 +68,7 @@ BUGS = {
     ),
     "host_changes": Bug(
         "mesh.features.policy.majority_setting._require_old_majority",
-        returning(None),
+        awaiting(None),
         scenario(NOTHING, (1, "split", "b"), (15, "name_hosts", "b", ["b"]), (20, "heal", "b")),
     ),
     "second_payments": Bug(

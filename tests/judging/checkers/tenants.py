@@ -9,6 +9,7 @@ from operator import le, lt
 from tests.judging.allowances import Allowance
 from tests.judging.findings import Finding, Findings, checker, named
 from tests.judging.history import ALL, History, Run
+from tests.judging.majorities import Majorities
 
 #: The runs with these outcomes have kept their claims until they ended.
 _UNINTERRUPTED = ("done", "restarted", "Halted")
@@ -63,8 +64,11 @@ def _rivals(history: History, fact: str) -> Iterator[tuple[str, str]]:
 
 def _finding(history: History, where: str, earlier: Run, run: Run) -> Finding:
     faults = history.faults_anywhere(earlier.start - history.spread_s, run.start)
+    majorities = Majorities(history)
+    needs_majority = run.key in majorities.tasks()
+    is_one_side = needs_majority and majorities.has(earlier.host, earlier.start, run.start)
     return Finding(
         f"{run.name} of {run.key} at {history.at(run.start)} runs beside {earlier.key} {where}; "
         f"{named(faults)}",
-        Allowance.TENANTS_APART if faults else None,
+        Allowance.TENANTS_APART if faults and not is_one_side else None,
     )
