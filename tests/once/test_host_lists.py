@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 import mesh
+from cli.output.majorities import majority_text
 from tests.once.shop import SWARM, Bank, may_call, open_shop
 from tests.tiers import tiered
 
@@ -91,7 +92,11 @@ def test_a_first_list_waits_for_the_founder_and_says_so():
         shop.serve(bank.handler, on="q", under=other)
         reason = "for the founder, p, since the new list of hosts is not settled"
         shop.until(lambda: reason in shop.why(waiting, "q"))
+        view = shop.ask("show", "q", node=SWARM)["majority"]
+        assert (view["is_settled"], view["earlier"]) == (False, [["p"]])
+        assert majority_text(view).endswith("not settled, so `once` steps also need most of p")
         shop.regroup("pqr")
+        assert shop.ask("show", node=SWARM)["majority"]["is_settled"]
         shop.regroup("p", "qr")
         assert granted(shop, "q", task) == ""
         assert granted(shop, "pq", task, "next") == "q"

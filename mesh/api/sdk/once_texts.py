@@ -1,7 +1,7 @@
 """
 What a person reads about a `once` step.
 
-A question begins with what a yes does, since lists and notices show only its beginning.
+A question begins with what the person must do, since lists and notices show only its beginning.
 """
 
 from __future__ import annotations
@@ -76,25 +76,28 @@ def about_unknown_outcome(name: str, begun: Mapping[str, Any]) -> str:
     else:
         seen = "The call has reported nothing, and may still be running there."
     return (
-        f"Run step {name!r:.200} again? Its outcome is unknown. {_earlier_call(begun)}. {seen} "
-        "Look the call up in the system that it acts on. Say no if it has taken effect. Say yes "
-        "only if it has not, and no longer can."
+        f"Run step {name!r:.200} again? Its outcome is unknown. Look it up in the system that it "
+        "acts on, and say yes only if it has not taken effect and no longer can. "
+        f"{_earlier_call(begun)}. {seen}"
     )
 
 
 def about_repeat(name: str, begun: Mapping[str, Any], call: str, *, is_same_call: bool) -> str:
     result = _shortened(begun["result"], _CHARACTERS_MAX) or "a result that was not kept"
-    wanted = "the same call" if is_same_call else f"other arguments: {call}"
+    wanted = "the same arguments" if is_same_call else f"other arguments: {call}"
     return (
-        f"Run step {name!r:.200} a second time? It has taken effect. {_earlier_call(begun)}, and "
-        f"got {result}. The task has come to this step again, with {wanted}. Say no to go on with "
-        "the first call's result. Say yes only if you want the effect twice."
+        f"Run step {name!r:.200} a second time? It has taken effect. A yes causes the effect "
+        f"twice; after a no, the task goes on with the first result. {_earlier_call(begun)}, and "
+        f"got {result}. The task has come to this step again, with {wanted}."
     )
 
 
 def about_result(name: str, begun: Mapping[str, Any], problem: str) -> str:
-    return (
-        f"What is the result of step {name!r:.200}? {_earlier_call(begun)}. Look it up in the "
-        "system that the call acts on, and answer with what the function would have returned, as "
-        f"JSON or text.{problem and f' The last answer was refused: {problem:.{_CHARACTERS_MAX}}'}"
+    text = (
+        f"What is the result of step {name!r:.200}? Look it up in the system that it acts on, and "
+        f"answer with what its function would have returned, as JSON or text. "
+        f"{_earlier_call(begun)}."
     )
+    if problem:
+        text += f" The last answer was refused: {_shortened(problem, _CHARACTERS_MAX)}"
+    return text

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from mesh.core.waits import new_wait
+from mesh.features.policy import host_lists
 from mesh.features.policy.majority import works_in
 from mesh.features.policy.majority_setting import FIRST_VERSION
 from mesh.features.policy.when_apart import heard_hosts, member_name, minority_remedy, minority_text
@@ -35,6 +36,8 @@ class MajorityView(TypedDict):
         needed: How many hosts are a majority.
         only_once_steps: Whether other work goes on without it, under `when_apart=continue`.
         stops_work: Whether this node is a host or has workers there, and must start nothing.
+        is_settled: Whether the list has taken over the tickets of `once` steps. Until then, those
+            steps also need a majority of each list in *earlier*.
         older: The connected hosts and workers whose version ignores the majority.
     """
 
@@ -45,6 +48,8 @@ class MajorityView(TypedDict):
     has_majority: bool
     only_once_steps: bool
     stops_work: bool
+    is_settled: bool
+    earlier: list[list[str]]
     older: list[str]
 
 
@@ -85,6 +90,7 @@ def _older_members(context: Context, reach: _Reach) -> list[NodeKey]:
 
 def _view(context: Context, reach: _Reach) -> MajorityView:
     missing = reach.hosts.besides(reach.linked)
+    earlier = host_lists.deciding(context.node, reach.swarm)[1:]
     return {
         "id": id_text(reach.swarm),
         "path": path_of(context.node.replica, reach.swarm),
@@ -96,6 +102,8 @@ def _view(context: Context, reach: _Reach) -> MajorityView:
         "has_majority": reach.has_majority,
         "only_once_steps": reach.only_once_steps,
         "stops_work": reach.stops_work,
+        "is_settled": not earlier,
+        "earlier": [host_lists.host_names(context, it.hosts.all) for it in earlier],
         "older": [member_name(context, key) for key in _older_members(context, reach)],
     }
 

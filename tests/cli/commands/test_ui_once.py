@@ -1,0 +1,42 @@
+"""A person reads the question of a `once` step in the report, and answers it in the browser."""
+
+import pytest
+
+import mesh
+from tests.browser import Page
+from tests.cli.commands.screens import look
+from tests.cli.commands.web_ui import browser, call, driver  # noqa: F401 - fixtures
+from tests.cli.machine import LOOPBACK_ONLY
+from tests.once.shop import Bank
+from tests.waiting import wait_until
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+
+
+def test_a_person_says_that_a_payment_has_happened(driver, machine):  # noqa: F811
+    desk = machine("desk")
+    desk.ok("init", "--node-name", "desk")
+    desk.ok("up", *LOOPBACK_ONLY)
+    bank = Bank()
+    bank.errors = [(True, TimeoutError("the bank has not replied in 30 s"))]
+
+    def refund(task):
+        return bank.pay(task.input, 30)
+
+    with mesh.connect(home=desk.home) as m:
+        task = m.create("Refund A-17", input="A-17")
+        m.serve(refund, until_empty=True)
+        report = " ".join(desk.run("report").stdout.split())
+        assert 'Machine desk called pay(order="A-17", amount=30)' in report
+        assert "say yes only if it has not taken effect" in report
+
+        page = Page(driver, call(desk, "ui")["url"])
+        page.go("overview")
+        page.one(".question", 'Machine desk called pay(order="A-17", amount=30)')
+        look(page, "once-question")
+        page.one(".inbox button", "No").click()
+        wait_until(lambda: m.show(task).stage == "ready", "the no")
+        m.serve(refund, until_empty=True)
+        page.one(".question", "What is the result of step 'pay A-17'?")
+        look(page, "once-result")
+    assert bank.ledger == [("A-17", 30)]
