@@ -6,7 +6,7 @@ Reading fields: the signed state, overlaid with buffered writes that are not in 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, Protocol
 
 from capability.ids import NodeKey, WorknodeId
@@ -238,20 +238,13 @@ def distinct(cell: DotCell) -> list[Value]:
 
 
 def log(
-    replica: Readable,
-    node: WorknodeId,
-    ns: int,
-    name: str,
-    *,
-    only: Callable[[Value], bool] | None = None,
+    replica: Readable, node: WorknodeId, ns: int, name: str
 ) -> list[tuple[int, NodeKey, Value]]:
     """Return the (timestamp, author, value) records of an append-only field, oldest first."""
     store = replica.store
     authors = replica.table.authors
     cell = store.cell(node, (ns, name, LOG))
     dots = cell.dots if isinstance(cell, DotCell) else {}
-    if only is not None:
-        dots = {at: record for at, record in dots.items() if only(record[1])}
 
     def sort_key(item: tuple[Dot, tuple[int, Value]]) -> tuple[int, tuple[bytes, int, bytes], int]:
         return item[1][0], store.order(dot_entry(item[0])), dot_index(item[0])
@@ -262,9 +255,7 @@ def log(
     ]
     for row in replica.pending.of_node(node):
         write = row.write
-        if not isinstance(write, Append) or (write.ns, write.name) != (ns, name):
-            continue
-        if only is None or only(write.value):
+        if isinstance(write, Append) and (write.ns, write.name) == (ns, name):
             items.append((row.hlc, replica.author, write.value))
     items.sort(key=lambda item: item[0])
     return items

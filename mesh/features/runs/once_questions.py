@@ -136,7 +136,7 @@ async def keep_closing(node: Node) -> None:
             await slices.next()
             store = node.replica.store
             address = address_of(store, item)
-            if store.cell(address, once.RECORDS) is not None:
+            if once.has_tickets(store, address):
                 await _close_obsolete(node, address)
 
     await poll(node, "once questions", step, _PERIOD_S, starts_now=True, quiet_s=_QUIET_S)
