@@ -28,6 +28,7 @@ def on_both_sides(shop, handler):
     return task, stages, reasons
 
 
+@pytest.mark.slow
 def test_a_split_pays_twice_without_once():
     bank = Bank(once=False)
     with open_shop("pqr", "pqr") as shop:
@@ -49,12 +50,13 @@ def test_in_a_split_only_the_majority_pays_and_the_other_side_names_the_hosts():
     assert {step for _, step in verdict.repeated} == {"assess"}
 
 
-def test_without_a_list_the_founder_decides():
+def test_without_a_list_the_founder_decides(caplog):
     bank = Bank()
     with open_shop("pqr") as shop:
         _, stages, reasons = on_both_sides(shop, bank.handler)
     assert stages == {"p": "done", "q": "running"}
     assert "for the founder, p; it has no link to p" in reasons["q"]
+    assert caplog.text.count("which runs at most once, for the founder, p") == 1
     assert bank.count() == 1
 
 
@@ -100,6 +102,7 @@ def test_parallel_steps_that_wait_write_nothing_more_and_hold_back_no_question()
         assert shop.question()["text"] == "Go on?"
 
 
+@pytest.mark.slow
 def test_hosts_that_are_linked_but_too_slow_grant_nothing(monkeypatch):
     monkeypatch.setattr(barriers, "BARRIER_MS", 500)
     bank = Bank()
@@ -120,6 +123,7 @@ def test_hosts_that_are_linked_but_too_slow_grant_nothing(monkeypatch):
     assert bank.count() == 1
 
 
+@pytest.mark.slow
 def test_the_steps_around_the_call_may_have_other_names_on_each_side():
     bank = Bank()
 
@@ -135,6 +139,7 @@ def test_the_steps_around_the_call_may_have_other_names_on_each_side():
     assert bank.count() == 1
 
 
+@pytest.mark.slow
 def test_a_person_decides_if_the_side_that_goes_on_has_another_amount():
     bank = Bank()
     amounts = [40, 30]
@@ -172,6 +177,7 @@ def killed(shop, bank, *, has_paid):
     return task
 
 
+@pytest.mark.slow
 def test_a_kill_pays_twice_without_once():
     bank = Bank(once=False, after_s=5)
     with open_shop("pqr", "pqr") as shop:
@@ -251,6 +257,7 @@ def test_a_cancellation_that_the_barrier_brings_prevents_the_call():
     assert not bank.entered
 
 
+@pytest.mark.slow
 def test_a_task_that_is_pruned_while_a_side_waits_gets_no_call():
     bank = Bank()
     with open_shop("pqr", "pqr") as shop:

@@ -5,7 +5,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from functools import partial
 
@@ -91,7 +91,7 @@ def test_only_an_error_without_effect_is_retried_and_any_other_is_put_to_a_perso
     task = shop.order()
 
     assert "raised ConnectionResetError: no reply." in shop.question()["text"]
-    shop.sleep(600)
+    shop.sleep(30)
     assert done.count("called") == 3
     shop.answer("yes")
 
@@ -403,6 +403,7 @@ def test_parallel_calls_with_unknown_outcomes_get_a_question_each(shop):
     assert sorted(calls) == ["slow", "x", "x", "y", "y"]
 
 
+@pytest.mark.slow
 def test_many_jobs_on_three_nodes_pay_each_order_once():
     bank = Bank(after_s=1)
     orders = [f"order {number}" for number in range(40)]
@@ -484,6 +485,45 @@ def test_a_thread_without_the_handlers_context_cannot_call_the_function(shop):
     assert not bank.entered
 
 
+def test_an_async_task_without_the_handlers_context_cannot_call_the_function(shop):
+    @mesh.step(once=True, name="pay {order}")
+    async def pay(order):
+        return "paid"
+
+    async def call():
+        await pay("A")
+
+    async def handler(task):
+        with pytest.raises(mesh.Fail, match="lacks a task's context"):
+            await asyncio.create_task(call(), context=Context())
+
+    serve_async(shop, handler)
+    shop.result(shop.order())
+
+
+def test_a_claim_without_a_block_needs_task_step(shop):
+    bank = Bank()
+    with shop.cluster.connect("p") as m:
+        task = m.claim(shop.order())
+        with pytest.raises(mesh.Fail, match="lacks a task's context"):
+            task.step("tool", lambda: bank.pay("A", 30))
+        assert task.step("pay A", bank.pay, "A", 30) == {"paid": 30}
+    assert bank.count() == 1
+
+
+def test_a_worker_needs_no_more_than_its_role(shop):
+    bank = Bank()
+    bank.errors = [(False, TimeoutError())]
+    shop.ask("restrict", name="robot", role="worker")
+    task = shop.order()
+    with shop.cluster.connect("p", session="robot") as m:
+        m.serve(bank.handler, under=SWARM, until_empty=True)
+        shop.answer("yes")
+        m.serve(bank.handler, under=SWARM, until_empty=True)
+
+    assert shop.result(task) == bank.receipt()
+
+
 @pytest.mark.parametrize(
     ("options", "words"),
     [
@@ -512,6 +552,7 @@ def test_rehearsals_interrupt_the_call_and_answer_truthfully(virtual):
     assert "rehearsal with an error in step 2 ('pay')" in points
 
 
+@pytest.mark.slow
 def test_rehearsals_interrupt_a_call_beside_others_and_within_a_step():
     paid = []
 

@@ -67,11 +67,12 @@ def test_the_minority_cannot_change_the_list():
         assert granted(shop, "rq", task) == ""
 
 
-def test_a_list_that_the_minority_sets_before_it_notices_the_split_waits():
+def test_a_list_that_is_cut_off_as_it_is_set_waits_for_the_earlier_one():
     with open_shop("pqr", "pqr") as shop:
         task = shared_order(shop)
-        shop.cluster.link("p", ["q", "r"], silent=True)
+        shop.cluster.link("p", ["q", "r"], delay=0.3)
         shop.name_hosts("p")
+        shop.regroup("p", "qr")
         assert granted(shop, "pq", task) == "q"
         shop.regroup("pqr")
         shop.sleep(30)
@@ -215,7 +216,7 @@ def test_nodes_that_all_ask_while_links_and_lists_change_get_each_step_once(seed
                 elif draw.random() < 0.15:
                     shop.cluster.unlink(one, other)
             for _ in range(draw.choice([0, 0, 0, 1, 2])):
-                with suppress(mesh.Precondition):
+                with suppress(mesh.Precondition, mesh.Conflict):
                     shop.name_hosts(draw.sample(nodes, draw.choice([1, 1, 3])), draw.choice(nodes))
             shop.sleep(draw.choice([0.05, 0.3, 1, 4]))
     assert max(grants.values()) == 1

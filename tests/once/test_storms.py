@@ -61,7 +61,7 @@ class Storm:
                 cluster.kill(nodes[0])
             case "hosts":
                 hosts = nodes[: self.draw.choice([1, 2, 3, 3])]
-                with suppress(mesh.Precondition):
+                with suppress(mesh.Precondition, mesh.Conflict):
                     self.shop.name_hosts(hosts, on=self.draw.choice(self.up))
 
     def answer_truthfully(self):

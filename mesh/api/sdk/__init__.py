@@ -68,6 +68,8 @@ Steps:
 - `step_questions` has `task.ask` and `task.confirm`, and `step_maps` has `task.map`.
 - `step_waits` has `task.sleep` and `task.receive`, and `step_restarts` has `task.restart`.
   `doorbell` wakes a `receive` at a message, and `lingering` lets it keep its run.
+- `step_once` wraps the function of a step that runs at most once, and `once_texts` words its
+  questions.
 - `step_points` is where a test may see or interrupt a run.
 - `journal` lets a framework keep its own records among the steps.
 """

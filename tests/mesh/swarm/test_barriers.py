@@ -7,7 +7,7 @@ import pytest
 from mesh.core.effects import Reply, Send
 from mesh.core.inputs import Barrier, Now, Quorum
 from mesh.core.ports import Peer
-from mesh.swarm.barriers import BARRIER_MS, FEATURE_BARRIERS, Barriers, Lengths
+from mesh.swarm.barriers import BARRIER_MS, FEATURE_BARRIERS, LANES_MAX, Barriers, Lengths
 
 B, C, OLD, WORKER = (bytes([number]) * 32 for number in range(4))
 NOW = Now(wall_ms=0, mono_ms=0)
@@ -97,3 +97,9 @@ def test_a_flood_of_requests_keeps_only_the_oldest_and_the_latest(host):
         host.hear(B, request(number, 6))
     host.seq = 6
     assert host.machine.tick(NOW) == [Send(1, answer(0, 6)), Send(1, answer(99, 6))]
+
+
+@pytest.mark.parametrize(("lanes", "messages"), [(LANES_MAX, 1), (LANES_MAX + 1, 0)])
+def test_no_message_has_more_lanes_than_a_peer_accepts(host, lanes, messages):
+    host.rows = lambda lane: [host.row(WORKER, lane)] * lanes * lane
+    assert len(host.begin(Quorum(1, (B,)))) == messages

@@ -162,6 +162,8 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
     @wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
         if (task := _task_for(function.__name__, is_async=is_async)) is None:
+            if is_once:
+                _refuse_stray_call(function.__name__)
             return plain(*args, **kwargs)
         kind = None if returns() in (Any, NoneType) else returns()
         return task.step(name_of_call(args, kwargs), partial(body, *args, **kwargs), returns=kind)
@@ -219,6 +221,16 @@ def _task_for(name: str, *, is_async: bool) -> Any:
             f"write: await anyio.to_thread.run_sync({name}, …)"
         )
     return task
+
+
+def _refuse_stray_call(name: str) -> None:
+    """Raise Fail if code without a task's context may still be working for a task."""
+    if is_any_task_running() or SCOPE.get() is not None:
+        raise Fail(
+            f"step {name} runs at most once, but its caller lacks a task's context, so nothing "
+            f'would protect the call; write task.step("name", {name}, …), or {name}.__wrapped__ '
+            "for a plain call"
+        )
 
 
 def _namer(
