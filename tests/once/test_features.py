@@ -1,13 +1,15 @@
 """`once` steps with redrives, restarts, `on_failure`, tenants, locks, `linger` and eviction."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 import mesh
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.text import id_bytes
-from tests.once.shop import SWARM, Bank, open_shop
+from tests.manual import page
+from tests.once.shop import SWARM, Bank, Declined, open_shop
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 
@@ -283,3 +285,34 @@ def test_a_block_of_work_or_claim_has_once_steps_too(shop, way):
 
     assert shop.result(task) == 17
     assert bank.count() == 1
+
+
+@pytest.mark.parametrize(
+    ("error", "answers", "result", "payments"),
+    [
+        (None, [], "receipt", 1),
+        (Declined(), [], "declined", 0),
+        (TimeoutError(), ["no", "by hand"], "by hand", 1),
+    ],
+)
+def test_the_manuals_payment(shop, error, answers, result, payments):
+    ledger = []
+
+    def transfer(order):
+        if not isinstance(error, Declined):
+            ledger.append(order)
+        if error:
+            raise error
+        return "receipt"
+
+    app = mesh.App("Desk")
+    bank = SimpleNamespace(transfer=transfer)
+    names = {"mesh": mesh, "app": app, "bank": bank, "CardDeclined": Declined}
+    exec(page("reference/python/once.md").split("```")[1].removeprefix("python"), names)
+    serve_app(shop, app)
+    tasks = shop.on("p", lambda m: [names["complaint"].submit(m, "A") for _ in range(2)])
+    for answer in answers:
+        shop.answer(answer)
+
+    assert [shop.result(task) for task in tasks] == [result] * 2
+    assert len(ledger) == payments
