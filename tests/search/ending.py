@@ -35,6 +35,16 @@ def settle(world: World) -> None:
     if not has_lasting_fault:
         _wind_down(world)
     _finish(world)
+    _outlast_wrong_clocks(world)
+
+
+def _outlast_wrong_clocks(world: World) -> None:
+    """The others park what a host has dated ahead, also after its clock has been corrected."""
+    faults = History(read_ledger(world.ledger.folder)).faults
+    ends_s = [fault.end + CATCH_UP_S for fault in faults if fault.kind == "clock"]
+    if (left_s := max(ends_s, default=0) - time.time()) > 0:
+        world.cluster.sleep(left_s)
+        _finish(world)
 
 
 def _wind_down(world: World) -> None:

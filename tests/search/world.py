@@ -64,6 +64,8 @@ class World:
         self.workers: dict[str, Worker] = {}
         #: The hosts whose workers know the instruction `patch`.
         self.hosts_with_new_code: set[str] = set()
+        #: How long the mesh runs before the scenario begins.
+        self.warm_up_s = WARM_UP_S
         self.frozen_hosts: set[str] = set()
         self.features = [FEATURES[name](self, it) for name, it in scenario["features"].items()]
         self._stack = stack
@@ -110,7 +112,7 @@ class World:
         self.cluster.converge()
         for host in self.cluster.names:
             self._start_programs(host)
-        self.cluster.sleep(WARM_UP_S)
+        self.cluster.sleep(self.warm_up_s)
 
     def _create(self, drawn: dict[str, Any]) -> None:
         task = NewTask(job={**drawn, "type": "plain"}, options={"under": MAIN, "set": {}})

@@ -17,6 +17,7 @@ STRETCH = 2
 SPAN_S = 32 * STRETCH
 #: This step outlasts the takeover of its task.
 LONG_STEP_S = 40
+CLOCK_ERROR_S_MAX = 150
 
 
 def event_of(at, act, host, *arguments):
@@ -130,7 +131,7 @@ class RoughFaults(Feature):
                 argument = {
                     "one_way": dice.random() < 0.5,
                     "bridge": other,
-                    "clock": dice.choice([-150, -40, 40, 150]),
+                    "clock": dice.choice([-CLOCK_ERROR_S_MAX, -40, 40, CLOCK_ERROR_S_MAX]),
                 }
                 _add(scenario, at, fault, host, argument[fault])
                 _add(scenario, at + seconds, "heal", host)
@@ -140,6 +141,8 @@ class RoughFaults(Feature):
         #: The number of the fault, by the host whose clock is wrong, or that has been restored.
         self._clocks = {}
         self._restores = {}
+        # A restored host whose clock is behind would park the creation of younger swarms.
+        self.world.warm_up_s = CLOCK_ERROR_S_MAX
 
     def one_way(self, host, is_mute):
         """Drop what a host sends, or else what it receives."""
