@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import partial, wraps
 from itertools import count
 from typing import Any, NamedTuple
 from unittest.mock import patch
@@ -22,12 +23,15 @@ from mesh.api.sdk.app.invocations import invocations_of
 from mesh.api.sdk.serving import Dispatcher
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.declared import handler_of
+from mesh.worknode.hosts import majority_of
 from mesh.worknode.locks import LOCK
 from mesh.worknode.parts import has_ever_restarted
 from mesh.worknode.steps import STEPS
 from mesh.worknode.store import Store
 from mesh.worknode.tenants import tenant_of
+from mesh.worknode.text import id_bytes
 
+NODE = "a"
 #: The plain twin sleeps for this long between two rounds of its work.
 PAUSE_S = 20
 
@@ -358,6 +362,55 @@ class Repairs(Feature):
         return "original" in repr(store.cell(task, STEPS))
 
 
+class Majority(Feature):
+    """The swarm's one host is the twin's node."""
+
+    name = "majority"
+    section = ("reference/tasks/majority.md", "## What differs")
+    may_differ = (
+        MayDiffer(
+            "The swarm has the setting",
+            '*.fields.when_apart show.majority.* audit.entries.* history.* metrics.*name="update"*',
+        ),
+        MayDiffer(
+            "The node reports on its majority",
+            "health.* metrics.mesh_swarm_majority* metrics.mesh_swarm_hosts_missing*",
+        ),
+    )
+
+    def prepare(self, m: Any, swarm: str) -> None:
+        self._swarm = id_bytes(swarm)
+        m.set_majority(swarm, [NODE])
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return majority_of(store, self._swarm) is not None
+
+
+class Once(Feature):
+    """Each step runs at most once."""
+
+    name = "once"
+    section = ("reference/python/once.md", "## What differs")
+    may_differ = (
+        MayDiffer(
+            "Each call is on record", "audit.entries.* history.* metrics.*steps_once* redact.*"
+        ),
+    )
+
+    def step(self, task: Any, name: str, function: Callable[[], object]) -> None:
+        assert isinstance(function, partial)
+
+        @mesh.step(once=True)
+        @wraps(function.func)
+        def call(*arguments: Any) -> object:
+            return function.func(*arguments)
+
+        task.step(name, call, *function.args)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return any(name.startswith("_once_") for _, name, _ in store.worknodes[task].cells)
+
+
 PLAIN = Feature()
 FEATURES = (
     Restart(),
@@ -370,4 +423,6 @@ FEATURES = (
     Versions(),
     Repairs(),
     Declared(),
+    Majority(),
+    Once(),
 )

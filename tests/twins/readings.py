@@ -13,12 +13,11 @@ from mesh.core.event_types import EVENT_TYPES
 from mesh.operations.specs import OPERATIONS
 from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET, Call, calls_of_operation
 from tests.twins.answers import Answers
-from tests.twins.features import Feature
+from tests.twins.features import NODE, Feature
 from tests.twins.twin import (
     ASKING,
     DONE,
     FAILED,
-    NODE,
     RECEIVING,
     ROUND_S,
     RUNNING,

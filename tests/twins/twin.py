@@ -20,9 +20,8 @@ from mesh.testing import Cluster
 from mesh.testing.virtual.turns import patiently
 from mesh.worknode.text import id_bytes
 from tests.twins.answers import Names
-from tests.twins.features import PAUSE_S, Feature
+from tests.twins.features import NODE, PAUSE_S, Feature
 
-NODE = "a"
 #: Longer than two heartbeats, from which a verdict reports a wait.
 ROUND_S = 40
 #: What a task does after its rounds. Its input is one of these.
