@@ -239,7 +239,8 @@ def a_flood(service):
     hold = service.hold("Flood")
     for number in range(12):
         service.say(a, f"globex/chats/{number}", "Flood")
-    until(lambda: len(service.calls("Flood")) >= 2, "two calls")
+        if number == 1:
+            until(lambda: len(service.calls("Flood")) == 2, "two calls")
 
     assert service.reply(b, "quiet/chats/first", "Me too").endswith(END)
     assert len(service.calls("Flood")) == 2
@@ -285,6 +286,8 @@ def a_spent_budget(service):
 def a_bad_deployment(service):
     a, b, c = service.hosts
     refund = service.request(a, "POST", "acme/returns/3")
+    page = ChatPage(service.driver, service.url(b))
+    before = page.wait_for_last(service.calls("Turn 6")[-1]["text"])
     service.deploy("2")
     service.approve(b, "acme", 3)
     assert service.reply(c, "acme/chats/first", "In version 2") == APOLOGY
@@ -292,9 +295,13 @@ def a_bad_deployment(service):
 
     service.deploy("1")
     a.mesh("redrive", "/Assistant", "--worker-version", "2")
-    assert service.reply(c, "acme/chats/first", "In version 1").endswith(END)
+    last = service.reply(c, "acme/chats/first", "In version 1")
     service.wait_for_stage(refund, "done")
     assert service.payments(3) == 1
+    # The page has lost its connection twice.
+    assert page.wait_for_last(last) == [*before, "In version 2", APOLOGY, "In version 1", last]
+    assert last.endswith(END)
+    page.driver.get("about:blank")
 
 
 def a_killed_host(service):

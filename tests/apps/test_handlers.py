@@ -344,7 +344,11 @@ def test_a_broken_handler_pauses_alone_and_its_tasks_outlast_the_bug(shop, tenan
 
 def test_a_tasks_own_fields_may_have_the_names_of_the_new_keys(shop):
     m = shop.m
-    own = dict.fromkeys(("handler", "tenant", "lock", "error", "worker_version"), "mine")
+    names = (
+        *("handler", "tenant", "tenants", "lock", "error", "worker_version", "on_failure"),
+        *("majority", "majority_of", "hosts", "once", "emit", "stream", "patched"),
+    )
+    own = dict.fromkeys(names, "mine")
     sell = shop.app.handler(name="sell")(lambda task: {name: task.fields[name] for name in own})
     plain = m.create("Plain", under=m.create("Jobs", kind="swarm"), set=own)
     m.serve(lambda task: [task.fields["handler"], task.tenant], under="/Jobs", until_empty=True)
