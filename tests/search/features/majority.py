@@ -5,7 +5,9 @@ from __future__ import annotations
 import shutil
 import threading
 import time
+from unittest.mock import patch
 
+from mesh.node.clock import THREAD_OFFSET
 from tests.judging.history import ALL
 from tests.search.features import Feature
 from tests.search.features.task_options import some_tasks
@@ -200,10 +202,11 @@ class RoughFaults(Feature):
             return
         world.kill(host)
         self._restores[host] = world.note_fault("restore", [host])
-        shutil.rmtree(world.cluster.home(host))
-        code, envelope = run_command(
-            world.cluster.home(host), "restore", self._backup_of(host), "--json"
-        )
+        home = world.cluster.home(host)
+        shutil.rmtree(home)
+        # The command runs on the host, and so reads its clock.
+        with patch.object(THREAD_OFFSET, "ms", world.cluster._skews_ms.get(host, 0)):
+            code, envelope = run_command(home, "restore", self._backup_of(host), "--json")
         assert code == 0, envelope
         world.start(host)
 
