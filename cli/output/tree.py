@@ -221,7 +221,7 @@ def _wait(task: FullWorknodeDetails | FullTaskDetails) -> list[str]:
     if wait["code"] == "question":
         return []
     if wait["code"] == "failed":
-        option = " --fresh" if "--fresh" in wait["hint"] else ""
+        option = " --fresh" if wait.get("needs_fresh_start") else ""
         return [f"  next      mesh redrive {short(task)}{option}"]
     return [
         f"  {'' if line.startswith('→') else 'waits':<9} {line}"

@@ -7,7 +7,7 @@ task from being offered, and afterwards from its review or its landing.
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class Wait(TypedDict):
@@ -23,6 +23,8 @@ class Wait(TypedDict):
     needs_person: bool
     since: str | None
     by: str | None
+    #: Present if the task has failed, and `mesh redrive` needs `--fresh` or `--from` for it.
+    needs_fresh_start: NotRequired[bool]
 
 
 def new_wait(

@@ -11,6 +11,7 @@ import time
 import pytest
 
 import mesh
+from cli.output import tree
 from tests.apps.shop import open_shop
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -87,7 +88,12 @@ def test_once_it_has_begun_only_a_fresh_start_runs_the_task(shop, how):
     with pytest.raises(mesh.Precondition, match="--fresh"):
         m.redrive(task)
     assert m.redrive("/Shop") == []
-    assert "--fresh" in m.show(task)["wait"]["hint"]
+    shown = m.show(task)
+    assert "--fresh" in shown["wait"]["hint"]
+    shown["wait"]["hint"] = ""
+    assert f"mesh redrive {shown.short} --fresh" in tree.show(shown)
+    causes = m.ask("report")["causes"]
+    assert ["needs_fresh_start" in it for it in causes if it["code"] == "failed"] == [False]
     m.set_status(task, "pending")
     m.update(task, set={"expires_after": "1d"})
     with pytest.raises(mesh.MeshError):
