@@ -37,3 +37,11 @@ class ChangeFeed:
             return False
         self.changed = store.follow_rarely() if rarely else store.follow()
         return True
+
+    def take(self, store: Store) -> list[WorknodeId]:
+        """Remove and return the changed items, sorted. A new store gives all unfinished ones."""
+        if self.attach(store):
+            self.changed.update(store.unfinished())
+        changed = sorted(self.changed)
+        self.changed.clear()
+        return changed

@@ -290,8 +290,7 @@ def without_overlap(context: Context, task: Json) -> dict[str, Json]:
 
 def require_version(context: Context, version: tuple[int, int], what: str, remedy: str) -> None:
     """Raise Precondition if a connected member is older than *version*, which *what* needs."""
-    hellos = context.node.hellos().values()
-    if older := sorted(hello.name for hello in hellos if hello.is_older_than(*version)):
+    if older := context.node.older_peer_names(version):
         major, minor = version
         raise Precondition(
             f"{what} needs version {major}.{minor}.0, which {', '.join(older)} lacks",

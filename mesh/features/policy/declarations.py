@@ -45,8 +45,7 @@ def creation_writes(task: WorknodeId, args: CreateArgs) -> list[Write]:
 
 
 def warn_of_older_nodes(context: Context) -> None:
-    hellos = context.node.hellos().values()
-    if names := sorted(hello.name for hello in hellos if hello.is_older_than(*FIRST_VERSION)):
+    if names := context.node.older_peer_names(FIRST_VERSION):
         context.warn(
             f"a worker without skills on {', '.join(names)} would take this app's tasks, since "
             "only version 0.11.0 keeps it away; upgrade that machine, or give its workers skills "

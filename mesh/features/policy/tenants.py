@@ -86,8 +86,7 @@ def _refuse_nesting(context: Context, swarm: WorknodeId) -> None:
 
 def warn_of_older_nodes(context: Context) -> None:
     """Warn of the connected members whose workers would ignore a new task's tenant or lock."""
-    hellos = context.node.hellos().values()
-    if names := sorted(hello.name for hello in hellos if hello.is_older_than(*FIRST_VERSION)):
+    if names := context.node.older_peer_names(FIRST_VERSION):
         context.warn(
             f"a worker on {', '.join(names)} would ignore tenants' limits and locks, which need "
             "version 0.11.0; upgrade that machine, or stop its workers"

@@ -127,10 +127,7 @@ async def keep_closing(node: Node) -> None:
 
     async def step() -> None:
         await node.settled()
-        if feed.attach(node.replica.store):
-            feed.changed.update(node.replica.store.unfinished())
-        changed = sorted(feed.changed)
-        feed.changed.clear()
+        changed = feed.take(node.replica.store)
         slices = TimeSlices(node)
         for item in changed:
             await slices.next()

@@ -151,8 +151,7 @@ def _ended_part(context: Context, task: WorknodeId) -> WorknodeId:
     if part == task:
         return task
     require_unpruned(replica.store, part)
-    hellos = context.node.hellos().values()
-    if older := sorted(it.name for it in hellos if it.is_older_than(*_PARTS_VERSION)):
+    if older := context.node.older_peer_names(_PARTS_VERSION):
         raise Precondition(
             f"task {short_id(replica, task)} has restarted, and these members would begin it "
             f"from its first input: {', '.join(older)}",
