@@ -14,7 +14,7 @@ import signal
 from contextlib import suppress
 from typing import Final, NoReturn
 
-#: These do nothing unless the command handles them, just as if it were process 1 itself.
+#: The command ignores these signals unless it has a handler for them, as process 1 would.
 _HARMLESS: Final = frozenset({signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2})
 _AWAITED: Final = _HARMLESS | {signal.SIGINT, signal.SIGTERM, signal.SIGCHLD}
 #: A shell's exit code for a process that a signal has ended is this plus the signal's number.

@@ -24,7 +24,8 @@ class StopRequests:
     @contextmanager
     def received(self) -> Iterator[Self]:
         """Receive the signals in this block. After it, only a new SIGTERM ends the process."""
-        # Trio passes the signals that nobody has read to the earlier handler.
+        # When the block ends, trio passes unread signals to the earlier handler. Under the default
+        # action, a repeated SIGTERM would then kill the process.
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, self._end_unless_echo)
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as self._signals:

@@ -1,7 +1,8 @@
 """
 `mesh health --workers`: a liveness probe that reads the workers' status files, and asks no node.
 
-It covers the processes that it can see, so one container is not restarted for another's worker.
+The probe checks only the processes that it can see, so one container is not restarted because of a
+worker in another.
 """
 
 from __future__ import annotations

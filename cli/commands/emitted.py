@@ -26,12 +26,14 @@ class _Text:
         value = item["value"]
         name = self._names.setdefault(step, item["name"] or "outside steps")
         text = ""
-        if (section := (name if item["kind"] == "value" else step, item["kind"])) != self._section:
+        section = (name if item["kind"] == "value" else step, item["kind"])
+        if section != self._section:
             self._section = section
             text += self._line(f"[{name}{_NOTES[item['kind']]}]")
         if isinstance(value, str):
             text += value
-            self._is_at_line_start = value.endswith("\n") if value else self._is_at_line_start
+            if value:
+                self._is_at_line_start = value.endswith("\n")
         elif value is not None or item["kind"] == "value":
             text += self._line(json.dumps(value, ensure_ascii=False))
         return printable(text)
@@ -40,7 +42,7 @@ class _Text:
         return f"{self.end()}{text}\n"
 
     def end(self) -> str:
-        """Return what ends the last line."""
+        """Return a newline if the last line is unfinished, and otherwise nothing."""
         text = "" if self._is_at_line_start else "\n"
         self._is_at_line_start = True
         return text

@@ -306,7 +306,7 @@ async def _outlast_workers(node: Any, signals: AsyncIterator[int]) -> None:
     """
     Keep the node up for the workers that have got SIGTERM too.
 
-    A second request ends the wait for their graces.
+    A second request to stop ends the wait for the workers' graces.
     """
     import trio  # noqa: PLC0415 - as above
 

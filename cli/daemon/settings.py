@@ -121,7 +121,7 @@ def _address(value: Any) -> Address:
 
 
 def _token(value: Any) -> str:
-    # A secret that is made from a file has that file's last newline.
+    # A secret that was read from a file may end in a newline, so strip the value.
     if not isinstance(value, str) or not _TOKEN.fullmatch(value.strip()):
         raise ValueError(
             "a token has 16 to 1,024 printable ASCII characters and no space; make one with "

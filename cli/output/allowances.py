@@ -12,10 +12,12 @@ from cli.output.reporting import plain
 def subscription_lines(report: Mapping[str, Any]) -> Iterator[str]:
     """Yield a line for each allowance and usage limit. Older nodes send none."""
     for it in report.get("allowances", ()):
-        reset = it["resets_at"] and f", resets {it['resets_at'][:16].replace('T', ' ')} UTC"
+        reset = ""
+        if it["resets_at"]:
+            reset = f", resets {it['resets_at'][:16].replace('T', ' ')} UTC"
         yield (
             f"allowance of {_login(it)} ({plain(it['name'])}): {it['used_percent']:.0f} % used "
-            f"{_ago(it)}{reset or ''}"
+            f"{_ago(it)}{reset}"
         )
     for it in report.get("usage_limits", ()):
         yield f"usage limit of {_login(it)}: last reached {_ago(it)}"

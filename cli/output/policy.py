@@ -180,11 +180,15 @@ def budget_line(budget: BudgetView) -> str:
 def _line_for_tenants(budget: BudgetView) -> str:
     limits = budget["limits"]
     parts = [f"{limits[unit]:,} {unit}" for unit in ("runs", "tokens") if limits[unit] is not None]
-    parts += [] if limits["cost_usd"] is None else [usd(limits["cost_usd"])]
+    if limits["cost_usd"] is not None:
+        parts.append(usd(limits["cost_usd"]))
     period = f"in any {span(budget['period_s'])}" if budget["period_s"] else "in total"
     line = f"for each tenant: {', '.join(parts)} {period}"
-    line += ", hard limit" if budget.get("hard") else ""
-    return line + (f", {usd(per_task)} a task" if (per_task := budget.get("per_task_usd")) else "")
+    if budget.get("hard"):
+        line += ", hard limit"
+    if per_task := budget.get("per_task_usd"):
+        line += f", {usd(per_task)} a task"
+    return line
 
 
 def _uncounted_lines(budget: BudgetView) -> Iterator[str]:

@@ -15,7 +15,9 @@ if TYPE_CHECKING:
 
 
 def role_lines(item: Mapping[str, Any]) -> list[str]:
-    """Return the lines of `mesh show` on a task's handler, tenant and lock, or on tenants."""
+    """
+    Return the lines of `mesh show` on a task's handler, tenant and lock, or a swarm's tenants.
+    """
     names = (name for name in ("handler", "tenant", "lock") if name in item)
     lines = [f"  {name:<9} {one_line(item[name])}" for name in names]
     if tenants := item.get("tenants"):
@@ -28,7 +30,7 @@ def _limit(running_max: int | None) -> str:
 
 
 def tenant_lines(report: Report) -> list[str]:
-    """Return a report's lines on the swarms with tenants, or on why its own tenant waits."""
+    """Return a report's lines on the swarms with tenants; for a waiting tenant, why it waits."""
     tenant = report.get("tenant")
     if tenant and tenant["wait"]:
         return ["", f"this tenant starts no further task: {tenant['wait']['message']}"]
@@ -37,8 +39,10 @@ def tenant_lines(report: Report) -> list[str]:
 
 def _row_lines(row: TenantsRow) -> list[str]:
     counts = [counted(row["count"], "tenant"), f"{row['active']:,} with open tasks"]
-    counts += [f"{row['at_budget']:,} at their budget"] if row["at_budget"] else []
-    counts += [f"{row['failing']:,} failing"] if row["failing"] else []
+    if row["at_budget"]:
+        counts.append(f"{row['at_budget']:,} at their budget")
+    if row["failing"]:
+        counts.append(f"{row['failing']:,} failing")
     cells = [
         (it["title"], f"{it['open']:,}", f"{it['running']:,}", usd(it["cost_usd"]), _state(it))
         for it in row["notable"]

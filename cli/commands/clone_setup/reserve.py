@@ -23,7 +23,7 @@ _QUESTION: Final = (
 
 
 def offer(app: App, repository: Repository, *, may_ask: bool) -> None:
-    """Ask for a reserve, or else name the setting, if a subscription pays and none is chosen."""
+    """Ask for a reserve if a subscription pays and none is set; without an answer, print a hint."""
     settings = CloneSettings.read(repository.top)
     agent = AGENTS.get(settings.text("agent") or "")
     if settings.is_set("reserve") or not (agent and reports_allowances(agent, repository.top)):
