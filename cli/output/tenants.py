@@ -15,9 +15,7 @@ if TYPE_CHECKING:
 
 
 def role_lines(item: Mapping[str, Any]) -> list[str]:
-    """
-    Return the lines of `mesh show` on a task's handler, tenant and lock, or a swarm's tenants.
-    """
+    """Return the lines of `mesh show` on a handler, a tenant, a lock, or a swarm's tenants."""
     names = (name for name in ("handler", "tenant", "lock") if name in item)
     lines = [f"  {name:<9} {one_line(item[name])}" for name in names]
     if tenants := item.get("tenants"):
