@@ -62,11 +62,12 @@ class App:
         self.name = name
         self.path = f"/{name}"
         self.handlers: dict[str, Handler[Any, Any]] = {}
-        #: For each connection, the path of the app's swarm under None, and those of its handlers.
+        #: For each connection: the paths of the handlers' swarms by title. The key None has the
+        #: path of the app's own swarm.
         self._opened: WeakKeyDictionary[object, dict[str | None, str]] = WeakKeyDictionary()
 
     def has(self, task: Mapping[str, Any]) -> bool:
-        """Whether *task* is below the app's swarm. Its path begins with the name of the mesh."""
+        """Whether *task* is below the app's swarm. A task's path has the form `/MESH/APP/…`."""
         return bool(task["path"].split("/")[2:3] == [self.name])
 
     def __repr__(self) -> str:
@@ -90,7 +91,7 @@ class App:
         name: str | None = None,
         **options: Unpack[Declared],
     ) -> Any:
-        """Declare a kind of task. Open tasks know it by *name*, by default the function's."""
+        """Declare a kind of task. Its tasks store *name*, which is by default the function's."""
         if function is None:
             refuse_unknown(options, Declared)
             return partial(self.handler, name=name, **options)
@@ -118,7 +119,7 @@ class App:
         return in_session(m, partial(self.open, handler=handler))
 
     async def open(self, m: Session, handler: Handler[Any, Any] | None = None) -> str:
-        """Return the path of the app's swarm, or of a handler's, which exists afterwards."""
+        """The async form of `swarm`. Each connection asks its node only once for a swarm."""
         opened = self._opened.setdefault(m.state.root, {})
         title = None if handler is None else handler.swarm
         if title not in opened:
@@ -150,8 +151,8 @@ class App:
         """
         Run the handlers whose code is imported, or *only* those, in one `m.serve`.
 
-        It has `replay=True`, and by default `renew_retries=True` and a `linger` of 10 s. *skills*
-        are those that the tasks need besides their handlers.
+        That loop has `replay=True`, and by default `renew_retries=True` and a `linger` of 10 s.
+        Pass in *skills* any other skills that the tasks need.
         """
         refuse_unknown(options, _Serving)
         served = self._served(only)
@@ -185,7 +186,7 @@ class App:
         return served
 
     async def _install(self, m: Session, served: list[Handler[Any, Any]]) -> str:
-        """Store the limits and triggers that a worker's code decides; return the app's path."""
+        """Store the limits and triggers that these handlers declare; return the app's path."""
         path = await self.open(m)
         for handler in served:
             if handler.swarm is not None:

@@ -41,7 +41,7 @@ _Errors: TypeAlias = type[Exception] | tuple[type[Exception], ...]
 
 @frozen
 class _Tries:
-    """How often a step's function is tried within one run, and for how long."""
+    """How often a step's function is tried within one run, and how long each try may take."""
 
     timeout_s: float | None
     retries: int
@@ -51,14 +51,15 @@ class _Tries:
     no_effect: _Errors | None
 
     def had_no_effect(self, error: BaseException) -> bool:
-        # The step's own timeout is an OSError, and a stop can come at any point of the call.
+        # The step's timeout and an interruption can come at any point of the call, so they prove
+        # nothing. That holds even if `no_effect` covers them, as OSError covers TimeoutError.
         is_ours = isinstance(error, Stopped) or hasattr(error, _TIMED_OUT)
         return isinstance(error, self.no_effect or ()) and not is_ours
 
     def pause_s(self, error: Exception, failures: int) -> float | None:
         """Return the pause before the next try; None if *error* is the step's outcome."""
-        # A second try would give its inner steps new numbers, and so pay for them again. The
-        # task's own retry keeps them.
+        # A step with inner steps is not tried again: they would get new numbers, and be paid for
+        # twice. A retry of the whole task reuses their stored results.
         scope = SCOPE.get()
         has_inner_steps = scope is not None and scope.has_calls
         is_retried = all(
@@ -102,8 +103,9 @@ def step(
 
     Args:
         function: The function, if the decorator is used without options.
-        name: The step's name; by default the function's. It may name the item by the function's
-            parameters, as in `"pay {order.id}"`, and must if parallel branches call the function.
+        name: The step's name; by default the function's. It may include the function's parameters,
+            as in `"pay {order.id}"`. If parallel branches call the function, the name must differ
+            between them.
         timeout: Limits each try of an async function, which then raises TimeoutError.
         retries: How often a try is repeated within the run, before its error reaches the handler.
         retry_delay: The first pause between tries. It doubles, up to a minute.
@@ -149,22 +151,24 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
     _check_function(function, tries)
     is_async = inspect.iscoroutinefunction(function)
     with_tries = partial(_async_body if is_async else _blocking_body, function)
-    plain = body = with_tries(tries)
+    outside_tasks = with_tries(tries)
+    body = outside_tasks
     is_once = tries.no_effect is not None
     if is_once:
-        # In a task, each try needs a ticket of its own, so the step makes the tries.
+        # In a task, each try needs its own call ticket. So `step_once` makes the retries, and the
+        # body makes none.
         body = with_tries(evolve(tries, retries=0))
         ONCE[body] = Once(tries.had_no_effect, tries.pause_s)
     name_of_call = _namer(function, name, needs_item=is_once)
     returns = cache(partial(hint_of, function, "return"))
 
-    # This is no coroutine function, since a step is numbered when it is called, not when awaited.
+    # `call` is not `async def`, since a step must be numbered when it is called, not when awaited.
     @wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
         if (task := _task_for(function.__name__, is_async=is_async)) is None:
             if is_once:
                 _refuse_stray_call(function.__name__)
-            return plain(*args, **kwargs)
+            return outside_tasks(*args, **kwargs)
         kind = None if returns() in (Any, NoneType) else returns()
         return task.step(name_of_call(args, kwargs), partial(body, *args, **kwargs), returns=kind)
 
@@ -197,7 +201,8 @@ def _mark_as_async(function: Callable[..., Any]) -> None:
     if mark := getattr(inspect, "markcoroutinefunction", None):
         mark(function)
     else:
-        # Python 3.11 has no mark. It tests this flag, which does not change how the code runs.
+        # Python 3.11 lacks that function, and `inspect` tests this flag instead. Setting the flag
+        # does not change how the code runs.
         code = function.__code__
         function.__code__ = code.replace(co_flags=code.co_flags | inspect.CO_COROUTINE)
 
@@ -267,7 +272,7 @@ def _namer(
 
 
 def _async_body(function: Callable[..., Any], tries: _Tries) -> Callable[..., Any]:
-    async def one_try(args: Any, kwargs: Any) -> Any:
+    async def within_timeout(*args: Any, **kwargs: Any) -> Any:
         with anyio.move_on_after(tries.timeout_s):
             return await function(*args, **kwargs)
         error = TimeoutError(f"step {function.__name__} took over {tries.timeout_s:g} s")
@@ -275,7 +280,7 @@ def _async_body(function: Callable[..., Any], tries: _Tries) -> Callable[..., An
             setattr(error, _TIMED_OUT, True)
         raise error
 
-    attempt = function if tries.timeout_s is None else lambda *args, **more: one_try(args, more)
+    attempt = function if tries.timeout_s is None else within_timeout
 
     @wraps(function)
     async def body(*args: Any, **kwargs: Any) -> Any:

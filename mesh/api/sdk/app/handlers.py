@@ -1,8 +1,8 @@
 """
 `Handler`: one kind of task, and the calls that create such tasks.
 
-The first argument of each call is the caller. With a session the call is ordinary, and with a task
-it is a step. It is awaited if that session's or task's own methods are.
+The first argument of each call is the caller. With a session the call is an ordinary request, and
+with a task it is a step. Await the call if the caller's own methods are async.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Failure:
 
     Attributes:
         id: The id of that task.
-        cause: `failed` if it has no retry left, `expired` or `cancelled`.
+        cause: `failed` (it has no retry left), `expired` or `cancelled`.
         reason: The error of its last run, the reason for its cancellation, or that it has expired.
     """
 
@@ -75,7 +75,7 @@ class Handler(Generic[_I, _R]):
     `mesh.Handler[Order, Receipt](app, "sell")` declares one whose code only the worker imports.
 
     Attributes:
-        function: Runs its tasks; None until `implement` has got one.
+        function: Runs its tasks; None until `implement` is called.
         hook: The function of `on_failure`, if there is one.
         swarm: The title of its own swarm within the app's, if it has one.
     """
@@ -113,7 +113,7 @@ class Handler(Generic[_I, _R]):
 
     @property
     def types(self) -> Types:
-        """The declared types. They are read at their first use, since they may be defined late."""
+        """The declared types, read at first use, since their classes may be defined later."""
         if self._types is not None:
             return self._types
         if declared := get_args(getattr(self, "__orig_class__", None)):
@@ -334,8 +334,10 @@ def _takes(function: Callable[..., Any], *counts: int) -> bool:
 
 
 def _refuse_other_limit(app: App, swarm: str | None, most: int | None) -> None:
-    """The limit belongs to the swarm, so each worker would overwrite the other handler's."""
-    for other in app.handlers.values() if most is not None else ():
+    """Refuse two values of `agents_max` for one swarm, since each would overwrite the other."""
+    if most is None:
+        return
+    for other in app.handlers.values():
         if other.swarm == swarm and (limit := other.options.get("agents_max")) not in {None, most}:
             raise UsageError(
                 f"agents_max is {most}, but {other.name} has given the swarm {swarm} {limit}",

@@ -24,18 +24,18 @@ Invocation = Callable[[Any], Any]
 def invocations_of(handler: Handler[Any, Any]) -> dict[str, Invocation]:
     """Return what runs a handler's tasks and those of its `on_failure`, by their names."""
     assert handler.function is not None
-    own = _Own(handler, handler.function)
+    own = _HandlerCall(handler, handler.function)
     found: dict[str, Invocation] = {
         handler.name: own.call_async if _is_async(handler.function) else own.call
     }
     if handler.hook is not None:
-        hook = _Hook(handler, handler.hook)
+        hook = _HookCall(handler, handler.hook)
         found[handler.name + ON_FAILURE] = hook.call_async if _is_async(handler.hook) else hook.call
     return found
 
 
 def choose(invocations: Mapping[str, Invocation], view: Mapping[str, Any]) -> Invocation:
-    """Return the invocation for a task. Its marker counts before its skills, which anyone edits."""
+    """Return the invocation for a task. Its stored `handler` overrides its editable skills."""
     names = [view["handler"]] if "handler" in view else names_in(view["fields"].get("skills", ()))
     if len(names) == 1 and names[0] in invocations:
         return invocations[names[0]]
@@ -59,7 +59,7 @@ def _input(plain: Any, handler: Handler[Any, Any]) -> Any:
         raise Fail(error.message) from None
 
 
-class _Own:
+class _HandlerCall:
     """Calls a handler's function with its typed input, and checks the result."""
 
     def __init__(self, handler: Handler[Any, Any], function: Callable[..., Any]) -> None:
@@ -102,7 +102,7 @@ class _Own:
             raise Fail(error.message) from FormlessResult(error.message)
 
 
-class _Hook:
+class _HookCall:
     """Calls a handler's `on_failure`, unless the failed task has been brought back."""
 
     def __init__(self, handler: Handler[Any, Any], function: Callable[..., Any]) -> None:
@@ -119,7 +119,8 @@ class _Hook:
 
     def _arguments(self, task: ClaimedTask) -> Any:
         """Return the input and the `Failure`, or None; as a coroutine for an async function."""
-        # The failure is a step, since a person may cancel the failed task between two runs.
+        # Store the failure as a step, so that each run of the hook gets the same one. A person may
+        # cancel the failed task between two runs.
         begin = task._own_step("failure", [], lambda _: self._begin(task), span="on_failure")  # noqa: SLF001 - hidden only from programs
 
         async def arguments() -> tuple[Any, Failure] | None:
@@ -136,7 +137,8 @@ class _Hook:
             raise Fail(f"{error.message}; {error.hint}") from None
         if failure is None:
             return None
-        # An input that does not fit undoes nothing, so the failed task can still be redriven.
+        # Check the input before the hook begins. If the input does not fit, the hook has undone
+        # nothing, and the failed task can still be redriven.
         await self._input_of(task, failure["id"])
         return await _ask(task, "app_failure", node=task.id, begin=True)
 

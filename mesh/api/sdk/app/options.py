@@ -11,7 +11,7 @@ from mesh.api.sdk.documents import Named
 from mesh.api.sdk.values import Duration, task_fields
 from mesh.core.errors import UsageError
 
-#: A title that is its own component of a path.
+#: A title that appears unchanged in a path.
 _TITLE: Final = re.compile(r"(?=.{1,80}$)\w[\w.-]*( [\w.-]+)*")
 
 
@@ -31,7 +31,7 @@ class Declared(Limits, total=False):
     Attributes:
         swarm: The title of a swarm within the app's, for a budget or a rate of its own.
         agents_max: How many of that swarm's tasks run at once, on all machines together.
-        tenant_budget: If false, its tasks go on at their tenant's budget and rate.
+        tenant_budget: If false, its tasks are exempt from their tenant's budget and rate.
     """
 
     swarm: str
@@ -59,7 +59,7 @@ class Options(Limits, total=False):
 
 
 def refuse_unknown(options: Mapping[str, Any], known: Any) -> None:
-    """Raise as Python does for a keyword that is not among those of the class *known*."""
+    """Raise TypeError, as Python would, for an option that the TypedDict *known* lacks."""
     if unknown := options.keys() - known.__optional_keys__:
         names = ", ".join(sorted(known.__optional_keys__))
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}; the options are: {names}")

@@ -35,7 +35,7 @@ _SCALARS: Final[Mapping[type, tuple[type, ...]]] = {
 
 
 def hint_of(function: Callable[..., Any], name: str) -> Any:
-    """Resolve one annotation, so that the others may name what only a type checker imports."""
+    """Resolve only the annotation *name*, since others may use imports under `TYPE_CHECKING`."""
     function = inspect.unwrap(function)
     annotations = getattr(function, "__annotations__", {})
     if name not in annotations:
@@ -57,12 +57,14 @@ def encoded(value: object, kind: Any, what: str, *, is_exact: bool = False) -> A
     """
     Return *value* in a JSON form that `decoded` accepts, or raise a UsageError about *what*.
 
-    With *is_exact*, also refuse a value that would arrive changed, as without a field of its own.
+    With *is_exact*, also refuse a value that would arrive changed, for example because *kind* lacks
+    one of its fields.
     """
     text = result_json(value, what, is_round_trip=True)
     if _ASTERISKS in text and (place := next(_secrets(value, ""), None)) is not None:
+        where = f" at {place}" if place else ""
         raise UsageError(
-            f"{what} has a secret{place and f' at {place}'}, which would arrive as asterisks",
+            f"{what} has a secret{where}, which would arrive as asterisks",
             hint="every member can read a task; pass the secret's name, and let the worker look "
             "it up",
         )
@@ -152,7 +154,7 @@ def _is_sequence(kind: Any) -> bool:
 
 
 def _sequence_hook(strict: Converter, kind: Any) -> Callable[[Any, Any], Any]:
-    """The default hook would take a text for a list of its characters."""
+    """Accept only a list. The default hook would split a text into its characters."""
     from cattrs.cols import list_structure_factory  # noqa: PLC0415 - slow to import
 
     member = next(iter(get_args(kind)), Any)
@@ -173,7 +175,7 @@ def _is_class_with_fields(kind: Any) -> bool:
 
 
 def _class_hook(strict: Converter, kind: Any) -> Callable[[Any, Any], Any]:
-    """The default hook would take any text for an instance whose fields all have defaults."""
+    """Accept only an object. The default hook accepts any text if all fields have defaults."""
     structure = hook_for_class(strict, kind)
 
     def hook(value: Any, _: Any) -> Any:
@@ -190,7 +192,7 @@ def _is_union(kind: Any) -> bool:
 
 
 def _as_union(value: Any, kind: Any) -> Any:
-    """Take the first member that loses nothing of *value*, or else the first that fits."""
+    """Convert *value* to the union's first type that loses nothing, or else the first that fits."""
     fitting = []
     for member in get_args(kind):
         with suppress(Exception):

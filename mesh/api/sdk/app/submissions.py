@@ -68,7 +68,8 @@ class Submission:
             raise UsageError(f"invalid key: {key!r:.60}", hint=_KEY_HINT)
         self._handler = handler
         self._by = by
-        #: Two handlers may use the same key, as the sale and the refund of one order do.
+        #: The key includes the handler's name, since two handlers may use the same key, as for the
+        #: sale and the refund of one order.
         self._key = key and f"{handler.name} {key}"
         under = name_of(options.get("under"))
         tenant = options.get("tenant")
