@@ -147,7 +147,7 @@ def current_steps() -> Steps:
 
 
 async def count_failed_request(responses: Sequence[object], provider: str | None) -> None:
-    """Count what a failed request was paid for. A budget does not replace the request's error."""
+    """Count the cost of a failed request. Even at a used-up budget, the request's error is kept."""
     if not responses:
         return
     journal = Journal(current_task())

@@ -1,7 +1,8 @@
 """
 Leaves out the attributes of dataclasses with which a step would exceed its limits.
 
-Only attributes that are no fields are left out, since a later run often never reads them.
+Fields are always kept. Only the other attributes are left out, since a later run often never reads
+them.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ def fitted_to_step(data: Any) -> Any:
 
 def fitted(data: Any, fits: Callable[[Any], bool]) -> Any:
     """
-    Return the stored form *data* with the attributes for which *fits* holds; warn of the others.
+    Return the stored form *data* with as many attributes as *fits* allows; warn of the others.
 
     Small attributes are preferred. If *data* is too large even without any, it is returned whole.
     """

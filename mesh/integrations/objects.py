@@ -29,8 +29,8 @@ from mesh.api.sdk.errors import Fail
 from mesh.integrations.agent_run import warn_once
 
 CLASS: Final = "$class"
-#: The keys of a dataclass's stored form that list its attributes which are no fields: those that
-#: `value` has, and those without a stored form.
+#: Two keys of a dataclass's stored form, which list the attributes that are not fields.
+#: `ATTRIBUTES` has those that are stored in `value`, and `LOST` those that cannot be stored.
 ATTRIBUTES: Final = "attributes"
 LOST: Final = "lost"
 _COLLECTIONS: Final = (tuple, set, frozenset)

@@ -10,7 +10,7 @@ from mesh.core.emitted import VALUE_BYTES_MAX
 from mesh.core.errors import UsageError
 from mesh.core.json_values import value_or_text
 
-#: A character takes at most six bytes in JSON.
+#: A character takes at most six bytes in JSON, so a piece of this length fits into one value.
 _PIECE_CHARACTERS: Final = VALUE_BYTES_MAX // 8
 
 

@@ -47,7 +47,7 @@ class Guard:
     Attributes:
         hosts: Returns the currently accepted values of `Host`.
         is_public: Whether a path needs no token, like the web UI's files, which contain no data.
-        ui_url: Returns the origin of a proxy, or an empty text. It reads a file.
+        ui_url: Returns the origin of a proxy, or an empty text. Each call reads a file.
     """
 
     app: ASGIApp

@@ -31,7 +31,7 @@ from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure
 
 EVENT_STREAM_TYPE: Final = "text/event-stream"
-#: The last header keeps nginx from gathering the events.
+#: `X-Accel-Buffering` keeps nginx from holding the events back in its buffer.
 STREAM_HEADERS: Final = {**HEADERS, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 
 

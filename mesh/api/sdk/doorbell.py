@@ -12,9 +12,10 @@ from mesh.api.sdk.context_managers import contextmanager
 from mesh.api.sdk.link import Link
 from mesh.core.errors import MeshError
 
-#: The request outlasts the last `receive` by up to this long, so that the next finds it under way.
+#: How long one request waits in the node. The request may outlast the last `receive`, so that the
+#: next `receive` need not start another.
 _LISTEN_S: Final = 10.0
-#: While the node cannot be listened to, each call looks for itself this often.
+#: While the requests to the node fail, each `receive` looks at its mailbox this often.
 _RETRY_S: Final = 1.0
 
 
@@ -47,7 +48,7 @@ class Listener:
 
 
 class Doorbell:
-    """One request waits in the node for all calls, so a thousand of them need one connection."""
+    """Listens for all `receive` calls with one request, so a thousand calls need one connection."""
 
     def __init__(self, link: Link) -> None:
         self._link = link

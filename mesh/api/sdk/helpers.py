@@ -85,7 +85,7 @@ class BackgroundTasks:
         return self._holder is not None and self._holder.cancelling() > 0
 
     def is_ending(self) -> bool:
-        """Whether the tasks have been cancelled, in either way."""
+        """Whether the tasks have been cancelled, through their group or by the program's end."""
         return self.group.cancel_scope.cancel_called or self.is_program_ending()
 
     def start(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> bool:

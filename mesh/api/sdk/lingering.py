@@ -23,7 +23,8 @@ class Linger:
     """
     The lingering runs of one `serve`.
 
-    *is_awaited* says whether its loop needs the outcome of a task's run, as to end a pause.
+    *is_awaited* says whether the loop needs the outcome of a task's run, for example to end a
+    pause. Such a run does not linger.
     """
 
     def __init__(self, duration_s: float, is_awaited: Callable[[str], bool]) -> None:

@@ -288,7 +288,7 @@ class Batch:
         is_recorded = self._rerun is not None and await self._link.node_is_at_least(0, 7)
         batch = {"batch": self._key, "batch_size": self._total} if is_recorded else {}
         tasks = [self._creation(it, batch) for it in self._unsent]
-        # An older node refuses this argument, and it knows no locks.
+        # Only locks need this argument, so send it only with one. An older node would refuse it.
         awaited = "lock" in self._options or None
         create = partial(
             self._link.repeated, "values_create", tasks=tasks, awaited=awaited, answer="short"

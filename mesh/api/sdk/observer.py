@@ -15,8 +15,8 @@ from mesh.runs.attempt import Attempt
 from mesh.runs.ends import EndCause, outcome_of
 from mesh.storage.worker_status import STEP_CHARACTERS_MAX, RunningStep
 
-#: The observer of the step whose function the calling code is in. Unlike the handler's context, it
-#: also reaches a step that a pool's thread has called.
+#: The observer of the step whose function the calling code is in. It is also set in a pool's
+#: thread, which lacks the handler's context.
 IN_STEP: Final[ContextVar[Observer | None]] = ContextVar("mesh step's observer", default=None)
 
 
@@ -60,7 +60,7 @@ class Observer:
         self._span = RunSpan.begin({**self._view, "id": self._address}, self._swarm)
 
     def _as_path(self, under: str) -> str:
-        """Return a path in place of an id, if that is the id of the task's parent."""
+        """Return the path of *under* if that is the id of the task's parent; else *under*."""
         path = str(self._view.get("path"))
         last_component = f"/{self._view['title']}"
         is_known = under == self._view.get("parent") and path.endswith(last_component)

@@ -260,7 +260,7 @@ class NodeQueue:
         except Unknown:
             await anyio.sleep(_JITTER_S)
         except BackPressure:
-            # That call knows no groups, and so could start the tasks of a paused one.
+            # `take_now` knows no groups, so it could start the tasks of a paused group.
             names_groups = not {"skip_groups", "group"}.isdisjoint(more)
             with suppress(BackPressure):
                 if not names_groups and (claims := await self._polled.take_now(wanted)) is not None:

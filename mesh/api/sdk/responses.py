@@ -38,7 +38,8 @@ _NESTING_MAX: Final = 4
 _UNPAID_MESSAGES: Final = frozenset({"human", "system", "tool"})
 #: The requests that Anthropic lists in `usage.iterations`, and leaves out of its totals.
 _FURTHER_REQUESTS: Final = frozenset({"compaction", "advisor_message"})
-#: The other types in that list. The totals cover those of the model that has answered.
+#: The other types in that list. The response's totals include such a turn if it is by the model
+#: that has answered.
 _TURNS: Final = frozenset({"message", "fallback_message"})
 #: The calls of OpenAI's own tools in a response's output, and their units in genai-prices.
 _TOOL_UNITS: Final = {"web_search_call": "web_searches", "file_search_call": "storage_searches"}
@@ -110,7 +111,7 @@ def reports_tokens(response: object) -> bool:
 
 def paid_before(error: BaseException) -> list[object]:
     """
-    Return the responses that a request was paid for, although it has ended with *error*.
+    Return the responses that were billed for a request that has ended with *error*.
 
     Clients keep them in attributes of the error, some of them private, so all are searched.
     """
@@ -160,8 +161,8 @@ def _last_of_each_stream(responses: list[Any]) -> list[Any]:
 def _stream_id(chunk: Any) -> str:
     if _text(chunk, "object") == "chat.completion.chunk":
         return _text(chunk, "id")
-    is_geminis = _text(chunk, "model_version", "modelVersion")
-    return _text(chunk, "response_id", "responseId") if is_geminis else ""
+    is_from_gemini = _text(chunk, "model_version", "modelVersion")
+    return _text(chunk, "response_id", "responseId") if is_from_gemini else ""
 
 
 def _is_from_cache(message: Any) -> bool:
@@ -246,7 +247,7 @@ def _iterations(response: Any, own: Call) -> Iterator[Call]:
         kind = _text(usage, "type")
         model = _text(usage, "model")
         is_declined = kind == "message" and fallbacks and model and model not in fallbacks
-        # An attempt that is declined before any output is free.
+        # A declined attempt is billed only if it has produced output.
         if kind in _FURTHER_REQUESTS or (is_declined and _member(usage, "output_tokens")):
             yield _part_of(own, model or own.model, usage)
 
@@ -266,7 +267,7 @@ def _advisors_calls(response: Any, own: Call) -> Iterator[Call]:
 
 
 def _part_of(own: Call, model: str, usage: Any) -> Call:
-    """Return a further call within the request *own*. Only the request's model has its speed."""
+    """Return a further call within the request *own*. Another model does not get its `speed`."""
     context = {
         name: it for name, it in own.context.items() if name != "speed" or model == own.model
     }
@@ -361,9 +362,10 @@ def _tool_calls(response: Any, details: Any) -> dict[str, float]:
         unit = _TOOL_UNITS.get(_text(item, "type"))
         if unit and _text(_member(item, "action"), "type") not in _FREE_ACTIONS:
             units[unit] += 1
-    anthropics = _member(_member(details, "usage"), "server_tool_use")
-    openais = _member(_member(response, "tool_usage"), "web_search")
-    for billed in (_member(anthropics, "web_search_requests"), _member(openais, "num_requests")):
+    by_anthropic = _member(_member(details, "usage"), "server_tool_use")
+    by_openai = _member(_member(response, "tool_usage"), "web_search")
+    counts = _member(by_anthropic, "web_search_requests"), _member(by_openai, "num_requests")
+    for billed in counts:
         if type(billed) is int:
             units["web_searches"] = billed
     return {unit: count for unit, count in units.items() if count > 0}

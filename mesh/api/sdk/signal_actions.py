@@ -64,12 +64,12 @@ def own_interrupter() -> Callable[[], None]:
     """
     Return a function that sends SIGTERM to the calling thread.
 
-    Any thread may take a signal that is sent to the process, which then wakes no other thread.
+    A signal that is sent to the process may go to any thread, and would then not wake this one.
     """
     if (calls := _calls_of_c()) is None:
         return partial(os.kill, os.getpid(), signal.SIGTERM)
     ctypes, _, _ = calls
-    # Under gevent, `threading.get_ident` names a greenlet.
+    # Ask C for the thread's id, since under gevent `threading.get_ident` returns a greenlet's.
     get_thread = ctypes.PYFUNCTYPE(ctypes.c_ulong)(("PyThread_get_thread_ident", ctypes.pythonapi))
     return partial(signal.pthread_kill, get_thread(), signal.SIGTERM)
 

@@ -53,7 +53,7 @@ def _tracer() -> Any:
 
 @lru_cache(1)
 def _cached_tracer(get_tracer: Callable[[str, str], Any]) -> Any:
-    """Take the method, since its provider may be unhashable."""
+    """Return the tracer. The cache's key is the method, since its provider may be unhashable."""
     # Each `get_tracer` changes the filters of `warnings`, which then shows every warning again.
     return get_tracer(_NAME, VERSION)
 
@@ -131,7 +131,8 @@ class SendSpan:
         self._block.__exit__(kind, error, trace)
 
     def note_result(self, result: Mapping[str, Any]) -> None:
-        # The destination is named only now, since a text that names no item may be data.
+        # Record the destination only after a success. A text that names no item may be a user's
+        # data, which must not reach a span.
         if self._destination:
             self._span.set_attribute("messaging.destination.name", self._destination)
         if "id" in result:

@@ -1,4 +1,4 @@
-"""Lets `task.step` make one step of a function of `mesh.step`, rather than a step in a step."""
+"""Lets `task.step` run a `@mesh.step` function as one step, rather than as a step in a step."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ class Once:
     pause_s: Callable[[Any, int], float | None]
 
 
-#: For each function of `mesh.step`, what its step calls. An attribute would not do, since
-#: `functools.wraps` copies attributes to the wrappers of other decorators.
+#: For each `@mesh.step` function, its *body*: the function that its step calls. An attribute would
+#: not do, since `functools.wraps` copies attributes to the wrappers of other decorators.
 BODIES: Final[WeakKeyDictionary[Any, Callable[..., Any]]] = WeakKeyDictionary()
 #: For each such body that runs at most once, its declaration.
 ONCE: Final[WeakKeyDictionary[Any, Once]] = WeakKeyDictionary()
 
 
 def body_of(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return the body of a declared step, also as a method; any other function is its own."""
+    """Return the body of a `@mesh.step` function or method, and any other function unchanged."""
     if isinstance(function, MethodType):
         body = body_of(function.__func__)
         return function if body is function.__func__ else MethodType(body, function.__self__)

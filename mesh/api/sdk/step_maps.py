@@ -85,7 +85,7 @@ class Maps:
         return sorted(outcomes, key=lambda it: it.index)
 
     async def _raise_if_cancelled_too(self) -> None:
-        """The children's cancellation may come from the task's own, and be reported first."""
+        """Raise Stopped if the task is cancelled too. Its children may report that first."""
         await self._run.send_steps([], is_alone=False)
         self._run.raise_if_stopped()
 

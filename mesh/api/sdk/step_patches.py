@@ -17,7 +17,7 @@ _NAME_CHARACTERS_MAX: Final = 100
 
 
 def patching(run: Run, steps: Steps, name: object) -> Callable[[], Awaitable[bool]]:
-    """Check a call of `patched`, in any thread, and return what answers it."""
+    """Check a call of `patched`, in any thread. Return the async function that gives its answer."""
     if not isinstance(name, str) or not name.strip() or len(name) > _NAME_CHARACTERS_MAX:
         raise UsageError(
             f"invalid name for task.patched: {name!r:.60}",
@@ -43,7 +43,8 @@ def patching(run: Run, steps: Steps, name: object) -> Callable[[], Awaitable[boo
 
 def _is_in_parallel_branch(run: Run) -> bool:
     if (handling := HANDLING.get()) is None:
-        # A pool's thread lacks the handler's context. A task outside `serve` may have no block.
+        # Under `serve`, a caller without the handler's context is a pool's thread. Outside `serve`,
+        # it may be the main code of a task that is used without a block.
         return run.origin is Origin.SERVE
     return handling.owner is not task_or_thread()
 
@@ -58,4 +59,4 @@ class PendingPatch(PendingConfirmation):
         )
 
     def __del__(self) -> None:
-        """Unlike a confirmation, a dropped call has allowed nothing."""
+        """Do nothing. Unlike a dropped confirmation, a dropped call skips no approval."""

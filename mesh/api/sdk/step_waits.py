@@ -96,7 +96,8 @@ class Waits:
         self._steps = steps
         #: The waits that have begun and have no outcome.
         self._open: list[_Wait] = []
-        #: The run has lingered, and may not go on even if a wait can end.
+        #: The node has not let the run go on after lingering. So the run is suspended even if a
+        #: wait could end.
         self._must_give_way = False
 
     def sleeping(
@@ -332,7 +333,7 @@ class Waits:
     async def _retake_slot_if_cancelled(
         self, _kind: object, error: BaseException | None, _trace: object
     ) -> None:
-        """The handler may have cancelled the wait, and then goes on."""
+        """If the handler has cancelled the wait, its run goes on, and so needs its slot again."""
         attempt = self._run.attempt
         if error is not None and not (attempt.must_terminate or attempt.is_interrupted):
             with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
@@ -472,5 +473,5 @@ def _time_up_text(wait: _Wait) -> str:
 
 
 def _deadline_ms(now_ms: int, duration_s: float) -> int:
-    """The node rounds *now_ms* down, so a wait needs one more millisecond not to end early."""
+    """The node rounds *now_ms* down, so add a millisecond, or the wait could end early."""
     return now_ms + math.ceil(1_000 * duration_s) + (1 if duration_s > 0 else 0)

@@ -1,13 +1,14 @@
 """
 SIGTERM as an orderly end of every `serve`. The manual has the rule as a table, in `signals.md`.
 
-The SDK *borrows* the signal while it has something to do with it, and then gives back the action
-that it has found. At any other time the signal acts as it would without the SDK, even during a long
-call of C code, which would delay a handler in Python.
+The SDK *borrows* the signal while it needs to handle it, and then gives back the action that it has
+found. At any other time the signal acts as it would without the SDK, even during a long call of C
+code, which would delay a handler in Python.
 
-Only the main thread can enter a handler in Python's table, while any thread can borrow. So the main
-thread enters `_Termination._handle` in advance: for its own `serve`, and for a synchronous session,
-beside which another thread may serve. It never replaces a handler that the program has in Python.
+Only the main thread can *enter* a handler, which means to put it into Python's table, while any
+thread can borrow. So the main thread enters `_Termination._handle` in advance: for its own `serve`,
+and for a synchronous session, since another thread may serve with that session. The SDK never
+replaces a handler that the program has in Python.
 """
 
 from __future__ import annotations
@@ -56,7 +57,8 @@ class _Loan:
         self._own = Action()
         self.found = Action()
         self._is_borrowed = False
-        #: Whether C code has set a handler during a loan. That handler may always call `_own`.
+        #: Whether C code has set a handler during a loan. That handler may call `_own` at any later
+        #: time, so the SDK's handler must stay entered.
         self._is_called_from_c = False
 
     @property
@@ -246,12 +248,14 @@ class _Termination(Termination):
         super()._reset()
         #: Until this time, a further signal belongs to the same request.
         self._echo_until_s = -math.inf
-        #: Whether the last `serve` to end must interrupt the main thread, which is in none.
+        #: SIGTERM came while the main thread was in no `serve`, so the last `serve` to end must
+        #: interrupt that thread.
         self._is_exit_owed = False
         self._interrupt_main_thread: Callable[[], None] = lambda: None
         #: The main thread's sessions.
         self._sessions: set[object] = set()
-        #: Wakes the main thread while it waits for a synchronous `serve`, and how often it has.
+        #: Wakes the main thread while it waits for a synchronous `serve`. `_main_turns` counts how
+        #: often the thread has woken.
         self._main_waker: threading.Event | None = None
         self._main_turns = 0
         #: Guards the loan, and lets only one `serve` find itself to be the last. It is reentrant,
@@ -385,8 +389,8 @@ class _Termination(Termination):
         """
         Return the block of a session. On the main thread, it may enter the SDK's handler.
 
-        A synchronous session does so for the `serve` of other threads. In process 1 every session
-        does, since the signal would otherwise be dropped.
+        A synchronous session enters the handler, since other threads may call `serve`. In process 1
+        every session does, since the signal would otherwise be dropped.
         """
         if is_main_thread() and (is_synchronous or _is_first_process()):
             return self._counted(self._sessions)
@@ -442,7 +446,8 @@ class _Termination(Termination):
                 _call_later(EXIT_S_MAX, self._end_overdue_process)
                 # Only a signal interrupts whatever the main thread is waiting for.
                 if has_green_threads():
-                    # SystemExit is raised in the greenlet that sends it. A new one passes that on.
+                    # SystemExit is raised in the greenlet that sends the signal. So send it from a
+                    # new greenlet, which passes the exception on to the main one.
                     _call_later(0, self._interrupt_main_thread)
                 else:
                     self._interrupt_main_thread()

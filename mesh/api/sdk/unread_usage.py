@@ -1,7 +1,8 @@
 """
 Finds the usage in a response that `responses` does not read, such as a provider's new field.
 
-A name is listed here if its count is read, or is part of a count that is read and has its price.
+The lists have the known names. A name is known if `responses` reads its count, or reads a total
+that includes the count at the same price.
 """
 
 from __future__ import annotations
@@ -111,7 +112,8 @@ LANGCHAINS_NAMES: Final = frozenset(
         ),
     }
 )
-#: Hosts also put durations, speeds and their own figure of the cost into a usage.
+#: Providers also put durations, speeds and their own figure of the cost into a usage. Such fields
+#: count nothing that is billed, so they are ignored.
 _NO_AMOUNT: Final = re.compile(r"(^|_)(time|ms|latency|per|cost)(_|$)")
 
 

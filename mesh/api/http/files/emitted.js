@@ -6,14 +6,14 @@ import { visible } from './visible.js';
 
 const POLL_MS = 1000;
 const RECONNECT_MS = 200;
-/** The oldest steps are dropped from the page beyond this. */
+/** Beyond this many characters, the page drops its oldest steps. */
 const CHARACTERS_MAX = 300_000;
 
 export function emittedSection(task) {
   if (!task.stage) return null;
   // A task that has restarted may have gone on for a year, so only its latest run is read.
   const start = task.part || task.part_of ? 'latest' : undefined;
-  // A stream ends with its task, and begins again if that is reopened.
+  // A stream ends with its task. The version changes if the task is reopened, so reading begins again.
   const version = `${task.id} ${['done', 'failed', 'cancelled'].includes(task.stage)}`;
   const element = island('div.description.emitted', version, (mounted) => follow(mounted, task.id, start));
   element.dataset.key = 'emitted';
@@ -35,7 +35,8 @@ async function follow(element, node, start) {
   };
   while (element.isConnected && !over) {
     try {
-      // A browser opens at most six connections to a host, so only a page that shows items keeps one.
+      // A browser opens at most six connections to a host, so only a page that shows items keeps one open.
+      // The other pages poll.
       if (list.isConnected && !document.hidden) await listen(element, { node, after, follow: true }, take);
       else take(await call('task_output', { node, after }));
     } catch (error) {

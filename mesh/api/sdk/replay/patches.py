@@ -1,10 +1,10 @@
 """
 The answers of `task.patched`: whether a task takes the path of the new code.
 
-A task that is already past the call must stay on its old path. It is past the call if a stored
-record has not been reached when the call is made. The first answer for a name is stored with the
-next record, and holds for the whole part. Only a rollback changes it, from true to false:
-`mesh.worknode.patches` finds the steps that code without the call has stored since.
+A task that is already past the call must stay on its old path. The task is past the call if its
+line has a record that this run has not reached yet when it makes the call. The first answer for a
+name is stored with the next record, and holds for the whole part. Only a rollback changes it, from
+true to false: `mesh.worknode.patches` finds the steps that code without the call has stored since.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ def _are_reached(records: Iterable[str], line: Line, called: Collection[str]) ->
     """Whether each record belongs to a call that was made, or lies within a finished one."""
     names = line.names()
     finished = (key for key in called if key in line.results or line.kept_error(key))
-    # A note does not say which step is around it, but its name begins with that step's.
+    # A note does not record its enclosing step, so match it by name: a note's name begins with that
+    # step's name.
     skipped = tuple(
         inner_prefix(name)
         for key in finished
