@@ -248,9 +248,8 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     context.node.tasks.refresh()
     if (tenant := context.node.tasks.tenant_of(task_id)) is not None:
         optional["tenant"] = title_of(replica, tenant)
-    if isinstance(
-        lock := register(replica, address_of(replica.store, task_id), NS_PLAIN, LOCK), str
-    ):
+    lock = register(replica, address_of(replica.store, task_id), NS_PLAIN, LOCK)
+    if isinstance(lock, str):
         optional["lock"] = redacted(replica, lock)
     return {
         **context.response(task_id),

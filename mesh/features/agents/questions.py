@@ -72,7 +72,7 @@ class Answer(Said):
     An answer to a question on a task, or the note of a node that has closed it.
 
     `by` is the name that its author has given, and `signed_by` the member whose key has signed it.
-    `on_behalf_of` is for whom its author has said that it answers.
+    `on_behalf_of` names the person for whom the author says it has answered.
     """
 
     signed_by: NotRequired[str]

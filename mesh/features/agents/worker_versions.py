@@ -1,8 +1,8 @@
 """
 The version of the worker that has made each run, and finding tasks by it or by their error.
 
-A claim carries no data, so the version is appended to a hidden log of the task. It is in the
-claim's entry, and so has the claim's author and timestamp.
+A claim carries no data, so the version is appended to a hidden log of the task. That write shares
+the claim's entry, so its author and timestamp identify the claim.
 """
 
 from __future__ import annotations

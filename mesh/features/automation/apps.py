@@ -68,7 +68,8 @@ def _opened(context: Context, swarm: WorknodeId) -> OpenedSwarm:
     replica = context.node.replica
     whole = path_of(replica, swarm)
     below_root = "/" + whole.split("/", 2)[2]
-    # The shorter path finds the root if the mesh has the app's name, and either finds a namesake.
+    # Test each path. The shorter one resolves to the root if the mesh has the app's name, and
+    # either one may resolve to another item with the same title.
     for path in (below_root, whole):
         with suppress(MeshError):
             if resolve(replica, path) == swarm:
@@ -134,16 +135,17 @@ async def hooks(context: Context, args: AppHooksArgs) -> list[WorknodeRef]:
 
 
 def _trigger_writes(context: Context, app: WorknodeId, handler: str) -> list[Write]:
-    """Return the writes that add a trigger, restore it, or take it over. A pause stays."""
+    """Return the writes that add, restore or take over a trigger. A paused one stays paused."""
     replica = context.node.replica
     node = declared.trigger_id(app, handler)
     exists = replica.store.exists(node)
     if exists and not is_archived(replica.store, node):
         trigger = read_trigger(replica, node)
-        # A trigger lasts as long as the grant of its last change.
+        # A trigger is suspended when the grant of its last change ends. Rewriting a setting puts it
+        # under the caller's grant.
         is_suspended = trigger is not None and why_suspended(context.node, trigger)
         return [SetRegister(node, NS_PLAIN, "type", "event")] if is_suspended else []
-    # With its own starting time, the trigger makes up for the failures during a suspension.
+    # `since_ms` outlasts later changes, so the trigger also fires for failures during a suspension.
     spec = {"handler": handler, "since_ms": context.node.now().wall_ms}
     composed = create_writes(
         parse_context(context),
@@ -169,7 +171,7 @@ def _trigger_writes(context: Context, app: WorknodeId, handler: str) -> list[Wri
 
 
 async def adopt(context: Context, args: AppAdoptArgs) -> WorknodeRef:
-    """Give a task that names its handler only by a skill the marker and the limits it lacks."""
+    """Add the marker, and any missing limits, to a task that names its handler only by a skill."""
     replica = context.node.replica
     task = address_of(replica.store, resolve(replica, args["node"]))
     name = checked_name(args["handler"])

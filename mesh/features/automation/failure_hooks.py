@@ -44,18 +44,21 @@ async def failure(context: Context, args: AppFailureArgs) -> FailureView | None:
             hint="only a handler's trigger creates the tasks of its on_failure; cancel this one",
         )
     ending = None if is_archived(store, task) else ending_of(node.tasks, task, node.now().wall_ms)
-    handler = declared.handled_by(store, task)
+    begun_hook = declared.handled_by(store, task)
     is_current = declared.round_of(store, hook) == declared.round_of(store, task)
-    if handler != hook and (handler is not None or not is_current):
+    if begun_hook not in {None, hook}:
+        return None
+    if begun_hook is None and not is_current:
         return None
     if ending is None:
-        if handler is None:
+        # The task has been brought back, so its next failure needs a new hook.
+        if begun_hook is None:
             await context.submit([declared.next_round_write(store, task)])
         return None
     view = _view(context, task, ending)
-    if args["begin"] and handler is None:
+    if args["begin"] and begun_hook is None:
         async with node.one_entry():
-            # Otherwise the task would go on when its swarm is reopened.
+            # Cancel the task itself, or it would go on when its swarm is reopened.
             if ending.swarm is not None:
                 await cancel(context, id_text(task), _BY_SWARM)
             await context.submit([declared.handled_write(task, hook)])

@@ -172,7 +172,8 @@ class FileStorage:
 
 def _no_room(size: int, used: int, quota: int | None, free: int) -> Precondition:
     if quota is None:
-        # A worker waits for a disk that is full, but not for room for one large file.
+        # Workers tell the two texts apart: they wait while the disk is full, but not if only this
+        # file is too large.
         what = NO_ROOM_FOR_FILES if free <= DISK_RESERVE_BYTES else "the file is too large"
         return Precondition(
             f"{what}: cannot store {format_size(size)}, since the disk has {format_size(free)} "

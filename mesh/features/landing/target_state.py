@@ -184,6 +184,7 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
     has_changed = not args["passed"] and Circumstance.PASSED_HERE in facts
     is_environment = has_changed and not _is_confirmed(context, args)
     passes_on = None if args["passed"] or has_changed else _passes_on(context, args)
+    has_services = Circumstance.SERVICES in facts if Circumstance.SET_UP in facts else None
     blame = None if args["passed"] else "machine" if passes_on else "target"
     before = target_state(context, repository, branch)
     writes: list[Write] = []
@@ -195,9 +196,7 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
             "passes_on": passes_on,
             "is_environment": is_environment,
             "is_setup": Circumstance.SETUP_FAILED in facts,
-            "has_services": Circumstance.SERVICES in facts
-            if Circumstance.SET_UP in facts
-            else None,
+            "has_services": has_services,
             "by": node.name,
             # Later than every finding that this node has seen, whatever their clocks said.
             "at_ms": max(
@@ -224,7 +223,7 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
 
 
 def _is_confirmed(context: Context, args: LandingTargetRecordArgs) -> bool:
-    """Whether the failure of a tree that has passed here is the tree's fault all the same."""
+    """Whether a failure is the tree's fault, although the same tree has passed here before."""
     facts = args["circumstances"]
     if Circumstance.SETUP_FAILED in facts:
         return False

@@ -87,11 +87,11 @@ class _Budgets:
     def hold_back(self, task: WorknodeId, row: Row) -> bool:
         store = self.context.node.replica.store
         # Thousands of tasks may share a parent. Only those that have run, or check another task,
-        # or have a budget of their own can differ from it.
+        # or have a budget of their own can get another answer than that parent.
         is_special = store.worknodes[task].steps or row.has_budget or checked_task(store, task)
         subject = task if is_special or row.parent is None else row.parent
         if self.context.node.tasks.is_tenant(subject):
-            # At its own budget, a tenant has no ready tasks.
+            # A tenant at its own budget has no ready tasks, so only the budgets above it matter.
             subject = store.parent(subject) or subject
         if subject not in self._is_over:
             self._is_over[subject] = over_budget(self.context, subject) is not None

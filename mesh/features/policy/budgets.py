@@ -105,7 +105,7 @@ class BudgetView(TypedDict):
     unpriced_runs: int
     percent: int
     state: Literal["ok", "warning", "exhausted"]
-    #: Present on the budget that a swarm gives each tenant, which itself uses nothing.
+    #: Present on the budget that a swarm gives each tenant. Such a view shows no usage.
     each_tenant: NotRequired[bool]
     #: The cost with estimates and running totals, which only a hard budget counts.
     estimated_cost_usd: NotRequired[float]
@@ -177,7 +177,7 @@ async def _set_for_tenants(context: Context, swarm: WorknodeId, args: BudgetSetA
     if (per_task := _micros(args["per_task"])) is None:
         per_task = before.per_task_micros if before else 0
     wanted = TenantSettings({**kept, **named}, is_hard, per_task)
-    # A program states its budget at each start.
+    # A program states its budget at each start, so write only a change.
     if wanted != budget_registers.tenant_settings_of(store, swarm):
         await context.submit([budget_registers.tenant_write(swarm, wanted)])
     budget = evolve(Budget.of(wanted.settings), is_hard=is_hard, per_task_micros=per_task)
@@ -191,8 +191,9 @@ def _view_for_tenants(context: Context, swarm: WorknodeId, budget: Budget) -> Bu
 def _of_each_tenant(context: Context, item: WorknodeId) -> list[BudgetView]:
     store = context.node.replica.store
     budget = tenant_budget_of(store, item) if tenancy_of(store, item) else None
-    is_shown = budget is not None and context.can_see(item)
-    return [_view_for_tenants(context, item, budget)] if budget and is_shown else []
+    if budget is None or not context.can_see(item):
+        return []
+    return [_view_for_tenants(context, item, budget)]
 
 
 def _period_s(text: str) -> int | None:

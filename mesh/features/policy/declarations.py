@@ -1,8 +1,9 @@
 """
 Creating declared tasks, and guarding their exemption from a tenant's limits.
 
-Any caller who may create a task outside the tenants can spend the app's budget. So that right is
-what an exempt task needs, and a caller that is confined to one tenant has no way round its limit.
+Any caller who may create a task outside the tenants can spend the app's budget. So an exempt task
+needs that same right: CREATE on the tenants' swarm. A caller that is confined to one tenant lacks
+it, and cannot avoid the tenant's limits.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
 
 
 def _gives_exemption(context: Context, write: SetRegister) -> bool:
-    """Any change of a trigger for exempt tasks counts, except that which pauses it."""
+    """Whether *write* exempts a task, or changes a trigger for such tasks. A pause is allowed."""
     replica = context.node.replica
     if write.name == declared.EXEMPT:
         return True

@@ -48,7 +48,7 @@ async def setting_writes(
     Return the writes for `--majority-of`.
 
     *listed* has names or ids between commas. It is empty to remove the list, and None to keep it.
-    A `when_apart` among the call's other writes, *beside*, stands.
+    If the call's other writes, *beside*, set `when_apart`, that value is kept.
     """
     if listed is None:
         return []
@@ -61,7 +61,8 @@ async def setting_writes(
         )
     old = majority_of(replica.store, swarm)
     hosts = _hosts(context, listed, old.hosts.all if old else ()) if listed.strip() else None
-    # A program states its setting at each start, perhaps on a member that may not change it.
+    # A program states its setting at each start, perhaps on a member without ADMIN. So an unchanged
+    # list needs no permission.
     if _keys(hosts) == _keys(old and old.hosts):
         return []
     _require_admin(context, swarm)
@@ -159,7 +160,7 @@ def _warn_of_weaknesses(context: Context, hosts: Hosts) -> None:
 
 
 async def _require_old_majority(context: Context, hosts: Hosts) -> None:
-    """Refuse to change *hosts* on a side that lacks their majority, apart from forgotten ones."""
+    """Refuse to change *hosts* on a side without their majority. Forgotten hosts are ignored."""
     node = context.node
     linked = hosts.among([node.node_key, *node.hellos()])
     missing = hosts.besides([*linked, *lost_members(node)])
@@ -178,7 +179,11 @@ async def _require_old_majority(context: Context, hosts: Hosts) -> None:
 
 
 async def _do_hosts_answer(node: Node, linked: frozenset[NodeKey], *, needed: int) -> bool:
-    """A link stays open for seconds after a cut. An older host cannot be asked, and counts."""
+    """
+    Whether *needed* hosts answer now. A link alone proves nothing for seconds after a cut.
+
+    An older host cannot be asked, so it counts as having answered.
+    """
     asked = (linked & able_to_pass(node)) - {node.node_key}
     quorum = Quorum(needed - len(linked - asked), tuple(sorted(asked)))
     if quorum.needed <= 0:
@@ -192,7 +197,7 @@ async def _do_hosts_answer(node: Node, linked: frozenset[NodeKey], *, needed: in
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
-    """Keep the list, and the `when_apart` that puts it in force, to a person with ADMIN."""
+    """Require a person with ADMIN to change the list, or the `when_apart` that puts it in force."""
     for write in writes:
         if isinstance(write, SetRegister) and _changes_majority(context, write):
             _require_admin(context, write.node)

@@ -270,7 +270,8 @@ class PrunedSpending:
     _stubs: Stubs = field(factory=Stubs)
     _noted: list[tuple[WorknodeId, _Series]] = field(factory=list)
     _late: list[tuple[WorknodeId, _Series]] = field(factory=list)
-    #: All series at and below each item, as long as the tree has this many moves.
+    #: All series at and below each item. It is valid while the store's `move_count` is
+    #: `_sorted_at`.
     _by_subtree: dict[WorknodeId, list[_Series]] = field(factory=dict)
     _sorted_at: int | None = None
 

@@ -35,7 +35,7 @@ class RateView(TypedDict):
     starts: int
     period_s: int
     used: int
-    #: Present on the rate that a swarm gives each tenant, which itself uses nothing.
+    #: Present on the rate that a swarm gives each tenant. Such a view counts no starts.
     each_tenant: NotRequired[bool]
 
 

@@ -163,7 +163,7 @@ class Starts:
     node: Node
     _windows: dict[WorknodeId, _Window] = field(factory=dict)
     _of_tenants: dict[WorknodeId, _TenantWindows] = field(factory=dict)
-    #: A heap of the times at which the rates that were found reached have room again.
+    #: A heap of the times at which reached rates have room again.
     _rooms_ms: list[int] = field(factory=list)
 
     @classmethod
@@ -172,7 +172,7 @@ class Starts:
 
     def count(self, rate: Rate, covered: set[int] | None = None) -> int:
         """
-        Count the starts within the period of *rate*. Until they are indexed, it is reached.
+        Count the starts within the period of *rate*. Until they are indexed, the rate is reached.
 
         A caller that counts many rates without an await passes one set as *covered*. It collects
         the periods for which the index is known to be up to date.

@@ -63,7 +63,8 @@ def setting_writes(context: Context, swarm: WorknodeId, args: UpdateArgs | EditA
             hint="create one: mesh create TITLE --kind swarm",
         )
     wanted = Tenancy(args["tenant_max"]) if is_wanted else None
-    # A program states its setting at each start, perhaps on a member that may not change it.
+    # A program states its setting at each start, perhaps on a member without PLAN. So an unchanged
+    # setting needs no permission.
     if wanted == tenants.tenancy_of(replica.store, swarm):
         return []
     if is_wanted:
@@ -178,7 +179,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
             case SetRegister():
                 _check_register(context, write)
             case Move() if write.parent != TRASH and store.exists(write.node):
-                # A return from the archive is no move.
+                # Restoring an archived tenant to its own swarm does not count as a move.
                 if write.parent not in lineage(store, write.node)[1:2]:
                     _require_plan(context, write.node, "move")
     return ()
@@ -205,7 +206,7 @@ def _is_renamed(context: Context, write: SetRegister) -> bool:
 
 
 def _raises_limit(context: Context, write: SetRegister) -> bool:
-    """A resumption writes the tenant's own limit again, and so raises nothing."""
+    """Whether *write* raises a tenant's limit. A resumption only rewrites the same limit."""
     store = context.node.replica.store
     swarm = tenants.swarm_of(store, write.node)
     tenancy = None if swarm is None else tenants.tenancy_of(store, swarm)
@@ -232,7 +233,7 @@ def _require_plan(context: Context, item: WorknodeId, verb: str) -> None:
 
 
 def refuse_limited_token(context: Context, action: str) -> None:
-    """A token for work may call `update` and `move`, but not the operations that set limits."""
+    """Refuse a token without `--may all`, which could otherwise change limits through `update`."""
     token = context.token
     if token is not None and not token.is_browser and "all" not in token.may:
         raise Denied(

@@ -88,7 +88,7 @@ def _objection(
 
 
 def _awaits_on_failure(node: Node, item: WorknodeId) -> bool:
-    """Once the task of `on_failure` exists, it keeps *item* by naming it."""
+    """Whether *item* still lacks its task of `on_failure`. Once created, that task keeps *item*."""
     store = node.replica.store
     lacks_result = is_task(store, item) and store.task_state(item).status != COMPLETED
     return lacks_result and is_hook_owed(node.replica, node.tasks, item, node.now().wall_ms)

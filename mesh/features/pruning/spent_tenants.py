@@ -20,9 +20,12 @@ def spent_tenants(
     keys = set()
     for item in sorted(filter(gone.__contains__, store.tree.family(TRASH))):
         if is_removed_tenant(store, item):
-            # A tenant that was adopted or renamed has another id than its name would give it.
+            # If a tenant was adopted or renamed, its name gives another id than its own. Spend
+            # both.
             named = tenant_id(lineage(store, item)[1], title_of(replica, item))
-            keys.update([named] if named not in store.origins else [])
-            keys.update([item] if store.origins[item].key_class == CLASS_SHARED else [])
+            if named not in store.origins:
+                keys.add(named)
+            if store.origins[item].key_class == CLASS_SHARED:
+                keys.add(item)
         yield
     return keys

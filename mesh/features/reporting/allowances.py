@@ -16,14 +16,14 @@ from mesh.worknode.node_profile import has_left
 from mesh.worknode.text import iso
 
 _FIELD: Final = "_login_usage"
-#: The logins of one machine, so that they fit in one field.
+#: The most logins that one machine publishes, so that they fit in one field.
 LOGINS_MAX: Final = 4
 #: Running agents report with every request, so a node publishes their numbers only this often.
 REPUBLISH_S: Final = 300
 
 
 class AllowanceView(TypedDict):
-    """One window of a subscription, as an agent on `machine` has last reported it `at` a time."""
+    """One window of a subscription, from an agent on `machine`. `at` is the time of the report."""
 
     machine: str
     agent: str

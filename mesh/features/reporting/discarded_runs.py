@@ -217,10 +217,10 @@ def _failed_elsewhere(replica: Replica, task: WorknodeId) -> NodeKey | None:
 
 def _on_another_path(steps: list[Step], path: Iterable[Step], known: list[Step]) -> list[Step]:
     """
-    Return those of *steps* whose names, as the handler has given them, *path* lacks.
+    Return those of *steps* that *path* lacks, comparing the names that the handler has given.
 
-    A loop with more rounds is no other path. Nor is another tag that a *known* step has drawn for
-    an agent's run.
+    The numbers of calls are ignored, so more rounds of a loop are not another path. So are the
+    random tags that *known* steps have drawn for agents' runs.
     """
     tags = {tag_drawn_by(step.name, step.text) for step in known}
 

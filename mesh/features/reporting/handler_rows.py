@@ -23,7 +23,11 @@ class HandlerRow(TypedDict):
 
 
 async def handler_rows(context: Context, root: WorknodeId) -> list[HandlerRow]:
-    """Return the handlers with open tasks below *root*, the most troubled first. Cost: O(those)."""
+    """
+    Return the handlers with open tasks below *root*, those with the most failed tasks first.
+
+    Cost: O(open tasks below *root*).
+    """
     node = context.node
     slices = query_slices(node)
     await refresh_backlog(node, slices)
@@ -38,10 +42,11 @@ async def handler_rows(context: Context, root: WorknodeId) -> list[HandlerRow]:
             own.handler, HandlerRow(handler=own.handler, open=0, running=0, failed=0)
         )
         row["open"] += 1
+        has_ended = current.status in ENDED or node.tasks.has_expired(task, now_ms)
         if current.holder is not None:
             row["running"] += 1
-        elif current.status in ENDED or node.tasks.has_expired(task, now_ms):
-            row["failed"] += current.parked is None
+        elif has_ended and current.parked is None:
+            row["failed"] += 1
         await slices.next()
     ordered = sorted(rows.values(), key=lambda it: (-it["failed"], -it["open"], it["handler"]))
     return ordered[:ROWS_MAX]

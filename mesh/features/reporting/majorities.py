@@ -21,7 +21,7 @@ HOSTS_MISSING: Final = "hosts_missing"
 
 
 class HostView(TypedDict):
-    """One of a swarm's hosts. `node_id` is the start of its id, and `name` the one it had then."""
+    """A swarm's host. `node_id` is the start of its id, and `name` its name in the stored list."""
 
     name: str
     node_id: str
@@ -34,7 +34,8 @@ class MajorityView(TypedDict):
 
     Attributes:
         needed: How many hosts are a majority.
-        only_once_steps: Whether other work goes on without it, under `when_apart=continue`.
+        only_once_steps: Whether only `once` steps need the majority, as under
+            `when_apart=continue`.
         stops_work: Whether this node is a host or has workers there, and must start nothing.
         is_settled: Whether the list has taken over the tickets of `once` steps. Until then, those
             steps also need a majority of each list in *earlier*.
@@ -130,7 +131,7 @@ def lost_majorities(context: Context) -> Iterator[tuple[WorknodeId, str, str]]:
 
 
 def missing_hosts(context: Context) -> Iterator[Found]:
-    """Name them. This raises no alert, since the checks `peers` and `majority` do."""
+    """Yield each swarm's missing hosts. The checks `peers` and `majority` raise the alerts."""
     node = context.node
     for reach in _reaches(context) if context.is_running else ():
         hosts = reach.hosts

@@ -16,7 +16,8 @@ def ready_since_ms(node: Node, task: WorknodeId, now_ms: int) -> int:
     needed = filter(None, map(node.tasks.row, row.needs))
     events = node.replica.store.worknodes[task].steps
     messages = messages_of(node.replica, task).values() if events else ()
-    # A tenant's task waits for the tenant's next turn. How many came before it is no delay.
+    # A tenant's task counts as ready only since the tenant's latest turn. Its wait behind the same
+    # tenant's earlier tasks is no delay of the workers.
     tenant = node.tasks.tenant_of(task)
     times_ms = (
         0 if tenant is None else milliseconds(node.tasks.tenant_queues.claimed_hlc(tenant)),

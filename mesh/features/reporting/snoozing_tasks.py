@@ -22,15 +22,15 @@ from mesh.worknode.parts import address_of
 from mesh.worknode.steps import last_step_hlc
 from mesh.worknode.text import id_text
 
-#: A task only snoozes once this many runs in a row have, and have stored no step. A guess.
+#: A task is reported once this many runs in a row have snoozed without storing a step. A guess.
 SNOOZES_MIN: Final = 5
-#: The deferred tasks whose runs are read, since probes call this often.
+#: The most deferred tasks whose runs are read, since health probes call this often.
 _LOOKED_AT_MAX: Final = 200
 _NAMED_MAX: Final = 3
 
 
 def snoozing_tasks(context: Context) -> Iterator[Found]:
-    """Yield one wait for each such swarm. Its tenants count with it. Cost: O(deferred tasks)."""
+    """Yield one wait for each such swarm, including its tenants. Cost: O(deferred tasks)."""
     node = context.node
     replica = node.replica
     state_of = replica.store.task_state

@@ -18,7 +18,8 @@ from mesh.worknode.gates import checked_task
 from mesh.worknode.parts import current_part, part_of
 from mesh.worknode.view import kind_of
 
-#: Of a swarm's tenants' new tasks that only wait for their turns, this many are looked at.
+#: For each swarm, a survey reads only this many of the new tasks that wait for their tenants'
+#: turns.
 QUEUED_READ_MAX: Final = 200
 
 

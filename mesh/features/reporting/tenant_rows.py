@@ -20,7 +20,7 @@ from mesh.operations.token_scope import is_within
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.tenants import tenancy_of
 
-#: The tenants that a row names for each reason: failures, the budget, open tasks and the cost.
+#: How many tenants a row names for each reason: failures, the budget, open tasks and the cost.
 NAMED_PER_REASON: Final = 3
 ROWS_MAX: Final = 20
 

@@ -1,4 +1,4 @@
-"""One tenant as support sees it: its spending, and why its tasks wait."""
+"""The view of one tenant: its spending, and why its tasks wait."""
 
 from __future__ import annotations
 

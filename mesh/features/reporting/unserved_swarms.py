@@ -119,7 +119,7 @@ def outage_alerts(context: Context) -> Iterator[Found]:
 
 def _is_unserved(context: Context, takers: Takers, swarm: WorknodeId) -> bool:
     node = context.node
-    # A tenant at its limit is no backlog.
+    # Skip the tenants at their limits, since a worker could not start their tasks either.
     shortcuts = Shortcuts(is_barred=partial(rest_if_at_limit, node), skips_resting=True)
     ready = node.tasks.ready(node.now().wall_ms, under=swarm, shortcuts=shortcuts)
     ready = islice(ready, LOOKED_AT_MAX)

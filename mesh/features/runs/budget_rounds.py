@@ -2,8 +2,9 @@
 The node's rounds over its hard budgets, which keep the notes of `budget_shares` up to date.
 
 Each reading of a hard budget notes what is left of it, in case another machine goes silent. A pass
-reads the budgets that are in use or have changed, and a few of the others in turn. An older note on
-an idle budget has the same amounts, so idle budgets cost the same however many there are.
+reads the budgets that are in use or have changed, and a few of the others in turn. An idle budget's
+amounts do not change, so its older note is still right. A pass therefore costs the same however
+many budgets are idle.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
 Waiting until something changes in a subtree that has no open task.
 
-Such a subtree's workers can gain nothing from any other change. One waiting call at a time compares
+No change outside such a subtree can give its workers a task. One waiting call at a time compares
 the store's changes with all the subtrees, so a write costs the same however many workers are idle.
 """
 

@@ -35,7 +35,7 @@ async def until_turn(node: Node, event: Event | Reset | None, later: Subscriptio
     if not (rivals := _rivals(node)) or _is_first(node, rivals, event):
         return
     with trio.move_on_after(random.uniform(0, DEBOUNCE_S_MAX)):  # noqa: S311 - not a secret
-        # The wait for one task must not hold up the next, for which this node is first.
+        # End the wait early if this node is first for the task of a later event.
         for _ in range(QUIET_EVENTS_MAX):
             if _is_first(node, rivals, await anext(later)):
                 return
@@ -57,7 +57,8 @@ def _is_first(node: Node, rivals: list[NodeKey], event: Event | Reset | None) ->
     if not isinstance(event, Event) or event.type not in _OFFERING:
         return False
     if len(rivals) == 1 and event.actor in {node.node_key, *rivals}:
-        # Two nodes have no head starts, and the author has heard of the task first.
+        # With only two nodes there are no head starts. The event's author goes first, since it has
+        # heard of the task first.
         is_ahead = event.actor == node.node_key
     else:
         own = weight(node.node_key, event.node)
@@ -65,5 +66,6 @@ def _is_first(node: Node, rivals: list[NodeKey], event: Event | Reset | None) ->
     now_ms = node.now().wall_ms
     if not is_ahead or node.tasks.obstacle(event.node, now_ms) is not None:
         return False
-    # In a batch every node is first for some task, and all would claim at the same moment.
+    # With many ready tasks, every node is first for one, and all would claim at the same moment. So
+    # no node skips its wait then.
     return not any(islice(node.tasks.ready(now_ms), _QUIET_TASKS_MAX, None))

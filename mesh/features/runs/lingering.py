@@ -27,7 +27,8 @@ from mesh.worknode.steps import continued_line
 from mesh.worknode.suspension import deferral_ms
 from mesh.worknode.text import id_text
 
-#: A task's timeout is meant for one turn. So a run lingers only within this share of it.
+#: A task's timeout is meant for one turn of a conversation, but a lingering run may take several.
+#: So a run lingers only during this first share of the timeout.
 TIMEOUT_SHARE: Final = 0.1
 
 
@@ -81,7 +82,7 @@ async def linger(context: Context, args: StepsLingerArgs) -> Lingering:
         may_go_on = not _is_held_back(context, task) and await steps.retake_slot(context, task)
         return {"is_allowed": may_go_on, "seconds_max": None}
     seconds_max = _seconds_max(node, task)
-    # Only the end of a run renews the retries.
+    # Only the end of a run renews the retries, so a run that would renew them must not linger.
     must_end = args["renew_retries"] and _has_recovered(node, task)
     is_allowed = not must_end and (seconds_max is None or seconds_max > 0)
     if is_allowed:

@@ -46,7 +46,7 @@ class WorkerView(TypedDict):
 
     Attributes:
         name: The process id, and for a loop also its number. If another worker of the machine has
-            the same, `@` and the start of the process follow.
+            the same name, `@` and the process's start time follow.
         swarm: The path of the item below which it takes tasks, and `under` that item's id.
         skills: None if it takes tasks with any skills.
         jobs: None for `work()`, where the program decides how many tasks run at once.

@@ -78,7 +78,8 @@ _POLL_S: Final = 1.0
 #: while they keep asking.
 _FOLLOWER_POLL_S: Final = 10.0
 #: A waiter rests for this multiple of a search's duration, which keeps fruitless searches to a
-#: tenth of the node's time. It may owe `DEBOUNCE_S_MAX` of rest, so a few searches are free.
+#: tenth of the node's time. It rests only once it owes more than `DEBOUNCE_S_MAX`, so a few
+#: searches cause no delay.
 _REST_PER_SEARCH: Final = 9
 #: A request that has waited this long for a catch-up returns, so that its worker shows the reason.
 _CATCH_UP_S: Final = 10.0
@@ -426,7 +427,7 @@ class _Waiter:
             self._events.skip()
 
     async def _news(self, events: Subscription, empty: WorknodeId | None) -> Event | Reset | None:
-        """Wait for a change that may offer a task. None means that *events* has its event next."""
+        """Wait for a change that may offer a task. After None, its event is still in *events*."""
         if empty is not None:
             await self.queue.empty_subtrees.until_changed(self.context.node, empty)
             events.skip(but=QUIET_EVENTS_MAX)
@@ -539,7 +540,8 @@ async def held_claim(context: Context, *, besides: WorknodeId | None = None) -> 
     Return a task that the calling worker has already claimed, if any.
 
     This happens when the response to its earlier request was lost. That request may have ended
-    before a majority had stored the claim, which is released if that fails now.
+    before a majority had stored the claim. So wait for the majority now, and release the claim if
+    that fails.
     """
     node = context.node
     caller = Caller.of(context)

@@ -34,7 +34,7 @@ class Cursor:
         past: A digest of what stands of the part's earlier runs. It changes if another line wins.
         is_closed: No more is read of this run's file.
         open: The steps of which the reader has items, and which were not known to be stored.
-        given: Amid several resets: a digest of them all, and how many the reader has got.
+        given: Between the resets of one set: a digest of the set, and how many the reader has got.
     """
 
     task: str

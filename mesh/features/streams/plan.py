@@ -21,7 +21,8 @@ from mesh.worknode.steps import Line, Step, continued_line, line_of_claim, steps
 from mesh.worknode.task_state import LOST
 from mesh.worknode.task_state import Step as Claim
 
-#: Through how many later parts the winner of a split is traced back. Both sides created each.
+#: After a split, both sides may have created the same later parts, and a later part decides which
+#: side has won. This is the most parts that are searched for that winner.
 _PARTS_MAX: Final = 50
 
 
@@ -101,7 +102,7 @@ class Plan:
         )
 
     def kept_before(self, index: int) -> list[str]:
-        """Return the ids of the items that stand of the runs before *index*."""
+        """Return the ids of the standing items that the runs before *index* have emitted."""
         earlier = (it for run in self.runs[:index] for it in self.marks.get(run, ()))
         return [it.mark.id for it in earlier if it.is_kept]
 

@@ -33,7 +33,9 @@ CURRENT_PART: Final = "part"
 _RENEW_S: Final = 30.0
 #: A mark can arrive before its lines. After this long, the reader asks whether they were lost.
 _OVERTAKEN_S: Final = 0.25
-#: The results in the gaps of one answer, beyond its first.
+#: More bytes than any run's file has.
+_WHOLE_FILE: Final = 1 << 62
+#: One answer takes no further gap once the results in its gaps exceed this size.
 _GAP_CHARACTERS_MAX: Final = 256 * 1024
 _FIRST_VERSION: Final = (0, 11)
 _ID: Final = re.compile(ID_PATTERN)
@@ -74,7 +76,7 @@ class Reader:
         self._is_woken = False
         self._is_stale = True
         self._plan: Plan
-        #: Of the cursor's run in the plan; None if this node does not know that run yet.
+        #: The index of the cursor's run in the plan; None if this node does not know that run yet.
         self._index: int | None = None
         #: The ids that stand with earlier runs, and those that this run has stored.
         self._skipped = frozenset[str]()
@@ -253,7 +255,7 @@ class Reader:
         return (unstored | discarded) - kept - self._skipped
 
     def _resets(self, steps: set[str]) -> list[Item]:
-        """Return the resets that the reader has yet to get. If they have changed, that is all."""
+        """Return the resets that the reader has yet to get: all of them, if *steps* has changed."""
         cursor = self.cursor
         ordered = sorted(steps)
         digest = hashlib.blake2b(" ".join(ordered).encode(), digest_size=4).hexdigest()
@@ -277,7 +279,7 @@ class Reader:
         if kind != "reset":
             # The step may be withdrawn once more, and the reader must then get that reset too.
             cursor.given = ""
-        # Each part has steps with the same keys.
+        # Different parts have steps with the same keys, so add the part's number.
         step = step and f"{cursor.part}-{step}"
         return {"kind": kind, "step": step, "name": name, "value": value, "cursor": cursor.text()}
 
@@ -311,7 +313,8 @@ class Reader:
         items = self._items(lines)
         if not is_at_end(lines):
             return items, 0
-        # Each known mark was stored after its lines were written, so the file has lost any others.
+        # Each known mark was stored after its lines were written. So lines that are still missing
+        # at the end of the file are lost.
         items += self._gaps()
         if not self._lacking():
             self._read_at_s = trio.current_time() + _RENEW_S
@@ -332,7 +335,7 @@ class Reader:
         if not self._can_emit(run):
             return 0
         if run in {self._plan.runs[-1], self._plan.finisher}:
-            return 1 << 62
+            return _WHOLE_FILE
         return max((it.mark.end - self.cursor.offset for it in self._lacking()), default=0)
 
     def _items(self, lines: bytes) -> list[Item]:
@@ -348,7 +351,8 @@ class Reader:
                     elif value and step not in cursor.open and step not in self._stored:
                         cursor.open = [*cursor.open, step][-OPEN_STEPS_MAX:]
                     items.append(self._item("value" if value else "reset", step, name, *value[:1]))
-        # Only a faulty peer sends a part of a line. The reader must not ask for it for ever.
+        # Only a faulty peer sends an incomplete line. Skip it, or the reader would ask for it for
+        # ever.
         cursor.offset += len(rest)
         return items
 

@@ -152,7 +152,11 @@ async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
 async def _note_keyed(
     context: Context, maker: WorknodeId, keyed: Iterable[tuple[Any, str | None]], era: str | None
 ) -> None:
-    """A task with a key of the program's own may be awaited by others too, so it is no child."""
+    """
+    Record the keyed tasks that *maker* has created.
+
+    A task with the program's own key is not a child, since other tasks may wait for it too.
+    """
     children: list[WorknodeId] = []
     others: list[WorknodeId] = []
     for task, key in keyed:

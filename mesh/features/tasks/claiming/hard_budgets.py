@@ -107,7 +107,11 @@ def _has_run(node: Node, task: WorknodeId) -> bool:
 
 
 def _is_in_tenant(node: Node, task: WorknodeId) -> bool:
-    """A tenant's conversation is one task, so only `--per-task` judges such a task by itself."""
+    """
+    Whether *task* is in a tenant, where only `--per-task` limits a single task.
+
+    One conversation is one task, and may rightly use all of its tenant's budget.
+    """
     node.tasks.refresh()
     return node.tasks.tenant_of(task) is not None
 
@@ -115,16 +119,16 @@ def _is_in_tenant(node: Node, task: WorknodeId) -> bool:
 def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
     """Return the hard budgets of which *task* alone has used a whole limit, or `--per-task`."""
     task = current_part(node.replica.store, task)
-    is_tenants = _is_in_tenant(node, task)
+    is_in_tenant = _is_in_tenant(node, task)
     budgets = hard_spending(node, task) if _has_run(node, task) else []
-    if is_tenants:
+    if is_in_tenant:
         budgets = [spending for spending in budgets if spending.budget.per_task_micros]
     used = _used_by(node, task) if budgets else {}
 
     def is_reached(budget: Budget) -> bool:
         if 0 < budget.per_task_micros <= used["cost_micros"]:
             return True
-        return not is_tenants and any(
+        return not is_in_tenant and any(
             0 < most <= used[unit] for unit, most in budget.limits.items()
         )
 

@@ -19,7 +19,7 @@ REST_MS_MAX: Final = 60_000
 
 
 def waits_for_tenant_budget(node: Node) -> Callable[[WorknodeId], bool]:
-    """Return a test of whether a free task's tenant has used up its budget, for one moment."""
+    """Return a test of whether a free task's tenant is at its budget. Use it for one query only."""
     at_budget = cache(partial(tenants_at_budget, node))
 
     def waits(task: WorknodeId) -> bool:
@@ -35,7 +35,7 @@ def rest_if_at_limit(node: Node, tenant: WorknodeId) -> bool:
     """
     Let a tenant rest if only time, or a change in it or in its swarm, can give it room.
 
-    Return whether it is such a tenant. Any other item is none.
+    Return whether it rests. An item that is no tenant never does.
     """
     if not node.tasks.is_tenant(tenant):
         return False

@@ -108,7 +108,7 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
     if part is not None and context.node.tasks.is_open(task_id) and not is_given_up(store, part):
         return await _done_in_part(context, part, args)
     if part is not None and args["override"] is not None:
-        # Gates are those of the address.
+        # The gates belong to the address, so an override must complete the address.
         task_id = part.address
     return await _done(context, task_id, args)
 

@@ -221,7 +221,8 @@ async def _call_off(context: Context) -> None:
     """End what goes on below cancelled goals and swarms."""
     node = context.node
     await _stop_runs(node, node.tasks.claimed([node.node_key]))
-    # A task that waits for its children need not change, and would then never be settled.
+    # A task that waits for its children gets no write of its own, so nothing else would cancel
+    # those children.
     for task in node.tasks.mapping():
         await pass_cancellation_on(context, task)
 

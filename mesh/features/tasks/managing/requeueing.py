@@ -11,7 +11,7 @@ from mesh.worknode.task_state import FREE
 
 
 async def requeue(context: Context, task: WorknodeId, *, is_afresh: bool = False) -> None:
-    """With *is_afresh*, also if the task's `on_failure` has begun."""
+    """Requeue *task*. If its `on_failure` has begun, it runs again only with *is_afresh*."""
     async with context.node.one_entry():
         if revival := revival_writes(context.node.replica.store, task, is_afresh=is_afresh):
             await context.submit(revival)
@@ -20,7 +20,7 @@ async def requeue(context: Context, task: WorknodeId, *, is_afresh: bool = False
 
 
 def has_expired(context: Context, task: WorknodeId) -> bool:
-    """A lifetime bounds the wait for a claim, and not that for a review or an answer."""
+    """Whether *task* has expired. One that waits for a review or an answer does not expire."""
     node = context.node
     node.tasks.refresh()
     current = node.tasks.row(current_part(node.replica.store, task)) or node.tasks.row(task)

@@ -36,7 +36,8 @@ from mesh.worknode.steps import (
 )
 from mesh.worknode.suspension import clearing_writes
 
-#: An older node would begin a task from its first input, and cancel the part.
+#: The first release that can rewind a part. An older node would cancel the part, and begin the task
+#: from its first input.
 _PARTS_VERSION: Final = (0, 11)
 _NAMED_MAX: Final = 5
 _NAMES_CHARACTERS_MAX: Final = 500
@@ -51,7 +52,8 @@ class _Rewind:
         part: What has the steps: the task's last part, or the task itself.
         state: What `_state` returned when this was planned.
         repeated: The names of the stored steps that run again.
-        era_of_children: Under which an unfinished `task.map` finds its children; None for new ones.
+        era_of_children: The era under which an unfinished `task.map` finds its children; None if it
+            creates new ones.
         run: The name of the copy.
     """
 
@@ -128,7 +130,7 @@ def _plan(context: Context, task: WorknodeId, step: str | None) -> _Rewind:
     """Raises NotFound if the task lacks *step*, and Precondition if it cannot run again."""
     replica = context.node.replica
     require_unpruned(replica.store, task)
-    # This refuses an archived task.
+    # Called only to refuse an archived task; the writes are not used.
     reopen_writes(context, task, None)
     has_failed = _stage(context, task) is Stage.FAILED
     part = parts.current_part(replica.store, task) if has_failed else _ended_part(context, task)
@@ -207,7 +209,8 @@ async def _begin(context: Context, plan: _Rewind) -> None:
     node = context.node
     await context.submit(_reopening(context, plan))
     # The new era is the timestamp of those writes. Nothing may suspend between the two requests, so
-    # that they share a commit. The guards have just allowed the same caller a fresh start.
+    # that they share a commit. The second request can skip the guards, since they have just allowed
+    # this caller a fresh start.
     era = era_of(node.replica, plan.part)
     first = rewinds.first_writes(plan.part, plan.run, era, plan.era_of_children or era)
     await node.submit(first, session=context.session)
@@ -234,6 +237,6 @@ def _opening(context: Context, item: WorknodeId) -> list[Write]:
 
 
 async def _requeue_failed_children(context: Context, part: WorknodeId) -> None:
-    """The task would otherwise fail on them at once."""
+    """Requeue the failed children of a map, or the task would fail on them again at once."""
     for child in sorted(without_handled(context, failed_children(context, part))):
         await requeue(context, child)
