@@ -120,7 +120,8 @@ def _redirected(
     try:
         named = resolve(replica, arguments["node"])
     except (NotFound, UsageError):
-        # The handler may first have other arguments to refuse, or a better hint.
+        # Leave the error to the handler, which may refuse another argument first, or have a better
+        # hint.
         return arguments
     choose = current_part if operation.after_restart == "part" else address_of
     chosen = choose(replica.store, named)

@@ -2,8 +2,8 @@
 The refusal of an empty value for an argument that limits a right or a worker.
 
 Such a value usually comes from a variable that is not set. If it counted as omitted, a ticket would
-grant the whole mesh, and a worker would take the tasks of every swarm. The node checks each call,
-and so do the command line and the SDK, whose node may be older.
+grant the whole mesh, and a worker would take the tasks of every swarm. The node checks each call.
+The command line and the SDK check too, since their node may be older.
 """
 
 from __future__ import annotations

@@ -128,9 +128,10 @@ class Operation(NamedTuple):
             handler filters anything else that it reads with `Context.can_see`.
         has_custom_command: Whether its command is hand-written in `cli.commands`, because it does
             more than send the request and print the result.
-        after_restart: What the handler gets as `node` if that is a task that has restarted, or one
-            of its parts: the item as `named`, the task's `address`, or the current `part` in place
-            of an address. The twin tests show whether the choice is right.
+        after_restart: What the handler gets as `node` if the caller names a restarted task or one
+            of its parts. `named` is the item itself, `address` the task's address, and `part` the
+            current part in place of an address. The tests that compare a restarted task with its
+            twin show whether the choice is right.
     """
 
     name: str

@@ -56,10 +56,9 @@ class ConditionEvaluator:
 
     def reads_stage(self, trigger: Trigger, node: WorknodeId) -> bool:
         """Whether the trigger's filter reads the stage of a task, rather than a user's field."""
-        if (
-            not names_stage(trigger.condition)
-            or kind_of(self.view.replica.store, node) not in CLAIMABLE
-        ):
+        if not names_stage(trigger.condition):
+            return False
+        if kind_of(self.view.replica.store, node) not in CLAIMABLE:
             return False
         if any(kind.field("stage") for kind in self._registry.kinds.values()):
             return False

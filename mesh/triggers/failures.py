@@ -68,7 +68,8 @@ def ending_of(backlog: Backlog, task: WorknodeId, now_ms: int) -> Ending | None:
 class EndingSwarms:
     """Finds the open tasks that a change of their swarm may end, without a write to them."""
 
-    #: For each swarm that is cancelled or limits its tasks' lifetime: those two facts.
+    #: By swarm: whether it is cancelled, and its tasks' lifetime. A swarm with neither has no
+    #: entry.
     _known: dict[WorknodeId, tuple[bool, int | None]] = field(factory=dict)
 
     def affected(self, backlog: Backlog, changed: WorknodeId) -> Iterator[WorknodeId]:

@@ -2,8 +2,9 @@
 When a task's stage changes without a write to the task.
 
 A stage is derived from the clock, the task's prerequisites and its ancestors. So a trigger on
-`stage` must look at a task when one of those changes, and must date that change by them. The date
-is a function of the replica, so a restart neither repeats a firing nor loses one.
+`stage` must look at a task when one of those changes, and must take the date of the new stage from
+that change. The date is a function of the replica, so a restart neither repeats a firing nor loses
+one.
 """
 
 from __future__ import annotations
@@ -74,8 +75,8 @@ def _prerequisites_ended_ms(backlog: Backlog, task: WorknodeId) -> Iterator[int]
 class StageFollower:
     """Finds the open tasks whose stage may have changed because another item has changed."""
 
-    #: What each container has last passed on to the tasks below it. A swarm changes far more often
-    #: than that, and may have a hundred thousand tasks.
+    #: What each container has last passed on to the tasks below it. Most changes of a swarm leave
+    #: that as it is, and must not cause a visit to each of a hundred thousand tasks.
     _passed_on: dict[WorknodeId, tuple[object, ...]] = field(factory=dict)
 
     def affected(self, backlog: Backlog, changed: WorknodeId) -> Iterator[WorknodeId]:

@@ -35,7 +35,7 @@ APPROVED: Final = "_approved"
 #: The wall-clock time of a change whose timestamp was in the future, as after a clock's error. It
 #: is in the namespace of `APPROVED` if the trigger has that.
 CHANGED_AT: Final = "_changed_ms"
-#: The time that a schedule still owed at its last change, because an active task held it back. It
+#: The firing that a schedule still owed at its last change, because an active task held it back. It
 #: is in the namespace of `CHANGED_AT`.
 OWED: Final = "_owed"
 #: The times from which a condition reads tasks' stages; the earliest counts. Releases up to 0.10.0

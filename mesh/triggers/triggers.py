@@ -191,9 +191,10 @@ class Triggers:
             updated_ms = self._updated_ms(node)
             for trigger in watching:
                 is_old = trigger.type == "event" and updated_ms < trigger.since_ms
-                if (
-                    is_old and not names_stage(trigger.condition)
-                ) or trigger.place not in ancestors:
+                # A stage can change without a write, so even an old item may come to match.
+                if is_old and not names_stage(trigger.condition):
+                    continue
+                if trigger.place not in ancestors:
                     continue
                 if trigger.type == "idle":
                     self._note_work(trigger, node, wall_ms)
@@ -258,7 +259,7 @@ class Triggers:
             yield Action(trigger.node, trigger.place, (), describe_error(error))
 
     def _begin_stages(self, trigger: Trigger, item: Item) -> Iterator[Action]:
-        """Record from when a trigger that an older release has stored reads stages."""
+        """For a trigger that an older release has stored, record when it begins to read stages."""
         if trigger.stages_since_ms is not None or not names_stage(trigger.condition):
             self._first_seen_ms.pop(trigger.node, None)
             return
@@ -331,7 +332,7 @@ class Triggers:
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 
     def _failure_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """Nothing is written at an expiry, so a task that may expire is looked at again then."""
+        """An expiry writes nothing, so put a task that may expire on the agenda for that time."""
         task = item[1]
         backlog = self._evaluator.view.backlog
         wall_ms = self._evaluator.wall_ms

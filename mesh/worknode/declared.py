@@ -2,8 +2,8 @@
 Declared tasks as stored in the tree: the tasks of a `mesh.App`, and those of its `on_failure`.
 
 A task's handler is the skill `handler:NAME`, so every release routes the task. The app's own calls
-repeat that name in a hidden *marker*. Only a marked task is kept from loops without skills, since
-a user may have had such a skill before.
+repeat that name in a hidden *marker*. Only a marked task is kept from loops without skills, since a
+user may have used a skill of that form for ordinary tasks.
 
 A task that ends without a result gets one task of `on_failure`, its *hook*, in each *round*. A new
 round begins when the task is brought back, and a hook of an earlier round then does nothing. A hook
@@ -28,7 +28,7 @@ from mesh.worknode.store import Store
 from mesh.worknode.tenants import tenant_of
 from mesh.worknode.text import Json, node_of, node_value
 
-#: Marks a task that goes on at its tenant's budget and rate.
+#: Marks a task that is exempt from its tenant's budget and rate.
 EXEMPT: Final = "_tenant_exempt"
 #: The actions of an app's triggers. Older nodes do not know them, and so create no unmarked task.
 CREATE_DECLARED: Final = "create_declared"
@@ -55,19 +55,21 @@ def declaration_writes(task: WorknodeId, handler: str, *, is_exempt: bool) -> li
         AddToSet(task, NS_PLAIN, "skills", skill_of(handler)),
         SetRegister(task, NS_PLAIN, HANDLER, handler),
     ]
-    return [*writes, SetRegister(task, NS_PLAIN, EXEMPT, True)] if is_exempt else writes
+    if is_exempt:
+        writes.append(SetRegister(task, NS_PLAIN, EXEMPT, True))
+    return writes
 
 
 # -- budgets ------------------------------------------------------------------------------------
 
 
 def is_exempt(store: Store, task: WorknodeId) -> bool:
-    """Whether a task, or the task of which it is a part, goes on at its tenant's limits."""
+    """Whether a task, or the task of which it is a part, is exempt from its tenant's limits."""
     return bool(handler_of(store, task)) and _value(store, address_of(store, task), EXEMPT) is True
 
 
 def creates_exempt_tasks(action: Json) -> bool:
-    """Whether a trigger with this action does."""
+    """Whether a trigger with this *action* creates tasks that are exempt from a tenant's limits."""
     if not isinstance(action, dict):
         return False
     spec = action.get(CREATE_DECLARED)

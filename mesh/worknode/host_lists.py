@@ -4,8 +4,8 @@ Which lists of hosts decide about a `once` step, also while a swarm's list chang
 Each list that a swarm is given is appended to a log on that swarm. A list is *settled* once one of
 its hosts has passed a barrier with it and with the lists before it, and then another barrier with
 it alone. Its majority then stores all that the earlier majorities did. Until then, the earlier
-lists count as well. Of two concurrent changes one sees the other, and only the last known list is
-ever settled.
+lists count as well. If two lists are given concurrently, the barriers of one will reveal the other.
+Only the last known list is ever settled.
 
 Before a swarm's first list come those of the swarms above, and before all of them the founder
 alone. "Above" follows origins, as grants do, since the sides may disagree about a move.
@@ -28,7 +28,8 @@ from mesh.worknode.reading import Readable, log
 
 #: On a swarm: each list that it was given. Every replica requires ADMIN in this namespace.
 LISTS: Final[CellKey] = (NS_CONFIG, "_host_lists", LOG)
-#: On a swarm: the `at` of each settled list. It counts only from one of that list's hosts.
+#: On a swarm: the `at` of each settled list. A record counts only if one of that list's hosts has
+#: written it.
 SETTLED: Final[CellKey] = (NS_PLAIN, "_host_lists_settled", LOG)
 #: Tells apart two lists with the same timestamp.
 _AUTHOR_BYTES: Final = 8
@@ -99,7 +100,7 @@ def quorums(
 
 
 def has_covered(asked: Iterable[HostList], deciding_now: Iterable[HostList]) -> bool:
-    """Whether a barrier with the lists *asked* counts, although it may have brought new lists."""
+    """Whether a barrier with the lists *asked* counts: it has revealed no new deciding list."""
     covered = {(it.at, it.hosts) for it in asked}
     return all((it.at, it.hosts) in covered for it in deciding_now)
 

@@ -1,10 +1,11 @@
 """
 Locks: sibling tasks with the same lock go on one at a time, each from its first claim to its end.
 
-A lock is only a name in a hidden field of its tasks, since documents and orders are too many for an
-item each. Every node derives the same line of tasks for each lock, and the first in the line has
-it. Tasks that have begun come first, by their first claims, and the others follow in the order of
-their creation. Like `agents_max`, a lock is advice: machines that are apart each have a holder.
+A lock is only a name in a hidden field of its tasks, since an item for each locked document or
+order would be too costly. Every node derives the same line of tasks for each lock, and the first
+task in that line holds the lock. Tasks that have begun come first, by their first claims, and the
+others follow in the order of their creation. Like `agents_max`, a lock is advice: machines that are
+apart each have a holder.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ LOCK: Final = "_lock"
 
 
 class Lock(NamedTuple):
-    """A lock's name counts among the children of one parent."""
+    """A lock. Only tasks with the same *parent* and the same *name* share it."""
 
     parent: WorknodeId
     name: str
@@ -53,12 +54,17 @@ def lock_writes(task: WorknodeId, name: str | None) -> list[Write]:
 
 
 def begun_hlc(store: Store, parts: Collection[WorknodeId]) -> int | None:
-    """Return a task's first claim since it last ended. *parts* has the task and its current one."""
+    """
+    Return the timestamp of a task's first claim since it last ended.
+
+    *parts* has the task and its current part.
+    """
     claims = [hlc for part in parts for hlc in _started_hlcs(store, part)]
     if not claims:
         return None
     revived = max(revived_hlc(store, part) for part in parts)
-    # A new limit on retries or on the lifetime counts as a revival, but ends no claim.
+    # A new limit on retries or on the lifetime counts as a revival, but ends no claim. So a claim
+    # that is still held counts even if it is older than the revival.
     holders = (store.task_state(part).holder for part in parts)
     held = [holder.hlc for holder in holders if holder is not None]
     return min((hlc for hlc in claims if hlc > revived or hlc in held), default=None)

@@ -3,7 +3,7 @@ Which task of a schedule without overlaps has the turn.
 
 Such a schedule creates no task while one of its tasks is *active*: open, and neither failed nor
 expired. A redrive or a partition can still give it several. Then only one is offered, and the
-others wait for it. Like every rule of the backlog, this is advice: a claim by id passes it.
+others wait for it. Like every rule of the backlog, this is advice: a claim by id ignores it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ def is_created_beside(store: Store, task: WorknodeId, trigger: WorknodeId) -> bo
     """
     Whether *task* was created where *trigger* creates its tasks.
 
-    Any task can name a trigger. A member that may write only elsewhere must not stop it that way.
+    Any task can name a trigger as its creator. Without this test, a member that may write only
+    elsewhere could hold up the schedule with such a task.
     """
     own = store.origins.get(task)
     other = store.origins.get(trigger)

@@ -125,10 +125,9 @@ def _era_of_parts(store: Store, address: WorknodeId, since_hlc: int | None = Non
     """Return the era of an address's parts after its last fresh start, or after *since_hlc*."""
     since_hlc = fresh_start_hlc(store, address) if since_hlc is None else since_hlc
     cell = store.cell(address, _CONTINUED)
-    is_continued = isinstance(cell, RegisterCell) and cell.hlc >= since_hlc
-    return (
-        _hexadecimal(cell.value) if isinstance(cell, RegisterCell) and is_continued else since_hlc
-    )
+    if isinstance(cell, RegisterCell) and cell.hlc >= since_hlc:
+        return _hexadecimal(cell.value)
+    return since_hlc
 
 
 def continuation_writes(store: Store, part: Part) -> list[Write]:
@@ -144,10 +143,10 @@ def ended_part(replica: Readable, task: WorknodeId) -> WorknodeId:
     store = replica.store
     last = last_part(replica, task)
     part = part_of(store, last)
-    is_kept = part is not None and part.era >= _era_of_parts(
-        store, task, reopening_hlc(store, task)
-    )
-    return last if is_kept else task
+    if part is None:
+        return task
+    era = _era_of_parts(store, task, reopening_hlc(store, task))
+    return last if part.era >= era else task
 
 
 def restarted_era(store: Store, task: WorknodeId) -> int | None:

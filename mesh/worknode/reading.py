@@ -208,7 +208,7 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
 
 
 def _working_node(replica: Readable, task: WorknodeId, record: Worknode) -> NodeKey | None:
-    """Return the node whose gossip on a task's progress counts, since it holds it or its part."""
+    """Return the node that holds a task or its part. Only that node's gossip on progress counts."""
     store = replica.store
     if (holder := record.task_state(store.order).holder) is not None:
         return replica.table.authors[dot_entry(holder.at)]

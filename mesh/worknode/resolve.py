@@ -167,7 +167,7 @@ def _candidates(store: Store, parent: WorknodeId, name: str) -> list[WorknodeId]
 def _has_name(replica: Readable, node: WorknodeId, name: str, normalize: Normalizer) -> bool:
     """Return whether *name* is an item's title or sanitized title, or its short id if untitled."""
     if swarm_of(replica.store, node) is not None:
-        # Another spelling may be another customer.
+        # A tenant's name must match exactly, since another spelling may be another customer.
         return name in {title_of(replica, node), name_of(replica, node)}
     title = composed(title_of(replica, node))
     return normalize(name) in {

@@ -1,7 +1,7 @@
 """
 A *rewind*: a fresh start whose first run is a copy of the task's earlier records.
 
-A released node reads that copy as it reads any run, so its workers continue it too.
+A node of an earlier release reads that copy like any other run, so its workers continue it too.
 
 A copy may need many entries. But a run counts only once its first record has arrived, and only that
 record names the era. So the other records are stored beforehand, and change nothing. The first is a
@@ -21,7 +21,8 @@ from mesh.core import step_keys
 from mesh.core.writes import Write
 from mesh.worknode.steps import Line, Step, is_yes, step_batches
 
-#: These describe the earlier line itself. A part's start stays in its first era.
+#: These records describe the earlier line itself, so a copy must not have them. A part's start
+#: stays in the part's first era.
 _NEVER_COPIED: Final = frozenset({step_keys.FLAG_KEY, step_keys.START_KEY, step_keys.REWIND_KEY})
 
 
@@ -72,7 +73,7 @@ def kept_records(line: Line, cut: int, confirmations: Container[str]) -> list[St
 
 
 def _left_out(step: Step) -> Step:
-    """Return a note that only lets the items stand that were emitted before *step*."""
+    """Return a note with only the marks of *step*, so that its emitted items still stand."""
     return evolve(step, key=step_keys.LEFT_OUT_KEY, text='""', arguments="", within="")
 
 

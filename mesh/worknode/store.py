@@ -68,8 +68,8 @@ _TREE_WAITING_MAX: Final = 4_096
 STATUS: Final = (NS_WORK, "status")
 #: The field whose current value is also gossiped outside the log; see `mesh.swarm.progress`.
 PROGRESS: Final = (NS_WORK, "progress")
-#: On a task that has restarted: the latest era in which it has, in hexadecimal.
-#: See `mesh.worknode.parts`.
+#: On a task that has restarted: the era of its latest restart, in hexadecimal. See
+#: `mesh.worknode.parts`.
 RESTARTED: Final[CellKey] = (NS_PLAIN, "_restarted", REGISTER)
 
 #: One node's current progress: task → (stamp, percent).

@@ -1,9 +1,9 @@
 """
 The queues of tenants, and the order in which they take turns.
 
-A tenant ranks as its most urgent task would if that had been created at the tenant's latest claim.
-So within a priority, the tenant that has waited longest is next. A search gets one task of each
-tenant, then a second one of each, and so on.
+A tenant has the rank of its most urgent task, as if that task had been created at the tenant's
+latest claim. So within a priority, the tenant that has waited longest is next. A search gets one
+task of each tenant, then a second one of each, and so on.
 
 Tenants that may start nothing have waited longest, so each search would begin by passing over all
 of them. A search that finds such a tenant lets it *rest*, and the workers' searches then leave it
@@ -32,7 +32,7 @@ class Line(NamedTuple):
 
     Attributes:
         swarm: The parent of the tenants.
-        is_exempt: Whether the tasks go on at their tenant's budget and rate.
+        is_exempt: Whether the tasks are exempt from their tenant's budget and rate.
         handler: Their declared handler, if they have one.
     """
 
@@ -67,7 +67,8 @@ class TenantQueues:
     _claimed_hlc: dict[WorknodeId, int] = field(factory=dict)
     _resting_until_ms: dict[WorknodeId, int] = field(factory=dict)
     _wakings: list[tuple[int, WorknodeId]] = field(factory=list)
-    #: The rests that the next `advance` begins, since a search may still be reading the lines.
+    #: The rests that the next `advance` begins. They cannot begin at once, since a search may still
+    #: be reading the lines.
     _requested_rests: dict[WorknodeId, int] = field(factory=dict)
 
     def __len__(self) -> int:

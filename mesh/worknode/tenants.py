@@ -2,8 +2,8 @@
 Tenants as stored in the tree: the child swarms of a swarm that serves many customers.
 
 A tenant stores no settings. It reads its limit, budget and rate from its swarm unless it has its
-own, so a change of those is one write, and nothing ever visits an idle tenant. Since a tenant is a
-swarm, reports, pauses, grants and prunings need no special case for it.
+own, so changing them for all tenants takes one write, and nothing ever visits an idle tenant. Since
+a tenant is a swarm, reports, pauses, grants and prunings need no special case for it.
 
 A tenant's name is its title. `tenant_queues` has the order in which tenants take turns.
 """

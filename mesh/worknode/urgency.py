@@ -3,8 +3,8 @@ The order in which tasks are offered: by priority, then by creation.
 
 Two things raise a task's priority over time. After a day of waiting it rises by one step, but never
 to 0, so an old backlog cannot hold up an emergency. A task due within one day counts as 0, within
-two days as 1, and so on. A tenant's tasks do not rise with age, or yesterday's flood would pass the
-other tenants.
+two days as 1, and so on. A tenant's tasks do not rise with age, or one tenant's old backlog would
+overtake the other tenants' new tasks.
 """
 
 from __future__ import annotations

@@ -104,7 +104,7 @@ DECLARATION: Final = (
         "flag",
         default=True,
         is_cli_argument=False,
-        help="If false, that handler's task goes on at its tenant's budget and rate.",
+        help="If false, that handler's task is exempt from its tenant's budget and rate.",
     ),
 )
 _ANSWER: Final = "`name, version, help, open, status, fields: [{name, type, value, choices}]`"

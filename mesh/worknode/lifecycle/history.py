@@ -409,7 +409,11 @@ class History:
 
 
 def _knew(work: Fact, decision: Fact) -> bool:
-    """Like `saw`. But a node that has a task's stored fact also stores one with its result."""
+    """
+    Like `saw`, but legacy work has not seen a decision that another node has stored as a fact.
+
+    A node that had that fact would have stored a fact with its own result too.
+    """
     is_unaware = work.is_legacy and not decision.is_legacy and work.author != decision.author
     return work.saw(decision) and not is_unaware
 
