@@ -23,7 +23,7 @@ EndCause: TypeAlias = Literal[
 
 
 class End(NamedTuple):
-    """What a cause amounts to, and its words, in which `{detail}` is recorded with the cause."""
+    """A cause's outcome and explanation. `{detail}` stands for a text recorded with the cause."""
 
     outcome: RunOutcome
     explanation: str

@@ -33,8 +33,8 @@ class Probe(NamedTuple):
     """
     Where a job first looks for a task with which to test *breaker*.
 
-    That is in *group* if it is given, and else outside the *skipped* groups. It passes over the
-    tasks in *suspects*.
+    The job looks in *group* if that is given, and else outside the *skipped* groups. It passes over
+    the tasks in *suspects*.
     """
 
     breaker: Breaker
@@ -44,7 +44,7 @@ class Probe(NamedTuple):
 
 
 class Admission(NamedTuple):
-    """What a job may ask for: its *probes*, and then for up to *wait_s* any unskipped group."""
+    """A job tries its *probes*, then waits up to *wait_s* for a task of an unskipped group."""
 
     probes: list[Probe]
     skipped: list[str]
@@ -95,7 +95,11 @@ class GroupBreakers:
         return Admission(probes, [], math.inf)
 
     def skipped(self, now_s: float) -> list[str] | None:
-        """Return the groups that a job skips as it finishes; None if it needs an `admission`."""
+        """
+        Return the groups to skip in the claim that a job makes as it finishes a task.
+
+        None means that the job must not claim yet, but ask for an `admission`.
+        """
         is_probe_due = any(breaker.resume_at_s <= now_s for _, breaker in self.open())
         if is_probe_due or self.breaker_of(ONLY_GROUP) is not None:
             return None
@@ -149,7 +153,7 @@ class GroupBreakers:
         others = [it.group for it in self._failing.values()]
         is_news = self.whole.cause is not None or group.is_new_among(others)
         if self.whole.has_known_fault:
-            # The task may have failed of that fault, which says nothing about its group.
+            # The worker's own fault may have caused this failure, so do not blame the group yet.
             report = tell(self.whole)
             if self.whole.cause is not None:
                 return report
@@ -157,5 +161,7 @@ class GroupBreakers:
         failing = self._failing.get(group.key) or _Failing(group, Breaker(self.whole.pause_s_max))
         failing.failed_s = now_s
         put_newest(self._failing, group.key, failing, GROUPS_MAX)
-        reports = [tell(failing.breaker), *([tell(self.whole)] if is_news else [])]
+        reports = [tell(failing.breaker)]
+        if is_news:
+            reports.append(tell(self.whole))
         return next((it for it in reports if it.outcome is Outcome.WORKER_FAILED), reports[0])

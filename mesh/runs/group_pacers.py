@@ -40,7 +40,8 @@ class Tries:
 
     Attributes:
         pauses: The groups from which it may take one task each.
-        places: For those that have not been looked at yet, where in the queue to look first.
+        places: For each of those groups that has not been searched yet, where in its queue to look
+            first.
         until_s: When the request must end, since another try may be due.
     """
 
@@ -135,7 +136,11 @@ class GroupPacers:
         of_loop: Outlook | None,
         of_group: Outlook | None,
     ) -> bool:
-        """Return whether the task is spared. Each outlook counts its own tasks."""
+        """
+        Record a failure, and return whether the task is spared the use of an attempt.
+
+        *of_loop* counts the tasks of the whole loop, and *of_group* only those of *group*.
+        """
         if self.whole.is_off:
             return False
         failing = self.failing()

@@ -3,12 +3,12 @@ Groups: the sets of tasks whose failures a worker keeps apart.
 
 A group is the tasks of one tenant, or else of one swarm, that have the same declared handler. One
 customer's revoked key, or one kind's bug, then pauses only its group. A broken worker or an outage
-fails in every group, so the worker pauses as a whole when three groups newly fail. The groups of
-one tenant count as one for that, and so do those of one handler.
+fails in every group, so the worker pauses as a whole when three groups begin to fail. In that
+count, all groups of one tenant count as one, and so do all groups of one handler.
 
 A handler's tasks in all tenants are a further, *wider* group. It stands between a tenant's group
-and the whole, and pauses when three tenants newly fail. So a bug in one handler of a service
-pauses that handler, and neither each of ten thousand tenants in turn nor the other handlers.
+and the whole, and pauses when three tenants begin to fail. So a bug in one handler pauses that
+handler for all tenants at once, and the other handlers go on.
 
 `group_pacers` applies this to a Python loop, and `group_breakers` to `mesh work`.
 """
@@ -67,7 +67,7 @@ class Group(NamedTuple):
         return [self] if self.wider is None else [self, self.wider]
 
     def is_new_among(self, failing: Iterable[Group]) -> bool:
-        """Whether this group's failure is news for the worker as a whole."""
+        """Whether this group or its tenant is not yet *failing*, and so counts for the whole."""
         if self.is_tenant:
             return all(other.swarm != self.swarm for other in failing)
         return all(other.key != self.key for other in failing)

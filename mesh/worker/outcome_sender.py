@@ -221,7 +221,8 @@ class OutcomeSender:
                 raise
             if call.operation == "file_upload" and spool.may_pass(error):
                 self.connection.upload_later(call.arguments)
-            # The run's own line says that another has taken its place.
+            # Do not print this conflict, since the run's final line of output says that another run
+            # has taken its place.
             if (call.operation, error.code) != ("change_record", Conflict.code):
                 self.connection.echo(f"{self.assignment.task['short']}: {error.message}")
             return error

@@ -383,7 +383,7 @@ class Worker:
         if cause is not None and is_news:
             self.cancel_claim_waits()
             if not self.until_empty:
-                # A worker and its reviewer would both say it.
+                # Use `note`, since a worker and its reviewer would otherwise both print the notice.
                 self.connection.note(self._pause_notice(cause))
         return cause
 
@@ -496,7 +496,7 @@ class Worker:
         return timed_reason(reason, min(cause.reset_at_s, self.breaker.resume_at_s))
 
     def _reason_of_group(self) -> str:
-        """A tenant's trouble is its own, so it does not list the worker as paused."""
+        """Return why a group has paused. A tenant's pause does not list the worker as paused."""
         with self._lock:
             causes = [(group, it.cause) for group, it in self._breakers.open()]
         for group, cause in causes:
@@ -535,7 +535,7 @@ class Worker:
         return not self._is_landing() and self.is_empty(job)
 
     def _is_landing(self) -> bool:
-        """Whether a delivery is expected to land. If so, this takes a moment."""
+        """Whether a delivery is expected to land. If so, wait a moment before returning."""
         # This job must stay free for tasks, so it never lands anything itself.
         if not self._landing_lock.acquire(timeout=_IDLE_S):
             return True

@@ -118,7 +118,7 @@ class AgentDriver:
         )
 
     def pause(self, now_s: float) -> Report | None:
-        """Apply the reserve to the agent that would run next, so that it starts no fallback."""
+        """Apply the reserve to the agent that would run next. A reserve never starts a fallback."""
         if self.reserve is None:
             return None
         with self._lock:

@@ -29,7 +29,7 @@ class Reserve:
     folder: Path
     percent: int = 0
     _logins: dict[str, str] = field(factory=dict)
-    #: By agent. It stands in for a file that cannot be written.
+    #: By agent: the usage that could not be written to its file.
     _noted: dict[str, LoginUsage] = field(factory=dict)
     _warned: set[str] = field(factory=set)
     _lock: threading.Lock = field(factory=threading.Lock)
@@ -62,7 +62,7 @@ class Reserve:
             self._store(profile, self._usage(profile)._replace(limited_s=now_s))
 
     def warning_of_silence(self, profile: Profile) -> str | None:
-        """Return the warning for an agent whose run has reported no allowance, the first time."""
+        """Return the warning that an agent reports no allowance, unless it was given before."""
         with self._lock:
             if not self.percent or profile.name in self._warned:
                 return None

@@ -84,7 +84,7 @@ class AgentRun:
     clock: Callable[[], float] = SYSTEM.now
     session: Session | None = None
     reserve: Reserve | None = field(default=None, kw_only=True)
-    #: Those that the reserve was last given.
+    #: The allowances that were last passed to the reserve.
     _allowances: tuple[Allowance, ...] = field(default=(), init=False)
     #: The command line of a new session.
     _argv: tuple[str, ...] = field(init=False)

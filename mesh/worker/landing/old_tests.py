@@ -257,7 +257,7 @@ def _failure(
     if run.is_setup:
         if judge.merger.prepare(control, Use.EXPERIMENT) is not None:
             raise Unavailable(f"the old tests cannot run, since {run.name} {run.ending}")
-        # An outage may have ended just now.
+        # An outage may have ended just now, so run the check again.
         run = run_check()
     if run.has_failed:
         has_run = run.command == judge.merger.check and run.code != _NOT_FOUND

@@ -30,7 +30,7 @@ def require_broken(judge: TargetJudge) -> None:
                 f"{run.name} {run.ending}, which may be an outage, so no repair starts",
                 hint=f"if {remote.branch} is at fault, push a fix",
             )
-        # The outage may have ended just now.
+        # The outage may have ended just now, so check the tip again.
         run = judge.merger.run_check(tip)
     if not run.has_failed:
         judge.record(tip, None)

@@ -43,8 +43,8 @@ class BranchSweeper:
     _landed: object = None
     #: The commits of the server's branches at the last sweep.
     _looked_at: frozenset[str] = frozenset()
-    #: This clone's branches that the last sweep has found on the server, and of those the ones that
-    #: it has named.
+    #: This clone's branches that the last sweep has found on the server. `_named` has those of
+    #: which the user has been told.
     _published: frozenset[str] = frozenset()
     _named: frozenset[str] = frozenset()
 
@@ -91,7 +91,8 @@ class BranchSweeper:
         folder = server.link.tracking("")
         names = (it.removeprefix(folder) for it in server.repository.references(f"{folder}mesh/"))
         published = frozenset(it for it in names if f"{WORKED}/{_task_of(it)}" in found)
-        # One that is new may yet be deleted with its landing.
+        # Name only branches that the last sweep has found too, since a new one may yet be deleted
+        # with its landing.
         lasting = sorted((published & self._published) - self._named)[:ITEMS_MAX]
         self._published = published
         self._named &= published

@@ -18,7 +18,7 @@ _DOUBTFUL: Final = re.compile(r"(?i)change_?dir|ignore_outcome|ignore_errors|pla
 
 
 def runs_whole_suite(command: str, tox_ini: str) -> bool:
-    """Return False in any doubt, which only costs a second run of the tests."""
+    """Return False if in doubt, since a wrong False only costs a second run of the tests."""
     if (call := _PLAIN_CALL.fullmatch(command)) is None:
         return False
     settings = configparser.ConfigParser(interpolation=None, strict=False)

@@ -18,7 +18,8 @@ from mesh.worker.protocols import Client
 
 #: A branch is fresh for this long after its last commit. A guess: a slow review and check.
 FRESH_S: Final = 3_600
-#: So that they fit into one request, beside the other tasks that a worker passes over.
+#: The most such tasks, so that they fit into one request, beside the other tasks that a worker
+#: passes over.
 RIVALS_MAX: Final = 128
 
 

@@ -278,17 +278,17 @@ class GitWorkspace:
         local_files.copy_in(branch.worktree)
         may_reuse = is_new and not may_fail
         failed = prepare(branch.worktree, self.shell, self.setup, Use.TASK, may_reuse=may_reuse)
-        is_machines = is_bare
+        is_machine_at_fault = is_bare
         if failed is not None and not (is_bare or may_fail):
-            is_machines = self._fails_to_set_up(start.foreign[0])
-            if not is_machines:
-                # An outage may have ended between the two.
+            is_machine_at_fault = self._fails_to_set_up(start.foreign[0])
+            if not is_machine_at_fault:
+                # An outage may have ended between the two set-ups, so try the task's own again.
                 failed = prepare(branch.worktree, self.shell, self.setup, Use.TASK, may_reuse=False)
         if failed is None:
             return None
         step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"
         failure = f"{step} {failed.ending}: {last_lines(failed.output, 900)}"
-        if is_machines or machine.ran_out_of_space(failed.output, branch.worktree.folder):
+        if is_machine_at_fault or machine.ran_out_of_space(failed.output, branch.worktree.folder):
             raise machine.MachineTrouble(failure)
         if not may_fail:
             raise GitError(failure)

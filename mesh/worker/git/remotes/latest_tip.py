@@ -1,4 +1,4 @@
-"""The fetch before an agent starts, which is worth a try even while the server is left alone."""
+"""The fetch before an agent starts, which may end the pause that follows a failed fetch."""
 
 from __future__ import annotations
 
