@@ -1,4 +1,4 @@
-"""What the steps of an agent's run have in common with those of another run of that agent."""
+"""The names of an agent's steps, without what differs between two runs of that agent."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CALL_FUNCTION: Final = "agent.call"
 #: The size of the random tag in the names of a run's steps, as in `support 3fa2c1d0: request 2`.
 TAG_BYTES: Final = 4
 _TAG: Final = re.compile(rf" [0-9a-f]{{{2 * TAG_BYTES}}}(?=: )")
-#: The step whose result is that tag is named by this word and the agent's name.
+#: The first step of an agent's run draws that tag. Its name is this prefix and the agent's name.
 BEGIN_PREFIX: Final = "agent "
 _PLACE: Final = re.compile(r"(: request|: tool) [\d.]+")
 
@@ -23,13 +23,13 @@ def without_tag(step: str) -> str:
 
 
 def tag_drawn_by(step: str, text: str) -> str | None:
-    """Return the tag that a step with the stored result *text* has drawn, if it begins a run."""
+    """If *step* begins an agent's run, return the tag that its stored result *text* holds."""
     tag = text.strip('"')
     return tag if BEGIN_PREFIX in step and _TAG.match(f" {tag}: ") else None
 
 
 def without_drawn_tags(step: str, tags: Container[str | None]) -> str:
-    """Return any step's name without *tags*. A user's name may have an id of the same form."""
+    """Remove only these *tags* from a step's name, since a user's id may look like a tag."""
     return _TAG.sub(lambda found: "" if found[0].lstrip() in tags else found[0], step)
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-#: A report without a time of reset holds for this long. One run then looks again.
+#: A report without a time of reset holds for this long. Then one run may start, which brings a new
+#: report.
 UNDATED_S: Final = 3_600.0
 #: No report holds for longer, whatever reset it names. The longest window is a month.
 HOLDS_S_MAX: Final = 32 * 86_400.0
-#: The allowances that are kept for one login, and the characters of a name.
+#: How many allowances are kept for one login, and how many characters of each name.
 ALLOWANCES_MAX: Final = 8
 NAME_CHARACTERS_MAX: Final = 40
 
@@ -40,7 +41,7 @@ class Allowance(NamedTuple):
 
 
 def latest(allowances: Iterable[Allowance]) -> tuple[Allowance, ...]:
-    """Return the last report of each allowance, by name. Of equal times, the later one counts."""
+    """Return each allowance's last report, sorted by name. In a tie, the one listed later wins."""
     by_name: dict[str, Allowance] = {}
     for allowance in sorted(allowances, key=lambda it: it.reported_s):
         name = allowance.name[:NAME_CHARACTERS_MAX]

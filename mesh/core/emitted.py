@@ -4,8 +4,9 @@ The two stored forms of a stream: the lines of a run's file, and the marks in it
 Each line is JSON. `[ID, NAME, VALUE]` is an item of the step with that id and name, and
 `[ID, NAME]` withdraws that step's earlier items. The items outside any step have ids of their own.
 
-A *mark* is stored with a step. It says that the items with its id stand, and where they end in the
-run's file. A record has one mark for its step, and one for the items outside steps before it.
+A *mark* is stored with a step. It says that the items with its id *stand*, so that readers keep
+them, and where they end in the run's file. A record has one mark for its step, and one for the
+items outside steps before it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Final, NamedTuple
 VALUE_BYTES_MAX: Final = 64 * 1024
 #: Leaves room for a step's name, which has at most 200 characters of up to 12 bytes each.
 LINE_BYTES_MAX: Final = VALUE_BYTES_MAX + 4 * 1024
-#: How many of a result's strings a mark can name, and the size of a record's marks that follows.
+#: How many of a result's strings a mark can name, and the resulting limit on a record's marks.
 PIECES_MAX: Final = 100
 MARKS_BYTES_MAX: Final = 1_024
 ID_CHARACTERS: Final = 10
@@ -98,7 +99,7 @@ def is_outside(name: str) -> bool:
 
 def pieces_of(reply: str, result: str) -> tuple[int, ...]:
     """
-    Return the numbers of the strings in the JSON *result* that make up *reply*; none if it has not.
+    Return the numbers of the strings in the JSON *result* that make up *reply*; empty if none do.
 
     Each framework stores a reply in a form of its own. These numbers let a node find the text
     without knowing that form, and without a second copy in the log.

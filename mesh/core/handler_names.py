@@ -12,7 +12,7 @@ from mesh.core.errors import UsageError
 FIRST_VERSION: Final = (0, 11)
 #: The hidden field in which a declared task names its handler.
 HANDLER: Final = "_handler"
-#: Among a loop's skills, it says that the loop takes only tasks that name a handler.
+#: A loop with this skill takes only tasks that name a handler.
 ONLY_DECLARED: Final = "_app"
 #: Ends the name under which a handler's `on_failure` runs.
 ON_FAILURE: Final = ".on_failure"

@@ -85,8 +85,9 @@ TEXT_BYTES_MAX: Final = 64 * 1024
 BEAT_MS: Final = 15_000
 BEAT_MS_MIN: Final = 100
 BEAT_MS_MAX: Final = 3_600_000
-#: Signals within this time are one request to stop. A wrapper such as `uv run` or `timeout` passes
-#: on a signal that its whole process group has got. A guess.
+#: Signals within this time are one request to stop. A wrapper such as `uv run` or `timeout`
+#: forwards a signal that its whole process group has received, so the program gets that signal
+#: twice. A guess.
 SIGNAL_ECHO_S: Final = 1.0
 #: The default disk space for attached files and logs.
 FILES_QUOTA_MB: Final = 10 * 1024

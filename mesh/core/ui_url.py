@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
-#: So that a link fits into one line of a notice.
+#: The longest address, so that a link fits into one line of a notice.
 CHARACTERS_MAX: Final = 150
 _HOST: Final = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-f:.]+\]")
 _HTTPS_PORT: Final = 443
@@ -37,9 +37,9 @@ def parse_ui_url(value: object) -> str:
         raise ValueError(
             f"{name!r:.80} is not one host name of up to {CHARACTERS_MAX} ASCII characters"
         )
-    return (
-        f"https://{host}" if parts.port in {None, _HTTPS_PORT} else f"https://{host}:{parts.port}"
-    )
+    if parts.port in {None, _HTTPS_PORT}:
+        return f"https://{host}"
+    return f"https://{host}:{parts.port}"
 
 
 def hosts_of(ui_url: str) -> set[str]:

@@ -72,13 +72,14 @@ BATCH_MS_MAX: Final = 50
 #: that is committed alone costs several times as much. Any other input ends the wait. A busy node
 #: waits for `BURST_MS` instead.
 GATHER_S: Final = 0.02
-#: After a quiet time, this many commits need not wait. One task's entries come close together.
+#: After a quiet time, this many commits skip that wait. One task's entries come close together, and
+#: should not each be delayed.
 _UNGATHERED: Final = 5
 #: The delay before a rebuild after a second consecutive failure; it doubles up to the maximum.
 RECOVER_S_MIN: Final = 0.5
 RECOVER_S_MAX: Final = 15.0
-#: After a failed commit, the disk is tried this often, with about as much as a large write takes.
-#: An idle node would otherwise never learn that it can write again. Guesses.
+#: After a failed commit, the node makes a trial write this often, of about the size of a large
+#: write. An idle node would otherwise never learn that it can write again. Guesses.
 TRIAL_S: Final = 5.0
 _TRIAL_BYTES: Final = 64 * 1024
 _TRIAL_KEY: Final = "trial"
@@ -382,7 +383,8 @@ class Driver(Generic[E]):
         if self.is_busy(self._clock()):
             self._gather_until_s = began_s + BURST_MS / 1_000
             return
-        # Each commit moves that time on by one period, from up to `_UNGATHERED` periods ago.
+        # Each commit moves `_gather_until_s` on by `GATHER_S`. That time may lag by `_UNGATHERED`
+        # periods, so that many commits in a row need not wait.
         earliest_s = max(self._gather_until_s, began_s - _UNGATHERED * GATHER_S)
         self._gather_until_s = min(earliest_s, began_s) + GATHER_S
 

@@ -1,5 +1,5 @@
 """
-The side of live output on which the runs write: two further subjects of file transfer.
+Live output on the node whose runs write it. Its requests are two further subjects of file transfer.
 
 They need no new message, so any member relays them, also an older one.
 
@@ -30,16 +30,19 @@ from mesh.storage.run_output import output_path, read_lines
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.worknode.text import id_text
 
-#: A writer tells nobody of a line, so a held poll looks at the sizes of its files. It looks often
-#: for a few runs that are growing, and otherwise gathers lines, which costs less for each. Guesses.
+#: A writer does not announce a new line, so a held poll checks the sizes of the watched files. It
+#: checks often while a few runs are growing. Otherwise it checks every `_GATHER_S`, so that more
+#: lines share one answer. Guesses.
 _TICK_S_PER_RUN: Final = 0.002
 _GATHER_S: Final = 0.02
 _QUIET_S: Final = 0.5
-#: Keeps the looks at many files to a few percent of the node's time.
+#: The least pause for each watched run, so that checking many files takes only a few percent of the
+#: node's time.
 _REST_S_PER_RUN: Final = 0.000_1
 #: How long a poll is held without news.
 _HOLD_S: Final = 1.0
-#: Further polls are not held. A node accepts 16 requests from one neighbour, for files too.
+#: How many polls are held at once. A node accepts only 16 requests from one neighbour, and files
+#: need some of those.
 _HELD_MAX: Final = 8
 #: A session ends this long after its last request.
 _SESSION_S: Final = 30.0
@@ -139,7 +142,7 @@ class _Session:
             if lines := read_lines(watch.path, watch.offset, LINE_BYTES_MAX):
                 frames += _FRAME.pack(number, watch.offset, len(lines)) + lines
                 watch.offset += len(lines)
-                # The others go first next time.
+                # Move this watch to the end, so that the others go first next time.
                 self.watches[number] = self.watches.pop(number)
         if frames:
             self.grown_s = trio.current_time()

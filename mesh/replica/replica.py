@@ -315,7 +315,8 @@ class Replica:
             self._stop_writing(RESTORED)
             effects.append(Log("error", "home.restored", ()))
         if outcome.own_conflict and self.recovery.is_active:
-            # A head shows no conflict while it is beyond this log's end, which it would stay.
+            # The conflicting entry is refused, so this log never reaches the peer's head, and
+            # comparing heads would never show the conflict.
             self._stop_writing(DIVERGED_STORED)
         outcome.records += self._proofs(outcome)
         if outcome.stored and self.entry_store.ledger.is_keeper(self.author):

@@ -16,7 +16,7 @@ from mesh.storage.replacing import replace_file
 from mesh.storage.worker_registry import FOLDER as WORKERS
 
 _FOLDER: Final = Path(WORKERS, "logins")
-#: The year 3000.
+#: The limit on each stored number. As a time, it is the year 3000.
 _NUMBER_MAX: Final = 32_503_680_000
 
 
@@ -71,7 +71,7 @@ def read_all(home: Path) -> list[LoginUsage]:
 
 
 def write(home: Path, login: str, usage: LoginUsage) -> None:
-    """Store the *usage* of *login*, which is fit for a file's name. Raises OSError."""
+    """Store the *usage* of *login*, which must be a valid file name. Raises OSError."""
     (home / WORKERS).mkdir(mode=0o700, exist_ok=True)
     (home / _FOLDER).mkdir(exist_ok=True)
     replace_file(home / _FOLDER / login, json.dumps(as_rows(usage)))

@@ -1,8 +1,8 @@
 """
-The file in which starts save their options while `config.toml` is a link.
+The file in which a starting node saves its options while `config.toml` is a link.
 
-Homes are older than this file, so a user may have one of the same name. The first line tells them
-apart.
+Earlier releases did not use this file, so a user may have a *foreign* file of the same name. Only
+the node's own file begins with `HEADER`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def is_foreign(home: Path) -> bool:
 
 
 def is_ignored(home: Path) -> bool:
-    """Whether that file is the user's own business. Beside a link, it may also be handwritten."""
+    """Whether to ignore a foreign file. If `config.toml` is a link, even a foreign file is read."""
     return not os.path.islink(home / "config.toml") and is_foreign(home)  # noqa: PTH114 - never raises
 
 

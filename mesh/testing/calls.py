@@ -22,7 +22,7 @@ from mesh.core.agent_steps import BEGIN_FUNCTION, CALL_FUNCTION, without_place, 
 @frozen
 class StepCall:
     """
-    One call of a step, of a tool in a graph's node, or with an empty key of a handler.
+    One call of a step, of a tool in a graph's node, or of a handler (whose key is empty).
 
     Attributes:
         kind: What a loose call has in common with its repeats; empty for any other call.

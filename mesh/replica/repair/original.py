@@ -5,7 +5,7 @@ The original is running if it has written since the restore. But a hybrid timest
 the moment at which it was issued: it follows the fastest clock of the mesh, and stays ahead after
 that clock has been corrected. So the date of an entry is proof only if both of these hold:
 
-- Its counter is 0. Its author has then read its own clock, and has not followed another one.
+- Its counter is 0. The timestamp then comes from its author's own clock, and not from a faster one.
 - No entry of that author is dated in the future, which would show that the author's clock is ahead.
 
 Any other entry with a date after the restore leaves a doubt. The restored home then waits until its
@@ -24,7 +24,7 @@ from crdt.classes import define
 from crdt.hlc import COUNTER_MAX, counter, milliseconds, pack
 from mesh.core.inputs import Now
 
-#: A guess: a node that works on tasks writes more often.
+#: A guess. A node that works on tasks writes more often than this.
 QUIET_MS: Final = 30_000
 
 

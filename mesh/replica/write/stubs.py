@@ -162,7 +162,8 @@ def _has_written_on(entry_store: EntryStore, node: WorknodeId) -> bool:
 
 
 def _is_erased_tenant(old: Store, new: Store, node: WorknodeId) -> bool:
-    # A member that was away has never seen the archiving, which the pruning has removed too.
+    # Do not require the tenant to be archived. A member that was away has never seen the archiving,
+    # and the pruning has removed that write too.
     is_spent = old.origins[node].key_class != CLASS_SHARED or node in new.pruned_keys
     return is_spent and tenant_of(old, node) == node
 

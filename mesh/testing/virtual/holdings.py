@@ -92,8 +92,14 @@ def forget() -> None:
 
 
 def _hang_up(end: socket.socket) -> None:
-    """Close the socket behind a descriptor. Its number must stay taken, or a new file gets it."""
-    # An event loop wakes itself through a nameless pair, which it needs in order to be unwound.
+    """
+    Replace the socket with a dead one.
+
+    Closing it would free its descriptor, and the frozen code could later write to a new file
+    through that number.
+    """
+    # Keep a nameless socket pair. An event loop wakes itself through one, and needs it to be
+    # unwound.
     if end.family == socket.AF_UNIX and not (end.getsockname() or end.getpeername()):
         return
     dead, other = socket.socketpair()

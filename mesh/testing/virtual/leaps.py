@@ -93,7 +93,8 @@ def _due_times(node: Node) -> Iterator[tuple[int, int]]:
                 yield start_ms, _ACTING_MS if is_ready else 0
             yield from ((it, _ACTING_MS) for it in (row.expires_ms, row.due_ms) if it)
     if (runner := node.services.find(Runner)) is not None:
-        # A controller with unread changes says 0, which hides the time of its next firing.
+        # A controller with unread changes reports 0, which hides the time of its next firing. So
+        # treat it as due now.
         yield from ((it or node.now().wall_ms, _ACTING_MS) for it in runner.deadlines_ms())
     for _, grant in node.replica.entry_store.ledger.grants_to(node.node_key):
         yield grant.exp_ms, _ACTING_MS

@@ -233,7 +233,7 @@ def _chance(seed: int) -> list[_Patch]:
     real_seed = random.Random.seed
 
     def reseed(generator: random.Random, a: Any = None, version: int = 2) -> None:
-        """Without a value, the original asks the system in C."""
+        """Seed from the patched `os.urandom`. Without a value, the original asks the system."""
         is_open = a is None and get_ident() in MEMBERS
         real_seed(generator, os.urandom(32) if is_open else a, version)
 
@@ -586,7 +586,8 @@ def virtual_time(seed: int, *, is_from_now: bool = False) -> Iterator[Turns]:
     """
     time_machine = _time_machine()
     _require_private_names()
-    # This runs git, once in a process. Inside the block, only the first run would wait for that.
+    # The first call in a process runs git. Make that call before the block, or the first block
+    # would take longer than later ones.
     free_models()
     if not _one_at_a_time.acquire(False):
         raise Precondition(
