@@ -18,7 +18,8 @@ from mesh.core.errors import UsageError
 #: The characters of one argument, and of a whole call, an error or a result. Guesses.
 _ARGUMENT_CHARACTERS_MAX: Final = 200
 _CHARACTERS_MAX: Final = 600
-#: Narrower than the rule for environment variables: a `key` or a `ticket` is what a person needs.
+#: Narrower than the rule for environment variables, since a person needs an argument such as `key`
+#: or `ticket` to look the call up.
 _SECRET_NAME: Final = re.compile(
     r"api_?key|authorization|credential|passphrase|passw(?:or)?d|secret|token(?!s)", re.IGNORECASE
 )
@@ -38,7 +39,7 @@ def _argument_text(name: str, value: object, mask: _Mask) -> str:
     try:
         text = json_text(value, name, is_lenient=True)
     except UsageError:
-        # The `repr` of a client may show its key.
+        # Show only the type, since the `repr` of a client may include its API key.
         return f"<{type(value).__name__}>"
     text = json.dumps(json.loads(text, object_hook=_without_secrets), ensure_ascii=False)
     return _shortened(mask(text), _ARGUMENT_CHARACTERS_MAX)

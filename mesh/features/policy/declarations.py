@@ -84,7 +84,7 @@ def _require_right_on_swarm(context: Context, tenant: WorknodeId) -> None:
     swarm = lineage(replica.store, tenant)[1]
     if not (context.can_see(swarm) and permission_filter(context, CREATE)(swarm)):
         raise Denied(
-            f"a task that goes on at the limits of the tenant {title_of(replica, tenant)!r:.100} "
-            "needs the permission CREATE on the tenant's swarm",
+            f"to exempt a task from the limits of the tenant {title_of(replica, tenant)!r:.100}, "
+            "you need the permission CREATE on the tenant's swarm",
             hint="submit it from a member or token that is not confined to the tenant",
         )

@@ -101,14 +101,15 @@ def _is_obsolete(question: OnceQuestion, tickets: dict[str, once.Ticket]) -> boo
 
 
 async def _close_obsolete(node: Node, address: WorknodeId) -> None:
-    """Let a task go on that has asked about a call whose outcome has since arrived."""
+    """Close a task's questions about calls whose outcome has since arrived, and let it go on."""
     task = current_part(node.replica.store, address)
     obsolete = []
     for thread in open_threads(node.replica, task):
         if (question := question_of(thread)) is None:
             continue
         tickets = known_tickets(node, address, question.step)
-        # The machine that has asked may be dead, so those with a ticket close the question too.
+        # The machine that has asked may be dead, so each machine with a ticket may close the
+        # question too.
         closers = {thread.signer, *(ticket.by for ticket in tickets.values())}
         if node.node_key in closers and _is_obsolete(question, tickets):
             obsolete.append(thread)
