@@ -60,6 +60,7 @@ def test_without_a_list_the_founder_decides(caplog):
     assert bank.count() == 1
 
 
+@pytest.mark.slow
 def test_a_wait_for_hosts_uses_no_attempt_and_no_job():
     bank = Bank()
 
@@ -205,6 +206,7 @@ def test_after_a_kill_a_person_gives_the_result():
     assert not verdict.repeated
 
 
+@pytest.mark.slow
 def test_after_a_kill_before_the_effect_a_yes_runs_the_step():
     bank = Bank(before_s=5)
     with open_shop("pqr", "pqr") as shop:

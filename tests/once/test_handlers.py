@@ -18,7 +18,8 @@ from mesh.testing import rehearsals
 from tests.once.shop import SWARM, Bank, Declined, open_shop
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
-KINDS = ["sync", "asyncio", "trio", "thread of async", "loop of sync"]
+KINDS = ["sync", "asyncio", "trio"]
+KINDS += [pytest.param(it, marks=pytest.mark.slow) for it in ("thread of async", "loop of sync")]
 
 
 @pytest.fixture
@@ -353,6 +354,7 @@ def test_parallel_branches_make_one_call_for_each_name():
     assert sorted(paid) == list("xyz")
 
 
+@pytest.mark.slow
 def test_parallel_branches_pay_once_across_a_split():
     paid = []
 

@@ -54,6 +54,7 @@ def test_a_list_that_shares_no_host_with_the_first_has_its_tickets():
         assert granted(shop, "rst", task, "next") == "t"
 
 
+@pytest.mark.slow
 def test_the_minority_cannot_change_the_list():
     with open_shop("pqr", "pqr", admins="r") as shop:
         task = shared_order(shop)
@@ -104,6 +105,7 @@ def test_a_first_list_waits_for_the_founder_and_says_so():
     assert bank.count("B") == 1
 
 
+@pytest.mark.slow
 def test_hosts_that_are_named_during_a_split_learn_what_the_founder_has_granted():
     bank = Bank()
     with open_shop("pqr") as shop:
@@ -132,6 +134,7 @@ def test_a_swarm_that_both_sides_create_follows_the_hosts_above():
         assert granted(shop, "qp", task) == "p"
 
 
+@pytest.mark.slow
 def test_an_inner_swarms_list_follows_the_outer_one():
     with open_shop("pqr", "pqr") as shop:
         inner = shop.on("p", lambda m: m.create("Inner", kind="swarm", under=SWARM).id)

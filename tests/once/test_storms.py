@@ -9,9 +9,8 @@ import pytest
 
 import mesh
 from tests.once.shop import Bank, open_shop
-from tests.tiers import tiered
 
-pytestmark = [pytest.mark.full, pytest.mark.integration]
+pytestmark = [pytest.mark.slow, pytest.mark.integration]
 
 
 class Storm:
@@ -87,7 +86,7 @@ def open_storm(seed, *, once):
     return draw, bank, open_shop("pqrs", draw.choice(["", "pqr", "qrs"]), admins="qrs", seed=seed)
 
 
-@pytest.mark.parametrize("seed", tiered(range(36), quick=0, full=1))
+@pytest.mark.parametrize("seed", range(36))
 def test_each_order_is_paid_exactly_once(seed):
     draw, bank, opening = open_storm(seed, once=True)
     with opening as shop:
@@ -101,7 +100,6 @@ def test_each_order_is_paid_exactly_once(seed):
     assert len(calls) == len(bank.entered)
 
 
-@pytest.mark.slow
 def test_the_same_storms_pay_twice_without_once():
     counts = []
     for seed in range(6):
