@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
-from mesh.core.errors import UsageError
+from mesh.core.errors import NotFound, Pruned, UsageError
 from mesh.worknode.compose import shared_key
 from mesh.worknode.fuzzy_match import composed, searchable
 from mesh.worknode.names import (
@@ -80,6 +80,17 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
             raise pruned_error(store, spent)
         raise not_found(store, f"no item matches {text!r:.200}", _HINT)
     return _single_match(replica, text, matches)
+
+
+def resolve_archived(replica: Readable, text: str) -> WorknodeId:
+    """Resolve an item that should be archived, and so has lost the path that the user knows."""
+    try:
+        return resolve(replica, text)
+    except Pruned:
+        raise
+    except NotFound as error:
+        hint = "an archived item has left its path, so pass its id: mesh list --archived"
+        raise NotFound(error.message, hint=hint) from None
 
 
 def resolve_run(replica: Readable, text: str) -> WorknodeId:
@@ -203,6 +214,7 @@ __all__ = [
     "differs_in_case",
     "index_of",
     "resolve",
+    "resolve_archived",
     "resolve_run",
     "short_id",
 ]

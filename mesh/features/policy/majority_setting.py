@@ -221,6 +221,6 @@ def _require_admin(context: Context, swarm: WorknodeId) -> None:
         raise Denied(
             f"to change the majority of {short_id(context.node.replica, swarm)}, you need the "
             "permission ADMIN on it",
-            hint="ask a person who has it",
+            hint=context.node.replica.writer.session_grants.grant_hint(role="root"),
         )
     refuse_limited_token(context, "change a swarm's majority")

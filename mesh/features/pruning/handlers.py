@@ -22,7 +22,7 @@ from mesh.operations.periods import warn_if_meant_as_months
 from mesh.replica.pruning.rewrite import require_keeper
 from mesh.worknode.names import short_id
 from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.resolve import resolve
+from mesh.worknode.resolve import resolve_archived
 from mesh.worknode.text import id_text, iso, parse_duration
 
 #: How long the answer waits for connected members to follow.
@@ -121,7 +121,7 @@ def _check_options(args: PruneArgs) -> None:
 
 def _archived(context: Context, name: str) -> WorknodeId:
     replica = context.node.replica
-    item = resolve(replica, name)
+    item = resolve_archived(replica, name)
     if item == TRASH or not replica.store.tree.is_ancestor(TRASH, item):
         raise Precondition(
             f"{name!r:.80} is not an archived item, so it cannot be pruned by name",

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from typing import Final
 
+from attrs import evolve
+
 from capability.authority import Authority, widens
 from capability.bodies import MEMBER, SESSION, Grant
 from capability.entry import KIND_GRANT, LANE_AUTHORITY, LANE_DATA, Header
@@ -32,6 +34,7 @@ from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import label_of, may_issue, revoked_by, session_grant, session_of
 from mesh.worknode.node_profile import profile_name
+from mesh.worknode.roles import roles_of
 from mesh.worknode.store import Origins
 from mesh.worknode.text import id_text
 
@@ -48,6 +51,8 @@ SESSIONS_MAX: Final = 1_024
 #: Grants to this node that are tried in search of a chain short enough to present. An estimate.
 MEMBERSHIPS_MAX: Final = 16
 _KEY_DIGITS: Final = 8
+#: The roles that a refusal may suggest, by increasing permissions.
+_SUGGESTED_ROLES: Final = ("worker", "member", "coordinator", "root")
 
 
 def _is_confined(issued: AuthorityEntry) -> bool:
@@ -233,27 +238,42 @@ class SessionGrants:
             Denied: There is none. The message gives the reason for the last grant tried.
         """
         reason = "this node has no valid grant"
-        refused = None
+        refused = tried = None
         for authority in self._unexpired(session, now):
             refusal = self._first_refusal(draft, authority, session, origins, ahead)
             if refusal is None:
                 return authority
             refused, reason = refusal
+            tried = authority
         if (cut := self.revocation(session)) is not None:
             raise Denied(revoked_by(self.entry_store.ledger, cut), hint=REVOKED_HINT)
-        raise Denied(
-            f"permission denied: {describe_rejection(reason)}",
-            hint=self.grant_hint(None if refused is None else _existing_item(refused, draft)),
-        )
+        if refused is None or tried is None:
+            hint = self.grant_hint()
+        else:
+            role = self._sufficient_role(draft, tried, session, origins)
+            hint = self.grant_hint(_existing_item(refused, draft), role)
+        raise Denied(f"permission denied: {describe_rejection(reason)}", hint=hint)
 
-    def grant_hint(self, item: WorknodeId | None = None) -> str:
-        """Return how this node can get the rights of a worker on *item*, or in the whole mesh."""
+    def _sufficient_role(
+        self, draft: Sequence[Op], tried: Authority, session: bytes, origins: Origins
+    ) -> str:
+        """Return the least role that allows *draft*; the first if no role would help."""
+        store = self.entry_store.store
+        roles = roles_of(store)
+        for name in _SUGGESTED_ROLES:
+            granted = evolve(tried, perms=roles[name].perms, scopes=(store.root,), caveats=())
+            if self._first_refusal(draft, granted, session, origins, 0) is None:
+                return name
+        return _SUGGESTED_ROLES[0]
+
+    def grant_hint(self, item: WorknodeId | None = None, role: str = _SUGGESTED_ROLES[0]) -> str:
+        """Return how this node can get *role* on *item*, or in the whole mesh."""
         store = self.entry_store.store
         name = profile_name(store, self.author) or label_of(self.entry_store.ledger, self.author)
         words = ["mesh", "grant", name or self.author.hex()[:_KEY_DIGITS]]
         if item is not None and item != store.root:
             words.append(id_text(item))
-        command = shlex.join([*words, "--role", "worker"])
+        command = shlex.join([*words, "--role", role])
         return f"ask an administrator of the mesh for the permission: {command}"
 
     def revocation_reason(self) -> str:

@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from cli.output import tree
-from mesh.core.errors import Denied
+from mesh.core.errors import Denied, NotFound
 from mesh.testing import Cluster
 from tests.mesh.features.members import mesh_of
 
@@ -27,6 +27,55 @@ async def test_a_refused_creation_names_the_grant_that_allows_it(tmp_path, key):
         await mesh.anna.do("grant", who="ben", on=swarm, role="worker")
         await mesh.agree(mesh.anna, ben)
         await ben.new("One", under=swarm, key=key)
+
+
+@pytest.mark.parametrize(
+    ("invited", "operation", "args", "role"),
+    [
+        ("worker", "archive", {}, "member"),
+        ("member", "update", {"tenants": True}, "coordinator"),
+        ("observer", "update", {"tenants": True}, "coordinator"),
+        ("member", "update", {"majority_of": "anna,ben"}, "root"),
+    ],
+)
+async def test_a_refusal_names_a_role_with_the_missing_permission(
+    tmp_path, invited, operation, args, role
+):
+    async with mesh_of(tmp_path) as mesh:
+        swarm = await mesh.anna.new("Reviews", kind="swarm")
+        ben = await mesh.join("ben", role=invited)
+        with pytest.raises(Denied) as caught:
+            await ben.do(operation, node=swarm, **args)
+        _, _, who, *item, _, suggested = shlex.split(caught.value.hint.partition(": ")[2])
+        assert suggested == role
+        await mesh.anna.do("grant", who=who, on=item[0] if item else None, role=suggested)
+        await mesh.agree(mesh.anna, ben)
+        await ben.do(operation, node=swarm, **args)
+
+
+@pytest.mark.parametrize("operation", ["prune", "unarchive"])
+async def test_the_former_path_of_an_archived_item_leads_to_its_id(tmp_path, operation):
+    async with mesh_of(tmp_path) as mesh:
+        swarm = await mesh.anna.new("Reviews", kind="swarm")
+        await mesh.anna.do("archive", node="/Reviews")
+        with pytest.raises(NotFound) as caught:
+            await mesh.anna.do(operation, node="/Reviews")
+        assert caught.value.hint.endswith("pass its id: mesh list --archived")
+        assert swarm in [it["id"] for it in await mesh.anna.do("list", archived=True)]
+
+
+@pytest.mark.integration
+def test_a_last_host_without_admin_is_told_of_the_recovery_code():
+    with Cluster(["a", "b", "c"], virtual=True) as cluster, cluster.connect("a") as founder:
+        swarm = founder.create("Service", kind="swarm")
+        founder.set_majority(swarm, ["a", "b", "c"])
+        task = founder.create("Work", under=swarm)
+        cluster.converge()
+        cluster.partition("a", "b", "c")
+        cluster.sleep("1m")
+        with cluster.connect("c") as member:
+            assert member.show(task)["wait"]["hint"].endswith("first run: mesh recover")
+        assert founder.show(task)["wait"]["hint"].endswith("--majority-of a")
 
 
 @pytest.mark.integration
