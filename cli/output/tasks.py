@@ -226,7 +226,7 @@ def handoff(data: WorkView) -> str:
 
 
 def redrive(data: list[WorknodeSummary]) -> str:
-    return "\n".join(confirmation("requeued", item) for item in data) or "nothing has failed"
+    return "\n".join(confirmation("requeued", item) for item in data) or "no task was requeued"
 
 
 def wait(data: WaitResult) -> str:

@@ -94,6 +94,8 @@ def test_once_it_has_begun_only_a_fresh_start_runs_the_task(shop, how):
     assert f"mesh redrive {shown.short} --fresh" in tree.show(shown)
     causes = m.ask("report")["causes"]
     assert ["needs_fresh_start" in it for it in causes if it["code"] == "failed"] == [False]
+    [hint] = [it["hint"] for it in causes if it["code"] == "failed"]
+    assert f"mesh redrive {shown.short} --fresh" in hint
     m.set_status(task, "pending")
     m.update(task, set={"expires_after": "1d"})
     with pytest.raises(mesh.MeshError):

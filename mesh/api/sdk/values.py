@@ -209,7 +209,7 @@ def tenant_and_lock(tenant: object, lock: object) -> dict[str, Any]:
     for name, value in given.items():
         if not isinstance(value, str):
             raise UsageError(
-                f"the {name} {value!r:.60} is a {type(value).__name__}, and must be a name",
+                f"the {name} {value!r:.60} has the type {type(value).__name__}, and must be a name",
                 hint=f"pass a text, as in {name}=str(number)",
             )
     return given
