@@ -59,6 +59,11 @@ def why_lost(history: History, ack: Line) -> Allowance | None:
     return None
 
 
+def why_a_decision_is_lost(history: History, key: str, *whats: str) -> Allowance | None:
+    lost = (why_lost(history, ack) for ack in history.decisions(key, *whats))
+    return next(filter(None, lost), None)
+
+
 @checker
 def liveness(history: History) -> Findings:
     # A task waits in vain for a message that a restore has lost.

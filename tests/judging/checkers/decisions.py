@@ -5,6 +5,7 @@ from __future__ import annotations
 from attrs import evolve
 
 from tests.judging.allowances import Allowance
+from tests.judging.checkers.data import why_a_decision_is_lost
 from tests.judging.checkers.repeats import STOPPING_S
 from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import ALL, SKEW_S_MAX, History
@@ -109,13 +110,16 @@ def prerequisites(history: History) -> Findings:
 def outcomes(history: History) -> Findings:
     """A task's last stage agrees with the decisions about it, or a flag says that it does not."""
     for final in history["final"]:
-        if final["stage"] == "cancelled" and _is_brought_back(history, final["key"]):
+        key = final["key"]
+        lost = why_a_decision_is_lost(history, key, "cancel", *LIFTS["cancel"])
+        if final["stage"] == "cancelled" and _is_brought_back(history, key):
             yield Finding(
-                f"{final['key']} is cancelled, although a person has brought it back",
-                Allowance.PARKED_REOPENING if _has_parked_rival(history, final["key"]) else None,
+                f"{key} is cancelled, although a person has brought it back",
+                Allowance.PARKED_REOPENING if _has_parked_rival(history, key) else lost,
             )
         elif final["stage"] == "done" and "flags" in final:
-            yield from _judge_done_task(history, final["key"], final["flags"])
+            for finding in _judge_done_task(history, key, final["flags"]):
+                yield evolve(finding, allowance=lost)
 
 
 def _is_brought_back(history: History, key: str) -> bool:

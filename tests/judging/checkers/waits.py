@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.judging.allowances import Allowance
+from tests.judging.checkers.data import why_a_decision_is_lost
 from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import History, kinds
 from tests.judging.ledger import Line
@@ -64,12 +65,16 @@ def unread_messages(history: History) -> Findings:
         may_be_flagged = unread or "despite_reopening" in final["flags"]
         is_flagged = "unread_message" in final["flags"]
         if (unread and not is_flagged) or (is_flagged and not may_be_flagged):
-            yield Finding(f"{key} has left {unread} unread, and has the flags {final['flags']}")
+            yield Finding(
+                f"{key} has left {unread} unread, and has the flags {final['flags']}",
+                why_a_decision_is_lost(history, key, "message"),
+            )
         for host in sorted({it["host"] for it in sent}):
             own = [it["value"] for it in sent if it["host"] == host]
             read = [message for message in got if message in own]
             if read != own[: len(read)]:
-                yield Finding(f"{key} has read {read} of {own}")
+                lost = why_a_decision_is_lost(history, key, "message")
+                yield Finding(f"{key} has read {read} of {own}", lost)
 
 
 @checker
