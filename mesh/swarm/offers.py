@@ -51,6 +51,15 @@ def is_holder_unresponsive(beats: Beats, store: Store, task: WorknodeId) -> bool
     return beats.is_lease_expired(author, lease_ms=claim.value, takeovers=state.takeovers)
 
 
+def abandoned_tasks(beats: Beats, backlog: Backlog, now: Now) -> Iterator[WorknodeId]:
+    """Yield the claimed tasks whose holders are unresponsive."""
+    # Reading a claim is costly, and after a start all nodes are missing. So skip the nodes on
+    # which not even the shortest lease has expired, and read claims only as they are needed.
+    gone = [key for key in missing(beats, backlog, now) if beats.is_lease_expired(key, lease_ms=1)]
+    claimed = backlog.claimed(gone) if gone else ()
+    return (task for task in claimed if is_holder_unresponsive(beats, backlog.store, task))
+
+
 @define
 class Offers:
     """The tasks that one caller can claim at one instant, filtered by the predicate *wanted*."""
@@ -103,20 +112,11 @@ class Offers:
 
     def _abandoned(self, in_regions: Callable[[WorknodeId], bool]) -> Iterator[WorknodeId]:
         """Yield the tasks with an unresponsive holder, unless a job here is taking them over."""
-        beats = self.beats
         backlog = self.backlog
-        # Reading a claim is costly, and after a start all nodes are missing. So skip the nodes on
-        # which not even the shortest lease has expired, and read claims only as they are needed.
-        gone = [
-            key
-            for key in missing(beats, backlog, self.now)
-            if beats.is_lease_expired(key, lease_ms=1)
-        ]
         return (
             task
-            for task in (backlog.claimed(gone) if gone else ())
+            for task in abandoned_tasks(self.beats, backlog, self.now)
             if task not in backlog.promised
-            and is_holder_unresponsive(beats, backlog.store, task)
             and not is_stub(backlog.store, task)
             and self.wanted(task)
             and in_regions(task)

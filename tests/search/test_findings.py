@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.search.running import play
+from tests.search.three_hosts import scenario as on_three_hosts
 
 
 def scenario(program, events, **features):
@@ -46,3 +47,12 @@ def test_a_step_that_is_withdrawn_twice_gets_two_resets():
     assert outcome.violations == []
     live, _late = outcome.history["streamed"]
     assert live["gaps"] == 1
+
+
+@pytest.mark.full
+def test_a_dead_hosts_task_leaves_its_slot_to_the_subtask_that_it_waits_for():
+    program = [["subtask", "id", [["step", 0]]], ["step", 5]]
+    features = {"Tenants": {"T0": "acme"}, "Outage": True}
+    outcome = play(on_three_hosts(program, (2, "kill", "b"), **features))
+    assert outcome.violations == []
+    assert outcome.history.runs["T0"][0].outcome == "killed"
