@@ -42,8 +42,8 @@ def _outlast_wrong_clocks(world: World) -> None:
     """The others park what a host has dated ahead, also after its clock has been corrected."""
     faults = History(read_ledger(world.ledger.folder)).faults
     ends_s = [fault.end + CATCH_UP_S for fault in faults if fault.kind == "clock"]
-    if (left_s := max(ends_s, default=0) - time.time()) > 0:
-        world.cluster.sleep(left_s)
+    if ends_s:
+        world.cluster.sleep(max(0, max(ends_s) - time.time()))
         _finish(world)
 
 

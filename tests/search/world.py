@@ -202,9 +202,10 @@ class World:
     def kill(self, host: str) -> None:
         if host in self.people:
             self._deaths[host] = self.note_fault("kill", hosts=[host])
+            # The worker can still act while the cluster prepares the kill.
+            self.cluster.kill(host)
             self._ledgers_of_workers[host].close()
             self.note("died", host=host, life=self._life(host), was_ordered=True)
-            self.cluster.kill(host)
             del self.people[host]
 
     def start(self, host: str) -> None:
