@@ -4,8 +4,10 @@ import pytest
 
 import mesh
 from mesh.api.sdk.connection import Request
-from mesh.features.runs import worker_queue
+from mesh.api.sdk.run import Run
+from mesh.features.runs import steps, worker_queue
 from mesh.testing import Cluster
+from mesh.worknode.steps import continued_line
 
 pytestmark = pytest.mark.integration
 STEPS = 40
@@ -50,3 +52,29 @@ def test_a_step_is_stored_after_its_node_has_restarted():
         task = m.create("Agent", retries=0)
         m.serve(handler, until_empty=True)
         assert (m.show(task).stage, m.show(task)["step_count"], paid) == ("done", 2, ["A", "B"])
+
+
+def test_a_run_that_loads_its_steps_after_a_cancellation_repeats_none(m, jobs, monkeypatch):
+    def handler(task):
+        if task.attempt == 2:
+            is_loaded.clear()
+            m.cancel(task.id)
+        task.step("pay", payments.append, "paid")
+        raise RuntimeError("the first run fails after its step")
+
+    def noting_load(*arguments):
+        is_loaded.append(True)
+        return continued_line(*arguments)
+
+    payments = []
+    is_loaded = []
+    note_state = Run.note_state
+    # The loop's own news of the cancellation comes late.
+    monkeypatch.setattr(
+        Run, "note_state", lambda run, *news: note_state(run, *news) if is_loaded else None
+    )
+    monkeypatch.setattr(steps, "continued_line", noting_load)
+    task = m.create("Order", under=jobs)
+    m.serve(handler, under=jobs, until_empty=True)
+    assert m.show(task).stage == "cancelled"
+    assert payments == ["paid"]
