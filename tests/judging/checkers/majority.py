@@ -16,6 +16,8 @@ from tests.judging.programs import root_of
 STOPPING_S_MAX = 14
 #: A node has closed a silent link after this long.
 NOTICING_S = 9
+#: A claim that a majority has stored may wait this long for the other peers' confirmations.
+CONFIRMING_S = 1
 
 
 def _runs(history: History) -> Iterator[Run]:
@@ -37,7 +39,8 @@ def _is_ended_by_hand(history: History, run: Run, until: float) -> bool:
 def minority_starts(history: History) -> Findings:
     """A claim counts once a majority has stored it."""
     for run in _runs(history):
-        if Majorities(history).lacks(run.host, run.start - history.spread_s, run.start):
+        claimed = run.start - history.spread_s - CONFIRMING_S
+        if Majorities(history).lacks(run.host, claimed, run.start):
             yield Finding(f"{run.key}: {run.name} starts at {history.at(run.start)}, in a minority")
 
 
