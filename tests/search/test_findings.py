@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.search.features.majority import event_of
 from tests.search.running import play
 from tests.search.three_hosts import scenario as on_three_hosts
 
@@ -56,3 +57,16 @@ def test_a_dead_hosts_task_leaves_its_slot_to_the_subtask_that_it_waits_for():
     outcome = play(on_three_hosts(program, (2, "kill", "b"), **features))
     assert outcome.violations == []
     assert outcome.history.runs["T0"][0].outcome == "killed"
+
+
+@pytest.mark.full
+def test_a_delivery_that_replaces_another_withdraws_its_last_items():
+    """Both sides of a split deliver the task. The reader has read the first to its end."""
+    features = {"Regions": {"T0": "us"}, "Review": ["T0"], "Streams": {"T0": "a"}}
+    split = {
+        "hosts": {"a": "eu", "b": "us", "c": "eu"},
+        "events": [event_of(1, "split", "b"), event_of(40, "heal", "b")],
+    }
+    outcome = play(scenario([["step", 15], ["step", 15]], [], **features) | split)
+    assert outcome.violations == []
+    assert [run.outcome for run in outcome.history.runs["T0"]] == ["done", "done"]

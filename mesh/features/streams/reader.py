@@ -173,8 +173,13 @@ class Reader:
         cursor = self.cursor
         plan = self._plan
         if cursor.past != plan.digest_before(index):
-            marked = [it.mark.id for marks in plan.marks.values() for it in marks]
-            items = self._resets({*marked, *cursor.open})
+            # A reset of everything also withdraws the items after a finished run's last step, which
+            # have no mark. In a later part, it would withdraw the earlier parts too.
+            if cursor.part == 0:
+                items = [self._item("reset", None)]
+            else:
+                marked = [it.mark.id for marks in plan.marks.values() for it in marks]
+                items = self._resets({*marked, *cursor.open})
             self._enter_part(Part(self._address, cursor.era, cursor.part))
             return self._ending_here(items)
         self._skipped = frozenset(plan.kept_before(index))
