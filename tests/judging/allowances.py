@@ -54,6 +54,10 @@ class Allowance(Enum):
         "reference/python/steps.md",
         "a child may start before the cancellation is passed on",
     )
+    LATE_CANCELLATION = (
+        "reference/python/deployments.md",
+        "If a child's cancellation arrives only later, the map fails",
+    )
     SCHEDULES_TASK = (
         "reference/tasks/workers.md",
         "Both sides create the same task by its key, or by a schedule.",

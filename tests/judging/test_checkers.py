@@ -193,6 +193,7 @@ MAJORITY = [
     *decision("hosts", ALL, 0, names=["h1", "h2", "h3"]),
 ]
 H1_CUT_OFF = fault("split", 100, 135, pairs=[("h1", "h2"), ("h1", "h3")])
+CANCELLED = "task abcd was cancelled"
 REPEAT = run("x", "h1", 100, 110) + run("x", "h2", 130, 140)
 OVERLAP = run("x", "h1", 100, 110) + run("x", "h2", 105, 115)
 STEP_TWICE = step("x", "h1", 100, "pay") + step("x", "h2", 130, "pay")
@@ -435,6 +436,12 @@ VIOLATIONS = {
 
 #: For each sentence of the manual, an addition that only this sentence allows.
 ALLOWED = {
+    Allowance.LATE_CANCELLATION: [
+        *SPLIT,
+        *decision("rewind", "x", 100, kept=[]),
+        line(140, "start", key="x", host="h1", life="h1.1", run="late", type="plain", task="id"),
+        line(141, "end", key="x", host="h1", run="late", outcome="TaskFailed", message=CANCELLED),
+    ],
     Allowance.PARKED_REOPENING: [
         *created("x", "cancelled"),
         *run("x", "h2", 100, 101, outcome="restarted"),

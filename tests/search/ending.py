@@ -59,11 +59,14 @@ def _finish_apart(world: World) -> None:
         world.note("stalled", host=FOUNDER, since=since_s, **_why_open(world, task))
 
 
-def _finish(world: World) -> None:
+def _resume_all(world: World) -> None:
     paused = History(read_ledger(world.ledger.folder)).acks("pause", "brake")
     for key in sorted({ack["key"] for ack in paused}):
         world.act("resume", FOUNDER, key)
 
+
+def _finish(world: World) -> None:
+    _resume_all(world)
     ledger_file = world.ledger.folder / FILE_NAME
     redrives: Counter[str] = Counter()
     began_s = changed_s = time.time()
@@ -72,6 +75,9 @@ def _finish(world: World) -> None:
         size = ledger_file.stat().st_size
         world.act("yes", FOUNDER, ALL)
         world.act("approve", FOUNDER, ALL)
+        # A pause from a host whose clock is ahead can arrive after the resumption.
+        if any(task["stage"] == "paused" for task in tasks):
+            _resume_all(world)
         for task in tasks:
             _help(world, task, redrives)
         world.cluster.sleep(LOOK_PERIOD_S)

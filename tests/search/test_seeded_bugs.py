@@ -38,7 +38,7 @@ BUGS = {
     "minority_starts": Bug(
         "mesh.worknode.hosts.Hosts.majority",
         1,
-        scenario([["sleep", 4]], (1, "split", "b"), (10, "heal", "b")),
+        scenario([["sleep", 5]], (1, "split", "b"), (10, "heal", "b")),
     ),
     "minority_steps": Bug(
         "mesh.features.runs.loops.with_unstored_steps",

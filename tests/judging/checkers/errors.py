@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.judging.allowances import Allowance
 from tests.judging.findings import Finding, Findings, checker, named
 from tests.judging.history import History, kinds
+from tests.judging.ledger import Line
 from tests.judging.programs import PLANNED
 
 #: The ways in which the mesh ends a sound handler's run.
@@ -37,10 +38,28 @@ def errors(history: History) -> Findings:
     for end in history["end"]:
         if end["outcome"] not in SOUND_OUTCOMES and end["message"] != PLANNED:
             faults = history.faults_of([end["host"]], end["t"], end["t"])
+            allowance = why_refused(end["message"]) or _why_a_child_is_cancelled(history, end)
             yield Finding(
                 f"{end['key']}: {end['run']} at {history.at(end['t'])} got {end['outcome']}; "
                 f"{named(faults)}: {end['message'][:120]}",
-                Allowance.REVOKED if "revoke" in kinds(faults) else why_refused(end["message"]),
+                Allowance.REVOKED if "revoke" in kinds(faults) else allowance,
             )
     for error in history["internal_error"]:
-        yield Finding(f"{error['log']} has {error['count']} of {error['error']}")
+        # The SDK logs the error with which a handler has ended.
+        ends = (
+            it for it in history["end"] if it.get("message") and it["message"] in error["error"]
+        )
+        allowances = (_why_a_child_is_cancelled(history, end) for end in ends)
+        yield Finding(
+            f"{error['log']} has {error['count']} of {error['error']}",
+            next(filter(None, allowances), None),
+        )
+
+
+def _why_a_child_is_cancelled(history: History, end: Line) -> Allowance | None:
+    """Excuse a map that was resumed while a fault hid the cancellation of its child."""
+    if end["outcome"] != "TaskFailed" or not end["message"].endswith("was cancelled"):
+        return None
+    rewinds = history.decisions(end["key"], "rewind", until=end["t"])
+    is_hidden = any(history.faults_anywhere(it["t"], it["t"]) for it in rewinds)
+    return Allowance.LATE_CANCELLATION if is_hidden else None

@@ -17,7 +17,7 @@ STOPPING_S_MAX = 14
 #: A node has closed a silent link after this long.
 NOTICING_S = 9
 #: A claim that a majority has stored may wait this long for the other peers' confirmations.
-CONFIRMING_S = 1
+CONFIRMING_S = 2
 
 
 def _runs(history: History) -> Iterator[Run]:
