@@ -210,11 +210,14 @@ def _why_shared_twice(history: History, key: str) -> Allowance | None:
 
 @checker
 def verdict(history: History) -> Findings:
+    parts = {start["run"]: start["at"] for start in history["start"] if "at" in start}
     for said in history["verdict"]:
         for (key, step), effects in _effects(history).items():
             is_repeated = len(effects) > 1 and effects[0]["is_step"]
             is_reported = f"{key} {step}" in said["repeated"]
-            if is_repeated and not is_reported and not history.has_begun_afresh(key):
+            # A verdict compares the steps of one part. Rival lines can use a message in two parts.
+            is_due = is_repeated and len({parts.get(it["run"]) for it in effects}) < len(effects)
+            if is_due and not is_reported and not history.has_begun_afresh(key):
                 yield Finding(f"{key}: {step!r} ran {len(effects)} times, and the verdict omits it")
             elif is_reported and not is_repeated:
                 yield Finding(f"{key}: {step!r} ran once, and the verdict says otherwise")
