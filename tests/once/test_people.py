@@ -97,6 +97,21 @@ def test_no_other_way_to_move_the_task_on_calls_again(shop, bank):
     assert len(bank.entered) == 1
 
 
+def test_no_result_is_asked_of_a_function_that_returns_none(shop):
+    @mesh.step(once=True, name="mail {to}")
+    def mail(to: str) -> None:
+        sent.append(to)
+        raise ConnectionError("the reply was lost")
+
+    sent = []
+    shop.serve(lambda task: mail(task.input))
+    task = shop.order()
+    shop.answer("no")
+
+    shop.await_stage(task, "done")
+    assert sent == ["A"]
+
+
 def test_one_yes_allows_one_call(shop, bank):
     bank.errors *= 2
     shop.serve(bank.handler)

@@ -20,10 +20,12 @@ class Once:
         had_no_effect: Whether an error proves that the call has done nothing.
         pause_s: Takes such an error and the number of failed tries. Returns the pause before the
             next try, or None.
+        has_result: Whether the function may return anything but None, by its annotation.
     """
 
     had_no_effect: Callable[[BaseException], bool]
     pause_s: Callable[[Any, int], float | None]
+    has_result: Callable[[], bool]
 
 
 #: For each `@mesh.step` function, its *body*: the function that its step calls. An attribute would

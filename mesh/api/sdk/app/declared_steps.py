@@ -153,14 +153,14 @@ def _declared(name: str | None, tries: _Tries, function: Callable[..., Any]) -> 
     with_tries = partial(_async_body if is_async else _blocking_body, function)
     outside_tasks = with_tries(tries)
     body = outside_tasks
+    returns = cache(partial(hint_of, function, "return"))
     is_once = tries.no_effect is not None
     if is_once:
         # In a task, each try needs its own call ticket. So `step_once` makes the retries, and the
         # body makes none.
         body = with_tries(evolve(tries, retries=0))
-        ONCE[body] = Once(tries.had_no_effect, tries.pause_s)
+        ONCE[body] = Once(tries.had_no_effect, tries.pause_s, lambda: returns() is not NoneType)
     name_of_call = _namer(function, name, needs_item=is_once)
-    returns = cache(partial(hint_of, function, "return"))
 
     # `call` is not `async def`, since a step must be numbered when it is called, not when awaited.
     @wraps(function)
