@@ -107,6 +107,10 @@ class Allowance(Enum):
         "an `m.result` for a task that has not arrived also fails the session's other waits",
     )
     PRUNED_ITEMS = ("reference/python/streams.md", "and by a pruning")
+    ASKED_AGAIN = (
+        "reference/python/streams.md",
+        "If a redrive asks a confirmation again, later items outside steps can come twice.",
+    )
     REOPENED_PARTS = (
         "reference/python/streams.md",
         "readers get the parts of the reopened task, even if the other side's result stands",

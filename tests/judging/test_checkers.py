@@ -436,6 +436,10 @@ VIOLATIONS = {
 
 #: For each sentence of the manual, an addition that only this sentence allows.
 ALLOWED = {
+    Allowance.ASKED_AGAIN: [
+        *decision("rewind", "order", 100, kept=[]),
+        line(900, "streamed", key="order", reader="late", trace=["a"], text="a", between=2, gaps=0),
+    ],
     Allowance.LATE_CANCELLATION: [
         *SPLIT,
         *decision("rewind", "x", 100, kept=[]),

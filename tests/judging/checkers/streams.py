@@ -20,7 +20,16 @@ def exact_streams(history: History) -> Findings:
             f"the {read['reader']} reader of {key} has {read['text']!r} and {read['between']} "
             f"items outside steps, but the task has stored {read['trace']}"
         )
+        if has_text and surplus > 0 and _has_lost_a_yes(history, key):
+            yield Finding(text, Allowance.ASKED_AGAIN)
+            continue
         yield Finding(text, _allowance(history, key, read["reader"], read["gaps"]))
+
+
+def _has_lost_a_yes(history: History, key: str) -> bool:
+    """Whether the task was rewound after a yes, which a rewind never keeps."""
+    confirmed = (it["t"] for it in history.of(key, "effect") if it.get("question"))
+    return any(history.decisions(key, "rewind", since=t) for t in confirmed)
 
 
 def _allowance(history: History, key: str, reader: str, gaps: int) -> Allowance | None:
