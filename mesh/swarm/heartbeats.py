@@ -318,6 +318,9 @@ class Beats:
             message.wall_ms <= known.beat.wall_ms
             or now.mono_ms < known.beat_heard_ms + BEAT_MS_MIN // 2
         ):
+            # After a restart with a clock that was set back, all of a node's heartbeats look stale.
+            if self.links.get(link) == author and message.wall_ms < known.beat.wall_ms:
+                self._mark_alive(author, now)
             return []
         ahead_ms = message.wall_ms - now.wall_ms
         # A timestamp far in the future would make its author's later heartbeats look stale.

@@ -70,3 +70,11 @@ def test_a_delivery_that_replaces_another_withdraws_its_last_items():
     outcome = play(scenario([["step", 15], ["step", 15]], [], **features) | split)
     assert outcome.violations == []
     assert [run.outcome for run in outcome.history.runs["T0"]] == ["done", "done"]
+
+
+@pytest.mark.full
+def test_a_host_that_restarts_with_its_clock_set_back_keeps_its_task():
+    events = [(1, "clock", "b", 55), (8, "kill", "b"), (8, "heal", "b"), (8, "start", "b")]
+    outcome = play(on_three_hosts([["sleep", 15], ["step", 40]], *events))
+    assert outcome.violations == []
+    assert [effect["host"] for effect in outcome.history["effect"]] == ["b"]
