@@ -436,6 +436,11 @@ VIOLATIONS = {
 
 #: For each sentence of the manual, an addition that only this sentence allows.
 ALLOWED = {
+    Allowance.SPARED_CALL: [
+        *OVERLAP,
+        once(101, "pays") | {"run": OVERLAP[0]["run"]},
+        *decision("release", "x", 102),
+    ],
     Allowance.ASKED_AGAIN: [
         *decision("rewind", "order", 100, kept=[]),
         line(900, "streamed", key="order", reader="late", trace=["a"], text="a", between=2, gaps=0),

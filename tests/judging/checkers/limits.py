@@ -6,6 +6,7 @@ import itertools
 from collections import Counter
 
 from tests.judging.allowances import Allowance
+from tests.judging.checkers.data import why_lost
 from tests.judging.checkers.repeats import HARMLESS_FAULTS
 from tests.judging.findings import Finding, Findings, checker, named
 from tests.judging.history import ALL, History, kinds
@@ -58,7 +59,11 @@ def spending(history: History) -> Findings:
     for used in history["used"]:
         calls = round(used["usd"] / CALL_USD)
         if not len(history["counted"]) <= calls <= len(history["spent"]):
-            yield Finding(f"the budget counts {calls} of {len(history['spent'])} calls")
+            kept = [call for call in history["counted"] if not why_lost(history, call)]
+            yield Finding(
+                f"the budget counts {calls} of {len(history['spent'])} calls",
+                Allowance.ONE_DISK if len(kept) <= calls <= len(history["spent"]) else None,
+            )
 
 
 @checker

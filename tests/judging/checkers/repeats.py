@@ -22,6 +22,8 @@ HARMLESS_FAULTS = {"clock", "terminate", "latency"}
 CLOCK_DIFFERENCE_S_MAX = 11 * 60
 #: How long a node may take to stop a run.
 STOPPING_S = 2
+#: In virtual time, each wait takes a microsecond, and the ledger has milliseconds.
+INSTANT_S = 0.01
 #: These decisions end a claim, so that the task can begin again elsewhere.
 CLAIM_ENDS = ("cancel", "archive", "release", "defer", "brake")
 #: After these second starts, a task still has only one line of steps.
@@ -99,6 +101,9 @@ def _why_started_again(history: History, second: SecondStart) -> Allowance | Non
     is_terminated = "terminate" in kinds(second.faults)
     if earlier.is_threaded and (is_terminated or _was_stopped(history, earlier, second.run.start)):
         return Allowance.ABANDONED_THREAD
+    is_paying = any(it["run"] == earlier.name for it in history.of(earlier.key, "pays"))
+    if is_paying and second.verb == "overlaps" and _was_stopped(history, earlier, second.run.start):
+        return Allowance.SPARED_CALL
     if allowance := _why_repeated(second.faults):
         return allowance
     if is_in_map(earlier.key) and _was_reopened_apart(history, root_of(earlier.key)):
@@ -208,6 +213,17 @@ def _why_shared_twice(history: History, key: str) -> Allowance | None:
     return None
 
 
+def _is_killed_between_steps(history: History, key: str) -> bool:
+    """A step that has begun at the instant of a kill may not have reached its first line."""
+    lines = [it for event in ("start", "stored", "received") for it in history.of(key, event)]
+    return any(
+        line["run"] == run.name and run.end - line["t"] < INSTANT_S
+        for run in history.runs[key]
+        if run.outcome == "killed"
+        for line in lines
+    )
+
+
 @checker
 def verdict(history: History) -> Findings:
     parts = {start["run"]: start["at"] for start in history["start"] if "at" in start}
@@ -219,5 +235,5 @@ def verdict(history: History) -> Findings:
             is_due = is_repeated and len({parts.get(it["run"]) for it in effects}) < len(effects)
             if is_due and not is_reported and not history.has_begun_afresh(key):
                 yield Finding(f"{key}: {step!r} ran {len(effects)} times, and the verdict omits it")
-            elif is_reported and not is_repeated:
+            elif is_reported and not is_repeated and not _is_killed_between_steps(history, key):
                 yield Finding(f"{key}: {step!r} ran once, and the verdict says otherwise")
