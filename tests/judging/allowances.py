@@ -72,7 +72,7 @@ class Allowance(Enum):
     )
     ONE_DISK = (GUARANTEES, "Until a peer has received the write, it exists on only one disk.")
     ABANDONED_THREAD = ("reference/python/failures.md", "Is stopped; a thread is not waited for")
-    SPARED_CALL = ("reference/python/once.md", "a lost claim gives a running call two more minutes")
+    SPARED_CALL = ("reference/python/once.md", "a running call gets two more minutes")
     WORKERS_CLOCK = ("reference/python/waiting.md", "The clock of the worker's node decides")
     HARD_BUDGET = (
         "reference/tasks/budgets.md",

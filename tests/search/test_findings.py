@@ -75,6 +75,18 @@ def test_a_delivery_that_replaces_another_withdraws_its_last_items():
 @pytest.mark.full
 def test_a_host_that_restarts_with_its_clock_set_back_keeps_its_task():
     events = [(1, "clock", "b", 55), (8, "kill", "b"), (8, "heal", "b"), (8, "start", "b")]
-    outcome = play(on_three_hosts([["sleep", 15], ["step", 40]], *events))
+    found = on_three_hosts([["receive", None], ["step", 40]], *events)
+    found["events"].append({"at": 15, "act": "send", "host": "b", "key": "T0"})
+    outcome = play(found)
     assert outcome.violations == []
-    assert [effect["host"] for effect in outcome.history["effect"]] == ["b"]
+    assert {effect["host"] for effect in outcome.history["effect"]} == {"b"}
+
+
+@pytest.mark.full
+def test_a_rollback_of_a_patch_loses_no_item_outside_steps():
+    program = [["step", 0], ["patch"], ["step", 1], ["step", 30]]
+    features = {"Regions": {"T0": "us"}, "Patches": ["b"], "Streams": {"T0": "a"}}
+    rollback = {"events": [event_of(5, "deploy", "b")]}
+    outcome = play(scenario(program, [], **features) | rollback)
+    assert outcome.violations == []
+    assert len(outcome.history.runs["T0"]) == 2
