@@ -7,7 +7,7 @@ import pytest
 from mesh.core.effects import Reply, Send
 from mesh.core.inputs import Barrier, Now, Quorum
 from mesh.core.ports import Peer
-from mesh.swarm.barriers import BARRIER_MS, FEATURE_BARRIERS, LANES_MAX, Barriers, Lengths
+from mesh.swarm.barriers import BARRIER_MS, LANES_MAX, Barriers, Lengths
 
 B, C, OLD, WORKER = (bytes([number]) * 32 for number in range(4))
 NOW = Now(wall_ms=0, mono_ms=0)
@@ -22,7 +22,7 @@ class Host:
         self.is_recovering = False
         self.machine = Barriers(self, lambda message: message, lambda _: self.is_recovering)
         for key, link in LINK.items():
-            self.machine.ready(link, Peer(key, 0 if key == OLD else FEATURE_BARRIERS, ()), NOW)
+            self.machine.ready(link, Peer(key, 0, ()), NOW)
 
     def row(self, author, lane):
         return SimpleNamespace(author=author, lane=lane, seq=self.seq)
@@ -79,8 +79,8 @@ def test_an_answer_to_an_earlier_or_a_future_barrier_does_not_count(host):
     assert host.machine.tick(Now(wall_ms=0, mono_ms=BARRIER_MS)) == [Reply(9, False)]
 
 
-def test_a_peer_without_the_feature_is_not_asked_and_does_not_count(host):
-    assert host.begin(Quorum(1, (OLD,))) == []
+def test_a_peer_outside_the_quorum_is_not_asked_and_does_not_count(host):
+    assert [send.link for send in host.begin(Quorum(1, (B,)))] == [LINK[B]]
     assert host.hear(OLD, answer(1, 5)) == []
 
 
