@@ -17,6 +17,7 @@ import trio
 from mesh.api.socket.client import NodeError
 from mesh.core.errors import NotFound
 from mesh.core.limits import BEAT_MS
+from mesh.features.agents.attempts import ATTEMPTS_LISTED_MAX
 from mesh.swarm.offers import is_holder_unresponsive
 from mesh.worknode.text import id_bytes
 from tests.nights.swarm.draw import Worker
@@ -378,7 +379,10 @@ class Judge:
             if view["kind"] == "pruned_task":
                 continue
             runs = {(names[run["node_id"]], run["attempt"]) for run in view["attempts"]}
-            for call in ledger.calls[name]:
+            # A task that was spared for minutes has more runs than `show` lists.
+            is_cut = len(view["attempts"]) >= ATTEMPTS_LISTED_MAX
+            last_unlisted = min(attempt for _, attempt in runs) if is_cut else 0
+            for call in (it for it in ledger.calls[name] if it.attempt > last_unlisted):
                 self._require(
                     (call.machine.name, call.attempt) in runs,
                     RECORDED,

@@ -190,6 +190,13 @@ async def test_a_search_for_work_does_not_read_other_projects(tmp_path: Path) ->
         assert sorted(titles) == ["last", "nested", "urgent"]
 
 
+def calls_of_a_search(member):
+    """The count is higher if a cache that follows the clock is renewed during the search."""
+    with counted_calls() as work:
+        assert not list(offered(member.context))
+    return work.calls
+
+
 @pytest.mark.parametrize(
     ("operation", "limit", "wider"),
     [
@@ -209,9 +216,7 @@ async def test_a_search_does_not_read_the_queue_behind_a_limit(tmp_path, operati
         for count in (100, 400):
             await fill(anna, limited, count)
             assert await title_claimed(anna, "idle") is None
-            with counted_calls() as work:
-                assert not list(offered(anna.context))
-            calls.append(work.calls)
+            calls.append(min(calls_of_a_search(anna) for _ in range(3)))
         assert calls[1] <= calls[0]
 
         await anna.new("last", under=other, priority="4")
