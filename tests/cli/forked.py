@@ -26,7 +26,6 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
-from functools import cache
 from inspect import signature
 from pathlib import Path
 from typing import Any
@@ -48,6 +47,7 @@ ROOM_BYTES = 32_000
 _IMPORTS_PRODUCT = re.compile(r"\b(?:import (?:[\w.]+, )*|from )(?:mesh|cli|worknode_mesh|tests)\b")
 _MESH = str(Path(sys.executable).with_name("mesh"))
 _PR_SET_CHILD_SUBREAPER = 36
+_SERVERS: dict[Path, tuple[subprocess.Popen, str]] = {}
 _SERVER_ENV = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
 _LOCK = threading.RLock()
 _execute_child = subprocess.Popen._execute_child
@@ -98,7 +98,7 @@ def write_launcher(path: Path, *arguments: str) -> None:
     lines = ["#!/bin/sh", f'exec {command} "$@"', ""]
     # The server supervises the process with a call that conda's builds of Python lack.
     if IS_ENABLED and _test_allows_fork and hasattr(os, "pidfd_open"):
-        address = _server(ROOT)
+        address = _address_of_server(ROOT)
         client = [sys.executable, "-IS", str(Path(__file__).with_name("fork_client.py")), address]
         # What a task's command starts must stay in its process tree and its sandbox.
         may_fork = f'[ -z "$MESH_TASK_ID" ] && [ -S {address} ]'
@@ -204,7 +204,7 @@ def _fork(request: Mapping[str, Any], descriptors: Mapping[int, int]) -> int:
         connection = stack.enter_context(socket.socket(socket.AF_UNIX))
         namespaces = _open_namespaces(stack, request["host"])
         with _LOCK:
-            address = _server(Path(request["source"]))
+            address = _address_of_server(Path(request["source"]))
             with _adopting_orphans():
                 connection.connect(address)
                 socket.send_fds(connection, [b"a"], [*namespaces, *descriptors.values()])
@@ -236,9 +236,15 @@ def _adopting_orphans() -> Iterator[None]:
         prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
 
 
-@cache
-def _server(source: Path) -> str:
-    """Start a server for *source*, which ends with this process, and return its address."""
+def _address_of_server(source: Path) -> str:
+    """Replace a server that has died, or every later test of this process would fail."""
+    if source not in _SERVERS or _SERVERS[source][0].poll() is not None:
+        _SERVERS[source] = _start_server(source)
+    return _SERVERS[source][1]
+
+
+def _start_server(source: Path) -> tuple[subprocess.Popen, str]:
+    """Start a server for *source*, which ends with this process. Return it and its address."""
     # A test may have replaced the folder for temporary files with one that is too long.
     folder = tempfile.mkdtemp(prefix="mesh-fork-", dir="/tmp")
     room = " " * ROOM_BYTES
@@ -257,7 +263,7 @@ def _server(source: Path) -> str:
         )
     _wants_fork.reset(token)
     atexit.register(_end_server, process, folder)
-    return f"{folder}/socket"
+    return process, f"{folder}/socket"
 
 
 def _end_server(process: subprocess.Popen, folder: str) -> None:
