@@ -40,6 +40,11 @@ class Nemesis:
         #: A restored voter never votes again, so a majority remains only if the others stay.
         self._spare_voters = (len(lab.voters) - 1) // 2
 
+    def draw_from(self, kinds: Sequence[str]) -> None:
+        """Let the lanes draw their next faults from these *kinds*."""
+        self._kinds = kinds
+        self._deck.clear()
+
     async def lane(self, name: str, *, gap_s: float) -> None:
         """Cause one fault after another, on average *gap_s* apart. Several lanes overlap."""
         dice = self.lab.dice(name)
@@ -60,11 +65,11 @@ class Nemesis:
     # Processes.
 
     async def kill(self, dice: Random) -> None:
-        async with self._victim(dice, self.lab.mortal) as host:
+        async with self._victim(dice) as host:
             await self._restart(host, signal.SIGKILL, after_s=dice.choice([1, 10, 40, 110]))
 
     async def terminate(self, dice: Random) -> None:
-        async with self._victim(dice, self.lab.mortal) as host:
+        async with self._victim(dice) as host:
             await self._restart(host, signal.SIGTERM, after_s=dice.choice([1, 10, 40]))
 
     async def kill_all(self, dice: Random) -> None:
@@ -72,7 +77,7 @@ class Nemesis:
             async with host.lock:
                 await self._restart(host, signal.SIGKILL, after_s=after_s)
 
-        hosts = [self.lab.hosts[name] for name in self.lab.mortal]
+        hosts = [self.lab.hosts[name] for name in self.lab.core]
         free = [host for host in hosts if not host.lock.locked()]
         await asyncio.gather(*(kill(host, dice.uniform(1, 20)) for host in free))
 

@@ -123,9 +123,8 @@ class Lab(Service, ABC):
     hosts: Mapping[str, Host]
     founder: Host
     network: Any
-    #: The permanent members, and those of them that a fault may end.
+    #: The permanent members.
     core: tuple[str, ...] = CORE
-    mortal: tuple[str, ...] = CORE
     #: A folder for backups and snapshots.
     scratch: Path
     #: The signals that can end a host.

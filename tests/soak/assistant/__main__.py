@@ -20,7 +20,7 @@ from tests.judging.ledger import read_ledger
 from tests.soak import observing
 from tests.soak.assistant import verdict
 from tests.soak.assistant.customers import Customers
-from tests.soak.assistant.lab import DECK, HOSTS, ExampleLab
+from tests.soak.assistant.lab import FATAL, SURVIVED, ExampleLab
 from tests.soak.assistant.outside import Outside
 from tests.soak.faults import Nemesis
 from tests.soak.process_lab import OWN_NAMESPACES
@@ -34,7 +34,7 @@ TAKEOVER_S = 30
 
 @click.command(context_settings={"show_default": True})
 @click.option("--seed", default=1, help="Fixes what the customers and the faults draw.")
-@click.option("--duration", "duration_s", default=3600.0, help="Seconds of load and faults.")
+@click.option("--duration", "duration_s", default=3600.0, help="Seconds before the last kills.")
 @click.option("--tenants", default=200, help="The number of customers.")
 @click.option("--pace", "visits_per_s", default=1.5, help="The customers' questions per second.")
 @click.option("--day", "day_s", default=120, help="Seconds between two daily prunings.")
@@ -90,12 +90,16 @@ async def _load(
     lab.spawn(observing.sample(lab))
     lab.spawn(customers.visit(visits_per_s))
     # The faults of the deck need neither the soak's users nor its operator.
-    nemesis = Nemesis(lab, None, None, DECK)
+    nemesis = Nemesis(lab, None, None, SURVIVED + FATAL)
     lanes = [lab.spawn(nemesis.lane(f"lane{number}", gap_s=gap_s)) for number in range(2)]
     await asyncio.sleep(duration_s / 4)
-    # The other two hosts now live long enough to show whether their memory grows.
-    lab.mortal = HOSTS[-1:]
+    # Only a process that lives through the second half can show whether its memory grows.
+    nemesis.draw_from(SURVIVED)
     await asyncio.sleep(duration_s * 3 / 4)
+    lab.note("measured")
+    # The homes are now as old, and as often pruned, as they get.
+    nemesis.draw_from(FATAL)
+    await asyncio.sleep(duration_s / 10)
     lab.calm.set()
     lab.note("calm")
     await asyncio.wait(lanes, timeout=SETTLE_S_MAX)

@@ -16,11 +16,13 @@ from tests.soak.network import Network
 from tests.soak.process_host import SCRATCH, ProcessHost
 
 HOSTS = ("h1", "h2", "h3")
-#: The soak's faults, apart from those of a relay, a second worker, an exclusive task or a home.
-DECK = (
-    *("kill", "kill", "kill_all", "terminate", "terminate", "freeze", "freeze", "clock", "clock"),
-    *("disk", "split", "split", "one_way", "bridge", "loss", "latency", "address"),
+#: Together, the soak's faults, apart from those of a relay, a second worker, an exclusive task or a
+#: home. A process survives the first kinds.
+SURVIVED = (
+    *("freeze", "freeze", "clock", "clock", "disk"),
+    *("split", "split", "one_way", "bridge", "loss", "latency", "address"),
 )
+FATAL = ("kill", "kill", "kill_all", "terminate", "terminate")
 
 
 class ExampleHost(ProcessHost):
@@ -47,7 +49,6 @@ class ExampleLab(Lab):
 
     hosts: dict[str, ExampleHost]
     core = HOSTS
-    mortal = HOSTS
     scratch = SCRATCH
     signals = (signal.SIGKILL, signal.SIGTERM)
     worker_hosts = ()

@@ -22,11 +22,10 @@ def ledger(*, turns=(TURN,), payments=1, earlier=(), growth=1.05, life_s=1000, g
     for host in HOSTS:
         for t in range(0, 1000, 10):
             facts = {"t": t, "host": host, "life": f"{host}.{t // life_s}"}
-            if t % life_s == 0:
-                lines.append({"event": "born", **facts})
             lines.append({"event": "sample", **facts, "mib": 100 * (growth if t > 700 else 1)})
     return [
         *sorted(lines, key=lambda line: line["t"]),
+        {"t": 1000, "event": "measured"},
         {"t": 1000, "event": "calm"},
         {"t": 1001, "event": "page", "chat": "chat1", "turns": turns},
         {"t": 1002, "event": "status", "host": "h1", "pruning": {"generation": generation}},
@@ -37,7 +36,6 @@ def ledger(*, turns=(TURN,), payments=1, earlier=(), growth=1.05, life_s=1000, g
     ("facts", "failing"),
     [
         ({}, []),
-        ({"life_s": 100}, []),
         ({"payments": 0}, ["payments"]),
         ({"payments": 2}, ["payments"]),
         ({"turns": []}, ["replies"]),
@@ -46,8 +44,7 @@ def ledger(*, turns=(TURN,), payments=1, earlier=(), growth=1.05, life_s=1000, g
         ({"earlier": [TURN[0]]}, ["replies"]),
         ({"turns": [[TURN[0], APOLOGY]]}, ["apologies"]),
         ({"growth": 1.11}, ["memory"]),
-        ({"growth": 1.11, "life_s": 100}, ["memory"]),
-        ({"life_s": 10}, ["memory"]),
+        ({"life_s": 600}, ["memory"]),
         ({"generation": 0}, ["prunings"]),
     ],
 )

@@ -13,9 +13,6 @@ from tests.soak.assistant.customers import APOLOGY
 from tests.soak.assistant.lab import HOSTS
 from tests.soak.checkers import LATE_GROWTH_MAX
 
-#: The ages between which the lives of a host that keeps being killed are compared.
-YOUNG_S = (20, 120)
-
 
 def payments(history: History) -> Iterator[str]:
     paid = Counter((line["customer"], line["order"]) for line in history["paid"])
@@ -66,21 +63,15 @@ def _failed_turns(history: History) -> list[str]:
 def memory(history: History) -> Iterator[str]:
     found = memory_mib(history)
     for host in sorted({*HOSTS} - {*found}):
-        yield f"{host} has too few samples to compare; run for longer"
+        yield f"{host} has no samples of one process for the whole second half; run for longer"
     for host, (middle, last) in found.items():
         if last > middle * (1 + LATE_GROWTH_MAX):
             yield f"the memory of {host} grew from {middle} to {last} MiB in the second half"
 
 
 def memory_mib(history: History) -> dict[str, tuple[float, float]]:
-    """
-    Return each host's median memory in the middle of the load, and at its end.
-
-    If one life spans the second half, those are the last twentieths of both halves. Otherwise they
-    are the young lives of the second quarter and of the last.
-    """
-    begin_s, end_s = history["begin"][0]["t"], history["calm"][0]["t"]
-    births = {line["life"]: line["t"] for line in history["born"]}
+    """Return the median memory in the last tenth of each half, for the hosts that lived through."""
+    begin_s, end_s = history["begin"][0]["t"], history["measured"][0]["t"]
 
     def between(samples: list[Line], first: float, last: float) -> list[Line]:
         return [it for it in samples if first <= (it["t"] - begin_s) / (end_s - begin_s) <= last]
@@ -88,14 +79,9 @@ def memory_mib(history: History) -> dict[str, tuple[float, float]]:
     found = {}
     for host in HOSTS:
         samples = [sample for sample in history["sample"] if sample["host"] == host]
-        if len({sample["life"] for sample in between(samples, 0.45, 1)}) == 1:
-            ends = (between(samples, 0.45, 0.5), between(samples, 0.95, 1))
-        else:
-            young = [
-                it for it in samples if YOUNG_S[0] <= it["t"] - births[it["life"]] <= YOUNG_S[1]
-            ]
-            ends = (between(young, 0.25, 0.5), between(young, 0.75, 1))
-        if all(ends):
+        lives = {sample["life"] for sample in between(samples, 0.45, 1)}
+        ends = (between(samples, 0.45, 0.5), between(samples, 0.95, 1))
+        if len(lives) == 1 and all(ends):
             found[host] = tuple(statistics.median(it["mib"] for it in end) for end in ends)
     return found
 
