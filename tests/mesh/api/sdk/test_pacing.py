@@ -92,6 +92,18 @@ def test_with_patience_a_single_task_outlasts_its_quota(m, jobs, loop, caplog):
     assert "pauses, because its tasks keep failing" in caplog.text
 
 
+def test_a_failed_try_brings_the_next_one_forward_while_other_jobs_are_idle(m, jobs, monkeypatch):
+    def handler(task):
+        if task.attempt < 6:
+            raise ConnectionError
+
+    # The idle jobs ask for tasks until the try would count as hanging.
+    monkeypatch.setattr(pacer, "TRY_S_MAX", 300)
+    task = m.create("x", under=jobs, set={"max_retries": 1})
+    serve(m, handler, under=jobs, jobs=4, patience="8h")
+    assert stages(m, [task]) == ["done"]
+
+
 @pytest.mark.parametrize("loop", [serve, work])
 def test_without_patience_a_backlog_does_not_pause(m, jobs, loop, caplog):
     def handler(_):
