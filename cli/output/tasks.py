@@ -438,6 +438,8 @@ def why(causes: list[Explanation]) -> str:
         lines += [f"{indent}    {line}" for line in wait_lines(item.get("wait"), item["why"])]
         lines += [f"{indent}    {line}" for line in unserved_lines(item)]
         lines += [f"{indent}    {line}" for line in takeover_lines(item)]
+    if causes and causes[0]["stage"] is None:
+        lines.append(f"    → to see why the tasks below it wait: mesh report {short(causes[0])}")
     return "\n".join(lines)
 
 

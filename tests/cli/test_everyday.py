@@ -20,6 +20,8 @@ def test_commands_of_other_trackers(running):
     bug = running.ok("create", "Login fails", "-t", "bug", "-p", "1", "-l", "web", "-d", "Steps")
     text("batch", "--file", "-", "--parent", bug["id"], stdin='["Reproduce", "Fix"]')
     assert "Reproduce: is ready" in text("why", bug["short"])
+    swarm = running.ok("create", "Night", "--kind", "swarm")["short"]
+    assert f"mesh report {swarm}" in text("why", swarm)
     text("edit", bug["id"], "--title", "Login crashes", "--add-label", "urgent")
     assert "Login crashes" in text("list", "--brief", "--type", "bug")
     task = running.ok("ready", "--brief")["items"][0]["short"]
