@@ -217,8 +217,17 @@ def count(number: int, singular: str, plural: str) -> str:
     return f"{number} {singular if number == 1 else plural}"
 
 
+def lacking_majorities(status: Mapping[str, Any]) -> Iterator[Finding]:
+    """Yield a finding for each swarm whose work stops here, since too few hosts are in reach."""
+    for view in status.get("majorities") or ():
+        if view["stops_work"]:
+            found = f"without the majority, this node starts no task of {one_line(view['path'])}"
+            yield Finding("majority", False, found, "for the remedy: mesh health")
+
+
 def check_network(status: Mapping[str, Any]) -> Iterator[Finding]:
-    """Yield diagnostic results on clock skew, peer connections and addresses."""
+    """Yield diagnostic results on majorities, clock skew, peer connections and addresses."""
+    yield from lacking_majorities(status)
     found = clock(status)
     if found is not None:
         yield found

@@ -222,10 +222,7 @@ def _problems(data: StatusResult) -> Iterator[Finding]:
         yield space
     if not data["running"]:
         return
-    for view in data.get("majorities") or ():
-        if view["stops_work"]:
-            found = f"without the majority, this node starts no task of {one_line(view['path'])}"
-            yield Finding("majority", False, found, "for the remedy: mesh health")
+    yield from diagnostics.lacking_majorities(data)
     clock = diagnostics.clock(data)
     if clock is not None and not clock.ok:
         yield clock

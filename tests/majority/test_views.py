@@ -2,7 +2,7 @@
 
 import pytest
 
-from cli.output import status, tree
+from cli.output import diagnostics, status, tree
 from tests.majority.service import SWARM, service
 
 pytestmark = pytest.mark.full
@@ -38,6 +38,8 @@ def test_status_health_metrics_and_the_report_name_the_missing_hosts():
         assert "no link to a, b" in health(lost)["problems"][0]["found"]
         assert "misses a, b" in causes(lost)[0]
         assert "starts no task of /test/Service" in status.status(lost.ask("status"))
+        problems = [it for it in diagnostics.check_network(lost.ask("status")) if not it.ok]
+        assert [it.check for it in problems] == ["majority"], "mesh doctor"
         assert "a (no link), b (no link), c" in tree.show(lost.ask("show", node=SWARM))
         assert "majority=0.0,hosts_missing=2.0" in lost.ask("stats", format="influx")["lines"]
         app.cluster.heal()
