@@ -104,7 +104,7 @@ class Allowance(Enum):
         "A restored node never ends an alert that it raised after its backup",
     )
     RELEASED_WAITS = (
-        "reference/operations/backup-and-upgrade.md",
+        "reference/operations/older-releases.md",
         "an `m.result` for a task that has not arrived also fails the session's other waits",
     )
     PRUNED_ITEMS = ("reference/python/streams.md", "and by a pruning")
