@@ -221,7 +221,7 @@ REASONS: Final = {
     ),
     "a crash's lock files stay": (
         "test_nights_with_one_fault",
-        "Violation: nothing is left behind: the branch",
+        "Violation: all work finishes once the faults are over",
     ),
     "a protected file lands without a person": (
         "test_nights_with_one_fault",
