@@ -29,7 +29,18 @@ STEP_CHARACTERS_MAX: Final = 80
 #: The paused groups that a status lists.
 PAUSED_GROUPS_MAX: Final = 10
 #: The types of the fields of a `WorkerStatus`, and of a `RunningStep`.
-_STATUS_TYPES: Final = (str | None, str | None, str, str | None, int | None, int, int, list, list)
+_STATUS_TYPES: Final = (
+    str | None,
+    str | None,
+    str,
+    str | None,
+    int | None,
+    int,
+    int,
+    list,
+    list,
+    bool,
+)
 _STEP_TYPES: Final = (str, str, int)
 #: The year 3000.
 _TIME_MS_MAX: Final = 32_503_680_000_000
@@ -54,6 +65,7 @@ class WorkerStatus(NamedTuple):
         jobs: None for `work()`, where the program decides how many tasks run at once.
         held: How many of the `busy` jobs have a stopped handler that has not returned.
         paused_groups: The keys of the first groups of tasks that it has paused.
+        takes_other_groups: Whether it is known to go on with all groups but those.
     """
 
     under: str | None = None
@@ -65,6 +77,18 @@ class WorkerStatus(NamedTuple):
     held: int = 0
     steps: tuple[RunningStep, ...] = ()
     paused_groups: tuple[str, ...] = ()
+    takes_other_groups: bool = False
+
+    def has_paused(self, groups: set[str], *, is_listed_as_paused: bool) -> bool:
+        """
+        Whether the worker has paused the tasks that belong to *groups*.
+
+        Being listed as paused does not say so. A worker is listed once it has paused any swarm or
+        handler, and is not listed for a tenant.
+        """
+        if not groups.isdisjoint(self.paused_groups):
+            return True
+        return is_listed_as_paused and not self.takes_other_groups
 
 
 def why_restart(pid: int, status: WorkerStatus, *, is_frozen: bool) -> str | None:
@@ -114,7 +138,7 @@ def parse_status(text: bytes) -> WorkerStatus | None:
     """Return None for an invalid text, as of a file that is being written. Ignore unknown keys."""
     try:
         # A worker of 0.10.0 has no groups.
-        fields = {"paused_groups": [], **json.loads(text)}
+        fields = {"paused_groups": [], "takes_other_groups": False, **json.loads(text)}
         status = WorkerStatus(*(fields[name] for name in WorkerStatus._fields))
         steps = tuple(RunningStep(*step) for step in status.steps)
     except (ValueError, LookupError, TypeError):

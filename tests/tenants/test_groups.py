@@ -149,3 +149,30 @@ def test_a_broken_worker_leaves_all_tenants_to_the_sound_ones():
         app.serve(broken, jobs=4, nodes="b")
         app.until(lambda: len(done) == 50, 200)
     assert len(calls) <= 14
+
+
+@pytest.mark.parametrize("broken_node", ["a", "b"])
+@pytest.mark.full
+def test_a_worker_that_has_paused_one_swarm_is_still_left_the_tasks_of_another(broken_node):
+    done = set()
+
+    async def sound(task):
+        if task.input == "bad":
+            raise Refused(401)
+        await asyncio.sleep(20)
+        done.add(task.input)
+
+    async def broken(_task):
+        raise ImportError("no module named provider")
+
+    with service(NODES[:2], has_tenants=False) as app:
+        bad, good = (app.m.create(name, kind="swarm", under="/App") for name in ("bad", "good"))
+        for _ in range(30):
+            app.m.create("Job", under=bad, input="bad")
+        app.serve(sound, jobs=1, nodes="a")
+        app.until(lambda: workers(app) and workers(app)[0]["state"] == "paused", 20)
+        app.sleep(10)
+        for number in range(4):
+            app.m.create("Job", under=good, input=number, set={"max_retries": 2})
+        app.serve(broken, jobs=4, under="/App/good", nodes=broken_node)
+        app.until(lambda: len(done) == 4, 200)

@@ -40,11 +40,13 @@ class LoopStatus:
     Attributes:
         held: How many jobs have a stopped handler that has not returned.
         paused_groups: The keys of the groups that the loop has paused.
+        takes_other_groups: Whether it has paused some groups, and goes on with the others.
     """
 
     def __init__(self, registration: LoopRegistration | None, constant: WorkerStatus) -> None:
         self.held = 0
         self.paused_groups: tuple[str, ...] = ()
+        self.takes_other_groups = False
         self._registration = registration
         self._constant = constant
         self._writer = StatusWriter(self._write)
@@ -84,7 +86,11 @@ class LoopStatus:
         return self._has_runs.is_set()
 
     def _without_runs(self) -> WorkerStatus:
-        return self._constant._replace(paused_groups=self.paused_groups[:PAUSED_GROUPS_MAX])
+        listed = self.paused_groups[:PAUSED_GROUPS_MAX]
+        return self._constant._replace(
+            paused_groups=listed,
+            takes_other_groups=self.takes_other_groups and listed == self.paused_groups,
+        )
 
     def _update(self) -> None:
         steps = filter(None, (run.running_step() for run in self._runs))

@@ -45,7 +45,7 @@ def key_of(node: Node, task: WorknodeId) -> str:
     return group_key(id_text(swarm_above(node, task)), handler_of(node, task))
 
 
-def _keys_of(node: Node, task: WorknodeId) -> set[str]:
+def keys_of(node: Node, task: WorknodeId) -> set[str]:
     """Return the key of a task's group, and that of its wider group if it has one."""
     swarm = swarm_above(node, task)
     handler = handler_of(node, task)
@@ -105,12 +105,12 @@ class GroupChoice:
     def accepts(self, node: Node, task: WorknodeId) -> bool:
         if not self.skipped and self.only is None:
             return True
-        keys = _keys_of(node, task)
+        keys = keys_of(node, task)
         return keys.isdisjoint(self.skipped) and self.only in {None, *keys}
 
     def note_selected(self, node: Node, task: WorknodeId) -> None:
         if self.tried:
-            self.skipped |= self.tried & _keys_of(node, task)
+            self.skipped |= self.tried & keys_of(node, task)
 
     def narrowed(self, context: Context, task_filter: TaskFilter) -> TaskFilter:
         """Return a filter with which a search need not visit most of the refused tasks."""
