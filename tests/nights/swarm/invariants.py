@@ -135,8 +135,11 @@ class Judge:
         if self.ledger.reopened[name]:
             self.ledger.reopened[name] -= 1
             return "a person has reopened it"
-        # A task has no result from a run that ended while its swarm was cancelled.
-        return next((it.kind for it in self._stops_during(earlier) if it.kind != "brake"), None)
+        # A task has no result from a run that ended while its swarm was cancelled. Under the brake
+        # a result and a `Fail` stand, but no other error does.
+        stands = earlier.end not in {End.RAISED, End.UNSERVED}
+        kinds = (it.kind for it in self._stops_during(earlier))
+        return next((kind for kind in kinds if not (kind == "brake" and stands)), None)
 
     def _has_missed_a_question(self, call):
         """Whether another machine had asked, and has been apart from then until *call* began."""
