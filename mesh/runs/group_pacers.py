@@ -5,6 +5,10 @@ A group's pacer hears all that happens in the group, so a loop with one group be
 one pacer. The pacer of the whole hears all successes, but only a group's first failure. Outside
 tenants, all groups share the loop's slowdown. A tenant's rate limit is usually its own, so only its
 first failure withholds a job.
+
+A group pauses for its own backlog, so that a few bad inputs fail quickly beside a long sound queue.
+But until the loop has proved sound elsewhere, a swarm's failures may be an outage of all swarms,
+and the backlog of the whole loop counts.
 """
 
 from __future__ import annotations
@@ -25,11 +29,13 @@ class PacedGroup:
     A group that has failed in this loop.
 
     Attributes:
+        failed_s: When its present row of failures began.
         awaited_s: Since when a try has been due without finding a task.
     """
 
     group: Group
     pacer: Pacer
+    failed_s: float = math.inf
     awaited_s: float = math.inf
 
 
@@ -60,6 +66,8 @@ class GroupPacers:
         #: Those of them that have failed since their last success.
         self._failing: dict[str, PacedGroup] = {}
         self._succeeded_s = -math.inf
+        #: The latest time at which a run began that has succeeded.
+        self._sound_s = -math.inf
 
     def failing(self) -> list[Group]:
         return [paced.group for paced in self._failing.values()]
@@ -116,6 +124,7 @@ class GroupPacers:
 
     def note_success(self, group: Group, task: str, *, began_s: float, now_s: float) -> None:
         self._succeeded_s = now_s
+        self._sound_s = max(self._sound_s, began_s)
         self.whole.note_success(task, began_s=began_s, now_s=now_s)
         for paced in filter(None, map(self._known, group.with_wider())):
             paced.pacer.note_recovery(task, began_s=began_s)
@@ -146,7 +155,8 @@ class GroupPacers:
         failing = self.failing()
         is_news = all(it.is_new_among(failing) for it in group.with_wider())
         is_first = group.key not in self._failing
-        is_spared = self._note_in(group, failure, of_group, now_s)
+        stands_alone = group.is_tenant or self._is_sound_beside(group)
+        is_spared = self._note_in(group, failure, of_group if stands_alone else of_loop, now_s)
         # One task's last retry is a reason to pause only its group.
         of_loop = of_loop and evolve(of_loop, is_last_retry=False)
         has_slowed_loop = not group.is_tenant
@@ -159,12 +169,19 @@ class GroupPacers:
             failure = evolve(failure, source=Source.OUTAGE)
         return self.whole.note_failure(failure, of_loop, now_s) or is_spared
 
+    def _is_sound_beside(self, group: Group) -> bool:
+        """Whether a run has begun and succeeded since *group* started to fail."""
+        paced = self._failing.get(group.key)
+        return paced is not None and paced.failed_s < self._sound_s
+
     def _note_in(
         self, group: Group, failure: Failure, outlook: Outlook | None, now_s: float
     ) -> bool:
         paced = self._known(group)
         if paced is None:
             paced = PacedGroup(group, self.whole.for_group(is_tenant=group.is_tenant))
+        if group.key not in self._failing:
+            paced.failed_s = now_s
         put_newest(self._groups, group.key, paced, GROUPS_MAX)
         is_spared = paced.pacer.note_failure(failure, outlook, now_s)
         if paced.pacer.is_failing:

@@ -10,6 +10,15 @@ def workers(app):
     return app.m.ask("worker_list")
 
 
+def batches(app, **sizes):
+    """Create a swarm for each name, with that many tasks whose input is the name."""
+    tasks = {}
+    for name, size in sizes.items():
+        swarm = app.m.create(name, kind="swarm", under="/App")
+        tasks[name] = [app.m.create("Job", under=swarm, input=name) for _ in range(size)]
+    return tasks
+
+
 @pytest.mark.parametrize(("status", "has_tenants"), [(401, True), (429, True), (401, False)])
 @pytest.mark.full
 def test_one_customers_failures_pause_only_that_customer(status, has_tenants):
@@ -166,13 +175,42 @@ def test_a_worker_that_has_paused_one_swarm_is_still_left_the_tasks_of_another(b
         raise ImportError("no module named provider")
 
     with service(NODES[:2], has_tenants=False) as app:
-        bad, good = (app.m.create(name, kind="swarm", under="/App") for name in ("bad", "good"))
-        for _ in range(30):
-            app.m.create("Job", under=bad, input="bad")
+        batches(app, bad=30, good=0)
         app.serve(sound, jobs=1, nodes="a")
         app.until(lambda: workers(app) and workers(app)[0]["state"] == "paused", 20)
         app.sleep(10)
         for number in range(4):
-            app.m.create("Job", under=good, input=number, set={"max_retries": 2})
+            app.m.create("Job", under="/App/good", input=number, set={"max_retries": 2})
         app.serve(broken, jobs=4, under="/App/good", nodes=broken_node)
         app.until(lambda: len(done) == 4, 200)
+
+
+@pytest.mark.full
+def test_two_short_batches_outlast_an_outage_as_one_backlog():
+    done = set()
+
+    async def handler(task):
+        if time.time() < over_s:
+            raise Refused(401)
+        done.add(task.id)
+
+    with service(has_tenants=False) as app:
+        batches(app, first=15, second=15)
+        over_s = time.time() + 300
+        app.serve(handler, jobs=4)
+        app.until(lambda: len(done) == 30, 400)
+
+
+@pytest.mark.full
+def test_a_short_batch_of_bad_inputs_does_not_wait_for_a_long_sound_one():
+    async def handler(task):
+        if task.input == "bad":
+            raise Refused(401)
+        await asyncio.sleep(8)
+
+    with service(has_tenants=False) as app:
+        tasks = batches(app, bad=5, good=150)
+        app.serve(handler, jobs=4)
+        # The three retries of a task wait about 100 s in all.
+        app.until(lambda: {app.m.show(it)["stage"] for it in tasks["bad"]} == {"failed"}, 150)
+        assert sum(app.m.show(it)["stage"] == "ready" for it in tasks["good"]) > 50
