@@ -164,6 +164,8 @@ class GroupPacers:
             is_spared |= self._note_in(wider, failure, of_loop, now_s)
             has_slowed_loop = True
         if not is_news and self.whole.pause is None:
+            if not is_spared:
+                self.whole.note_used_attempt(failure, of_loop)
             return is_spared
         if failure.source is Source.RATE_LIMIT and has_slowed_loop:
             failure = evolve(failure, source=Source.OUTAGE)
