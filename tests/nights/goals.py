@@ -7,6 +7,7 @@ import re
 from random import Random
 
 from mesh.core.errors import NotFound
+from mesh.worker.agents.reading import OUTAGE_NOTE
 from tests.nights.draw import Task
 
 _TITLE = re.compile(r"(?:part|gap|asks|amends)\d+")
@@ -74,7 +75,9 @@ class Goal:
         # A planner that is resumed after a rejection is not told its role again.
         if "`MET:`" not in prompt:
             return self._plan("part", *sorted(self.flaws & {"asks", "hopeless"}))
-        if self.night.options.setup and not (program.folder / "installed.cache").exists():
+        knows_of_outage = "503 Service Unavailable" in prompt and OUTAGE_NOTE in prompt
+        is_set_up = (program.folder / "installed.cache").exists()
+        if self.night.options.setup and not (is_set_up or knows_of_outage):
             self.night.violate("a judge's checkout is set up", program.folder.name)
         if "mumbles" in self.flaws:
             self.flaws.remove("mumbles")

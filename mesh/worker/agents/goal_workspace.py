@@ -16,6 +16,7 @@ from mesh.worker.agents.models import Purpose, Role
 from mesh.worker.agents.planning import Breakdown, planning_prompt
 from mesh.worker.agents.prompt import fenced
 from mesh.worker.agents.reading import (
+    OUTAGE_NOTE,
     ReadingCheckout,
     folder_notes,
     remove_checkouts,
@@ -187,6 +188,6 @@ class GoalWorkspace:
             return
         if (failure := prepare(worktree, tasks.shell, tasks.setup, Use.READER)) is not None:
             output = fenced(failure.output[-_OUTPUT_CHARACTERS_MAX:])
-            yield f"Setting it up with `{mask(failure.command)}` failed:\n\n{output}"
+            yield f"Setting it up with `{mask(failure.command)}` failed:\n\n{output}\n{OUTAGE_NOTE}"
         elif tasks.setup:
             yield f"It has been set up with `{mask(tasks.setup)}`."

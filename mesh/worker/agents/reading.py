@@ -25,6 +25,8 @@ from mesh.worker.services import Services
 from mesh.worker.shell import mask
 
 _OUTPUT_CHARACTERS_MAX: Final = 500
+#: Follows the output of a failed set-up, for an agent that judges work.
+OUTAGE_NOTE: Final = "If the cause is an outage, as of a registry, it is no fault of the work."
 
 
 @frozen
@@ -85,7 +87,7 @@ class ReadingCheckout:
                 step = mask(failed.command)
                 output = failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()
                 note = f"It is not fully set up, because `{step}` {failed.ending}: {output}"
-                note += "\nIf the cause is an outage, as of a registry, it is no fault of the work."
+                note += f"\n{OUTAGE_NOTE}"
             services = evolve(settings.services, may_fail=True)
             note = f"{note} {mask(services.briefing)}".strip()
             return cls(worktree.folder, job(note), purpose, resources.pop_all(), services=services)
