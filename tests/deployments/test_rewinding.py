@@ -329,3 +329,29 @@ def test_both_sides_of_a_split_may_resume_one_task():
         desk.m.send(task, 1)
         desk.serve(digest(desk, "cancelled"), 30)
         assert (set(desk.paid.values()), desk.outcome(task)) == ({1}, ("done", []))
+
+
+def test_a_cancellation_from_the_other_side_of_a_split_loses_no_step():
+    def handler(task):
+        desk.step(task, "hear")
+        if task.attempt == 1:
+            # To renew the retries, the next wait queues the task again. That is no reopening.
+            raise ConnectionError
+        task.sleep(2)
+        desk.step(task, "sum")
+        task.receive()
+
+    with open_desk("ab") as desk, desk.cluster.connect("b") as on_b:
+        task = desk.create()
+        desk.cluster.converge()
+        desk.cluster.partition("b")
+        on_b.cancel(task)
+        desk.serve(handler, 30, renew_retries=True)
+        desk.cluster.heal()
+        desk.cluster.converge()
+        desk.cluster.sleep(5)
+        assert (desk.paid, desk.outcome(task)[0]) == ({"hear": 1, "sum": 1}, "cancelled")
+        desk.m.redrive(task, resume=True)
+        desk.m.send(task, 1)
+        desk.serve(handler, 30)
+        assert (desk.paid, desk.outcome(task)[0]) == ({"hear": 1, "sum": 1}, "done")
