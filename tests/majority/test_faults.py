@@ -247,3 +247,24 @@ def test_in_a_large_mesh_workers_keep_links_to_the_hosts():
         app.add("a", *jobs("job", 40))
         app.until(lambda: len(app.calls) == 40, 60)
         assert {call.node for call in app.calls if call.began_s > began_s} == set(workers)
+
+
+def test_a_task_that_waits_for_a_job_does_not_begin_after_the_cut():
+    """A run that has lingered takes back the job for which the next task is then claimed."""
+    with service() as app:
+
+        def handler(task, node):
+            if task.title == "long":
+                task.receive(timeout=2)
+            app.step(task, node, task.title, 60 if task.title == "long" else 1)
+
+        app.serve("a", handler, jobs=1, linger=10)
+        app.add("a", "long")
+        app.first_call()
+        (waiting,) = app.add("a", "next")
+        app.sleep(1)
+        assert app.on("a").show(waiting)["stage"] == "running"
+        app.cluster.partition("a")
+        app.serve("b", handler)
+        app.sleep(90)
+        assert [call.node for call in app.calls if call.what == "next"] == ["b"]

@@ -81,13 +81,9 @@ class Maps:
             batch = self._batch(scope, children, under)
             outcomes = [done async for done in Map(batch, children.inputs)]
         if any(done.stage == "cancelled" for done in outcomes):
-            await self._raise_if_cancelled_too()
+            # The task may be cancelled too, and its children may report that first.
+            await self._run.confirm_claim()
         return sorted(outcomes, key=lambda it: it.index)
-
-    async def _raise_if_cancelled_too(self) -> None:
-        """Raise Stopped if the task is cancelled too. Its children may report that first."""
-        await self._run.send_steps([], is_alone=False)
-        self._run.raise_if_stopped()
 
     def place_of(self, scope: Scope) -> str:
         """Return a text that is the same for this step in each run, and differs from all others."""
