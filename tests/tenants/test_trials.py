@@ -17,7 +17,7 @@ from tests.tenants.service import NODES, holders_of, peak
 pytestmark = [pytest.mark.slow, pytest.mark.integration, pytest.mark.timeout(900)]
 
 WORKER = """
-import asyncio, json, sys, time
+import asyncio, json, os, sys, time
 import mesh
 
 class Revoked(Exception):
@@ -34,7 +34,8 @@ async def handle(task):
         await task.spend(cost=0.5 if task.tenant == "spender" else 0.001, last=True)
         line["is_done"] = True
     finally:
-        print(json.dumps(line | {"end": time.time()}), flush=True)
+        # Three processes share the file, and `print` may write the line's end separately.
+        os.write(1, json.dumps(line | {"end": time.time()}).encode() + b"\\n")
 
 async def main():
     async with mesh.connect(home=sys.argv[1]) as m:
