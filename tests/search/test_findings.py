@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.search.features.majority import event_of
+from tests.search.layout import MAPS
 from tests.search.running import play
 from tests.search.three_hosts import scenario as on_three_hosts
 
@@ -90,3 +91,27 @@ def test_a_rollback_of_a_patch_loses_no_item_outside_steps():
     outcome = play(scenario(program, [], **features) | rollback)
     assert outcome.violations == []
     assert len(outcome.history.runs["T0"]) == 2
+
+
+@pytest.mark.full
+def test_a_result_that_beats_a_repair_keeps_its_items():
+    """One side of a split cancels and rewinds the task, while the other finishes it."""
+    features = {"Regions": {"T0": "us"}, "Streams": {"T0": "a"}}
+    program = [["step", 0], ["step", 0], ["step", 4]]
+    found = scenario(program, [(2, "cancel", "a"), (6, "rewind", "a")], **features)
+    found["events"] = [event_of(1, "split", "b"), *found["events"], event_of(6.1, "kill", "a")]
+    outcome = play(found)
+    assert outcome.violations == []
+    [final] = outcome.history["final"]
+    assert "despite_reopening" in final["flags"]
+
+
+@pytest.mark.full
+def test_a_costly_child_does_not_wait_for_the_task_that_has_mapped_it():
+    child = [["step", 0], ["step", 0], ["sleep", 2], ["step", 0]]
+    features = {"Budget": {"calls": 8, "calls_per_task": None}}
+    # The budget is raised after the last event.
+    outcome = play(scenario([["map", MAPS, 1, child]], [(20, "resume", "a")], **features))
+    assert outcome.violations == []
+    [parent] = outcome.history.runs["T0"]
+    assert parent.end - parent.start < 10

@@ -33,8 +33,10 @@ from mesh.operations.token_scope import is_within
 from mesh.worknode import stops
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.made_tasks import mapped_tasks
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
+from mesh.worknode.store import Store
 
 #: A reviewer, a lander or the machine with the conversation gets this long to take a task.
 HANDOVER_MS: Final = 60_000
@@ -54,9 +56,21 @@ def work_ahead(node: Node, task: WorknodeId) -> WorknodeId | None:
         if not any(is_within(store, other, subtree) for subtree in budgets):
             continue
         needs_it = is_within(store, task, other) or node.tasks.dependency_path(other, task)
-        if not needs_it and not is_costly(node, other):
+        if not (needs_it or is_costly(node, other) or _has_mapped(store, other, task)):
             return other
     return None
+
+
+def _has_mapped(store: Store, maker: WorknodeId, task: WorknodeId) -> bool:
+    """Whether *task* is a child of a `task.map` of *maker*, or of one of those children."""
+    found = {maker}
+    unread = [maker]
+    while unread and task not in found:
+        if (record := store.worknodes.get(unread.pop())) is not None:
+            children = set(mapped_tasks(record)) - found
+            found |= children
+            unread += children
+    return task in found
 
 
 def _running(node: Node) -> Iterator[WorknodeId]:
