@@ -111,7 +111,8 @@ class Restart(Feature):
         MayDiffer(
             "Setting the address to `pending` ends no wait of its part",
             "update.at_once.stage update.later.questions.* edit.at_once.stage "
-            "edit.later.questions.* reopen.at_once.stage reopen.later.questions.*",
+            "edit.later.questions.* reopen.at_once.stage reopen.later.questions.* "
+            "app_adopt.*.stage",
             is_about_effects=True,
         ),
         MayDiffer(
@@ -394,6 +395,12 @@ class Once(Feature):
     may_differ = (
         MayDiffer(
             "Each call is on record", "audit.entries.* history.* metrics.*steps_once* redact.*"
+        ),
+        MayDiffer(
+            "After a fresh start, the task asks before a second call",
+            "reopen.later.* reopen.paid redrive.later.* redrive.paid update.later.* update.paid "
+            "edit.later.* edit.paid",
+            is_about_effects=True,
         ),
     )
 
