@@ -58,9 +58,13 @@ class Allowance(Enum):
         "reference/python/deployments.md",
         "If a child's cancellation arrives only later, the map fails",
     )
-    SCHEDULES_TASK = (
+    CREATED_TWICE = (
         "reference/tasks/workers.md",
         "Both sides create the same task by its key, or by a schedule.",
+    )
+    SAME_KEY = (
+        "reference/tasks/workers.md",
+        "Both sides create it by the same key, other than by a schedule.",
     )
     SUBTASKS = (
         "reference/tasks/workers.md",
@@ -80,6 +84,18 @@ class Allowance(Enum):
             "budget is exceeded by at most what each running job spends in one request or two "
             "heartbeats"
         ),
+    )
+    NEVER_STOPPED = (
+        "reference/tasks/budgets.md",
+        "Exclusive tasks, claims that no worker holds, and runs on",
+    )
+    AFTER_THE_CUT = (
+        "reference/tasks/majority.md",
+        "So can one that begins in the seconds after a cut.",
+    )
+    PARKED_DECISION = (
+        GUARANTEES,
+        "If it sees a cancellation late, its run can overlap the one after a reopening.",
     )
     RATE_APART = ("reference/tasks/budgets.md", "The rate on each side.")
     TENANTS_APART = (

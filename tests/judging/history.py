@@ -92,7 +92,9 @@ class History:
         self, key: str, *whats: str, since: float = -math.inf, until: float = math.inf
     ) -> list[Line]:
         """Return the acknowledged calls that people have made for one task."""
-        return [it for it in self.acks(*whats) if it["key"] == key and since <= it["t"] <= until]
+        calls = (it for it in self.acks(*whats) if it["key"] == key)
+        # A call can take effect before it returns.
+        return [it for it in calls if since <= it["t"] and it.get("began", it["t"]) <= until]
 
     def has_begun_afresh(self, key: str, until: float = math.inf) -> bool:
         """Whether a person has had the task, or the one that has led to it, begin again."""

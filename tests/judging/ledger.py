@@ -39,9 +39,12 @@ class Ledger:
     def stamped(self, **facts: Any) -> Ledger:
         return evolve(self, stamp={**self.stamp, **facts})
 
+    def now(self) -> float:
+        return round(self.clock(), 3)
+
     def note(self, event: str, **facts: Any) -> None:
         if not self._closed.is_set():
-            line = {"t": round(self.clock(), 3), "event": event, **self.stamp, **facts}
+            line = {"t": self.now(), "event": event, **self.stamp, **facts}
             with (self.folder / FILE_NAME).open("ab", buffering=0) as file:
                 file.write(json.dumps(line, default=str).encode() + b"\n")
 

@@ -500,7 +500,32 @@ ALLOWED = {
         *decision("cancel", "x", 110),
         *run("x.0", "h1", 136, 137, outcome="Stopped"),
     ],
-    Allowance.SCHEDULES_TASK: [
+    Allowance.SAME_KEY: [
+        line(0, "shares", by_region=True),
+        *decision("task", "x", 99, "h1"),
+        *decision("task", "x", 129, "h2"),
+        *SHARED_TWICE,
+    ],
+    Allowance.NEVER_STOPPED: [
+        line(0, "limit_per_task", usd=0.01),
+        *decision("task", "x", 5),
+        *run("x", "h1", 9, 13, kind="exclusive"),
+        *(line(t, "counted", key="x") for t in (10, 11, 12)),
+    ],
+    Allowance.AFTER_THE_CUT: [
+        *MAJORITY,
+        *H1_CUT_OFF,
+        *run("y", "h1", 90, 110, kind="served"),
+        line(95, "mapped", key="y", host="h1", run="h1.1/y/90"),
+        *run("x", "h1", 110, 111, kind="served"),
+    ],
+    Allowance.PARKED_DECISION: [
+        *OVERLAP,
+        *fault("clock", 95, 135, ["h2"], offset_s=150),
+        *decision("cancel", "x", 103, "h2"),
+        *decision("reopen", "x", 104, "h2"),
+    ],
+    Allowance.CREATED_TWICE: [
         line(0, "shares", by_region=False),
         *SPLIT,
         *run("x", "h1", 100, 110, kind="alone"),

@@ -30,6 +30,7 @@ class Person:
     @contextmanager
     def trying(self, what: str, key: str, **facts: Any) -> Iterator[None]:
         """Note a call and its outcome. A refusal is an outcome like any other."""
+        began = self.ledger.now()
         self.ledger.note("tries", what=what, key=key, **facts)
         try:
             yield
@@ -38,7 +39,7 @@ class Person:
             kind = "Unexpected" if is_internal else type(error).__name__
             self.ledger.note("error", method=what, subject=key, error=kind, message=error.message)
         else:
-            self.ledger.note("ack", what=what, key=key, **facts)
+            self.ledger.note("ack", what=what, key=key, began=began, **facts)
 
 
 #: Its arguments are the person, and the key and the id of the task.

@@ -151,7 +151,7 @@ def _read_what_is_open(world: World) -> None:
     if stuck:
         return
     for part in founder.list(under=SWARM, kind="subtask"):
-        if part["stage"] not in FINAL_STAGES:
+        if part["stage"] not in FINAL_STAGES and not _is_held(world, part):
             world.note("leftover", what=f"the part {part['path']}")
     for question in founder.questions():
         world.note("leftover", what=f"the question {question['text']!r}")

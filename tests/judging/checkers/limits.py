@@ -77,7 +77,10 @@ def budget_per_task(history: History) -> Findings:
             )
             calls = len(history.of(key, "counted"))
             if calls > allowances * calls_max and not history.is_forked(key):
-                yield Finding(f"{key} has made {calls} calls, with a limit of {limit['usd']}")
+                yield Finding(
+                    f"{key} has made {calls} calls, with a limit of {limit['usd']}",
+                    Allowance.NEVER_STOPPED if history.is_exclusive(key) else None,
+                )
 
 
 @checker

@@ -5,7 +5,8 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 
-from tests.judging.checkers.repeats import CLAIM_ENDS
+from tests.judging.allowances import Allowance
+from tests.judging.checkers.repeats import CLAIM_ENDS, INSTANT_S
 from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import ALL, History, Run, kinds
 from tests.judging.ledger import Line
@@ -38,10 +39,26 @@ def _is_ended_by_hand(history: History, run: Run, until: float) -> bool:
 @checker
 def minority_starts(history: History) -> Findings:
     """A claim counts once a majority has stored it."""
+    lacks = Majorities(history).lacks
     for run in _runs(history):
         claimed = run.start - history.spread_s - CONFIRMING_S
-        if Majorities(history).lacks(run.host, claimed, run.start):
-            yield Finding(f"{run.key}: {run.name} starts at {history.at(run.start)}, in a minority")
+        if lacks(run.host, claimed, run.start):
+            is_soon = not lacks(run.host, run.start - STOPPING_S_MAX, run.start)
+            yield Finding(
+                f"{run.key}: {run.name} starts at {history.at(run.start)}, in a minority",
+                Allowance.AFTER_THE_CUT if is_soon and _may_have_waited(history, run) else None,
+            )
+
+
+def _may_have_waited(history: History, run: Run) -> bool:
+    """Whether a run that has come back from a wait may have held the job that *run* was to get."""
+    return any(
+        line["t"] < run.start <= other.end + INSTANT_S
+        for other in _runs(history)
+        if other.host == run.host
+        for event in ("received", "woke", "mapped")
+        for line in _of_run(history, other, event)
+    )
 
 
 @checker

@@ -11,7 +11,7 @@ from attrs import frozen
 
 from tests.judging.allowances import Allowance
 from tests.judging.findings import Finding, Findings, checker, named
-from tests.judging.history import ALL, Fault, History, Run, kinds
+from tests.judging.history import ALL, SKEW_S_MAX, Fault, History, Run, kinds
 from tests.judging.ledger import Line
 from tests.judging.programs import is_in_map, root_of
 
@@ -96,6 +96,16 @@ def _second_starts(history: History) -> Iterator[SecondStart]:
                     break
 
 
+def _is_behind_another(second: SecondStart) -> bool:
+    """Whether the earlier run's host has parked what the later run's host has written."""
+    return any(
+        fault.clock_offset_s > SKEW_S_MAX
+        if second.run.host in fault.hosts
+        else fault.clock_offset_s < -SKEW_S_MAX
+        for fault in second.faults
+    )
+
+
 def _why_started_again(history: History, second: SecondStart) -> Allowance | None:
     earlier = second.earlier
     is_terminated = "terminate" in kinds(second.faults)
@@ -111,6 +121,9 @@ def _why_started_again(history: History, second: SecondStart) -> Allowance | Non
     is_brief = earlier.end - second.run.start <= STOPPING_S and earlier.host != second.run.host
     if is_brief and _was_stopped(history, earlier, second.run.start):
         return Allowance.STILL_STOPPING
+    is_behind = _is_behind_another(second)
+    if is_behind and second.verb == "overlaps" and _was_stopped(history, earlier, second.run.start):
+        return Allowance.PARKED_DECISION
     if second.verb == "repeats" and _has_gained_subtasks(history, earlier):
         return Allowance.SUBTASKS
     return None
@@ -195,17 +208,22 @@ def shares(history: History) -> Findings:
             if len(performers) == 1 or history.has_begun_afresh(key):
                 continue
             if not any(_was_stopped(history, run) for run in history.runs[key]):
-                # A region's share does not depend on who was heard of last.
                 yield Finding(
                     f"{key}: {sorted(performers)} have each finished {step!r}",
-                    None if setting["by_region"] else _why_shared_twice(history, key),
+                    _why_shared_twice(history, key, is_by_region=setting["by_region"]),
                 )
 
 
-def _why_shared_twice(history: History, key: str) -> Allowance | None:
+def _why_shared_twice(history: History, key: str, *, is_by_region: bool) -> Allowance | None:
     runs = history.runs[key]
+    creations = itertools.combinations(history.decisions(key, "task"), 2)
+    if any(not history.must_know(second, first) for first, second in creations):
+        return Allowance.SAME_KEY if is_by_region else Allowance.CREATED_TWICE
+    # A region's share does not depend on who was heard of last.
+    if is_by_region:
+        return None
     if runs[0].type == "alone" and history.is_forked(key):
-        return Allowance.SCHEDULES_TASK
+        return Allowance.CREATED_TWICE
     # A silent cut is noticed only after three heartbeats.
     delays_s = (run.start - fault.start for run in runs for fault in history.faults)
     if any(-1 <= delay_s <= 3 * history.heartbeat_s for delay_s in delays_s):
