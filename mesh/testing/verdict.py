@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from os.path import commonprefix
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -149,7 +149,8 @@ def _ends_text(ends: dict[str, str]) -> str:
     for node, end in ends.items():
         if node != FINALLY:
             nodes_by_end.setdefault(end, []).append(node)
-    shared = len(commonprefix(list(ends.values())))  # noqa: RUF071 - these are no paths
+    columns = zip(*ends.values(), strict=False)
+    shared = sum(1 for _ in takewhile(lambda column: len(set(column)) == 1, columns))
     parts = [f"{_excerpt(end, shared)} on {', '.join(it)}" for end, it in nodes_by_end.items()]
     return "; ".join([*parts, f"finally {_excerpt(ends[FINALLY], shared)}"])
 

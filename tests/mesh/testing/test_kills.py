@@ -1,6 +1,7 @@
 """A kill in virtual time takes from a program what the system would take from its process."""
 
 import asyncio
+import gc
 import socket
 import sqlite3
 import subprocess
@@ -216,6 +217,8 @@ def test_a_handler_that_was_killed_in_a_transaction_can_write_after_a_restart(sh
     verdict = kill_during_an_order(lambda: sqlite3.connect(shop, timeout=0))
     assert (verdict.unfinished, verdict.left_held) == ({}, [])
     assert add_order(shop) == 5
+    # The handler closes no connection, and the warning about that must not reach a later test.
+    gc.collect()
 
 
 @pytest.mark.full
