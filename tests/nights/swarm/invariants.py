@@ -433,7 +433,7 @@ class Judge:
                     program.process.machine, last.machine, began_s, last.ended_s
                 )
                 is_able = self._is_healthy(program, began_s, last.ended_s) and not is_apart
-                is_able = is_able and not self._awaits_a_probe(program, last.ended_s)
+                is_able = is_able and not self._awaits_a_probe(program, last)
                 self._require(
                     not is_able, SOUND, f"{last} has failed beside {program.process.name}"
                 )
@@ -441,14 +441,19 @@ class Judge:
                 despite_backlog.append(name)
         self._require(len(despite_backlog) <= FEW, SOUND, f"{despite_backlog} fail in an outage")
 
-    def _awaits_a_probe(self, program, at_s):
-        """Whether a worker's latest run was refused, so that nobody can know that it is cured."""
+    def _awaits_a_probe(self, program, failed):
+        """
+        Whether nobody could know that a worker was cured, when the call *failed* ended.
+
+        That is so if its latest run was refused, or its latest of that batch, which pauses alone.
+        """
         ends = {End.RETURNED, End.RAISED, End.UNSERVED}
         calls = [it for it in self.ledger.all_calls() if it.program is program and it.end in ends]
-        latest = max(
-            (it for it in calls if it.ended_s <= at_s), key=attrgetter("ended_s"), default=None
+        calls = sorted(
+            (it for it in calls if it.ended_s <= failed.ended_s), key=attrgetter("ended_s")
         )
-        return latest is not None and latest.end is End.UNSERVED
+        of_batch = [it for it in calls if it.input.batch == failed.input.batch]
+        return any(it.end is End.UNSERVED for it in (*calls[-1:], *of_batch[-1:]))
 
     def _backlog(self, at_s):
         """Return how many tasks that had run before this time ran again after it."""
