@@ -82,7 +82,7 @@ class Maps:
             outcomes = [done async for done in Map(batch, children.inputs)]
         if any(done.stage == "cancelled" for done in outcomes):
             # The task may be cancelled too, and its children may report that first.
-            await self._run.confirm_claim()
+            await self._run.check_for_stop()
         return sorted(outcomes, key=lambda it: it.index)
 
     def place_of(self, scope: Scope) -> str:
