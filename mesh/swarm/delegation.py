@@ -21,7 +21,7 @@ from capability.ledger import Ledger
 from capability.limits import NEVER_MS
 from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM, COMMENT, CREATE, DELEGATE, READ, WRITE
-from crdt.cells import REGISTER, RegisterCell, dot_entry
+from crdt.cells import RegisterCell, dot_entry
 from crdt.classes import define, field, frozen
 from mesh.core.inputs import IssueGrant, Now, Revoke
 from mesh.swarm.heartbeats import Beats
@@ -127,8 +127,8 @@ class Permissions:
 
     def opt_in(self, swarm: WorknodeId) -> RegisterCell | None:
         """Return the swarm's opt-in to helpers, if it is on and its author may delegate there."""
-        cell = self.store.cell(swarm, (NS_PLAIN, OPT_IN, REGISTER))
-        if not isinstance(cell, RegisterCell) or cell.value is not True:
+        cell = self.store.register(swarm, NS_PLAIN, OPT_IN)
+        if cell is None or cell.value is not True:
             return None
         author = self.store.order(dot_entry(cell.dot))[0]
         return cell if self.on(author, swarm, DELEGATE) else None
@@ -233,7 +233,7 @@ class Delegation:
         backlog.refresh()
         while self._changed:
             node = self._changed.pop()
-            row = backlog.row(node) if store.cell(node, (NS_PLAIN, OPT_IN, REGISTER)) else None
+            row = backlog.row(node) if store.register(node, NS_PLAIN, OPT_IN) else None
             if row and not row.is_task:
                 self._opted_in.add(node)
         return sorted(self._opted_in)

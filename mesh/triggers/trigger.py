@@ -17,7 +17,7 @@ from attrs import evolve
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from capability.values import TAG_PAIRS, Value
-from crdt.cells import REGISTER, SET, RegisterCell, dot_entry
+from crdt.cells import SET, RegisterCell, dot_entry
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
 from mesh.triggers.cron import Firing
@@ -218,5 +218,5 @@ def _defining_fields(replica: Readable, node: WorknodeId) -> list[tuple[int, str
 
 
 def _cell(store: Store, node: WorknodeId, ns: int, name: str) -> RegisterCell | None:
-    cell = store.cell(node, (ns, name, REGISTER))
-    return cell if isinstance(cell, RegisterCell) and cell.dot >= 0 else None
+    cell = store.register(node, ns, name)
+    return cell if cell is not None and cell.dot >= 0 else None

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from capability.ids import WorknodeId
-from crdt.cells import REGISTER, Dot, RegisterCell
+from crdt.cells import Dot
 from mesh.worknode.delivery import ATTESTED, REVIEWED, Verdict
 from mesh.worknode.gates import Gate, checked_task, gates_over
 from mesh.worknode.lifecycle.history import history_of, is_plain
@@ -72,8 +72,8 @@ def _completion(record: Worknode, task_state: TaskState) -> tuple[int, Dot] | No
     """
     if task_state.result is not None:
         return task_state.result.hlc, task_state.result.at
-    cell = record.cells.get((*STATUS, REGISTER))
-    if not isinstance(cell, RegisterCell):
+    cell = record.register(*STATUS)
+    if cell is None:
         return None
     is_history = any(cell.hlc <= creation.hlc for creation in record.creates.values())
     return None if is_history else (cell.hlc, cell.dot)

@@ -13,7 +13,6 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_PLAN
-from crdt.cells import REGISTER, RegisterCell
 from mesh.worknode.gates import lineage
 from mesh.worknode.record import Worknode
 from mesh.worknode.store import Store
@@ -31,8 +30,7 @@ JUDGEMENT: Final = "_judgement"
 
 
 def is_goal(record: Worknode) -> bool:
-    cell = record.cells.get((NS_PLAIN, BREAKDOWN, REGISTER))
-    return isinstance(cell, RegisterCell) and cell.value is True
+    return record.value(NS_PLAIN, BREAKDOWN) is True
 
 
 def subtasks_in(document: Json) -> tuple[WorknodeId, ...]:
@@ -45,7 +43,7 @@ def is_judged(store: Store, item: WorknodeId) -> bool:
     """Return whether the goals at and below *item* are judged. The nearest setting applies."""
     for above in lineage(store, item):
         for namespace in (NS_PLAN, NS_PLAIN):
-            cell = store.cell(above, (namespace, JUDGE, REGISTER))
-            if isinstance(cell, RegisterCell) and isinstance(cell.value, bool):
+            cell = store.register(above, namespace, JUDGE)
+            if cell is not None and isinstance(cell.value, bool):
                 return cell.value
     return False

@@ -12,7 +12,6 @@ from typing import Final
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
-from crdt.cells import REGISTER, RegisterCell
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.text import node_value
@@ -52,8 +51,8 @@ def marker_writes(store: Store, task: WorknodeId, kind: str, *, is_wanted: bool)
     marker = marker_id(task, kind)
     status = SetRegister(marker, *STATUS, "active" if is_wanted else "closed")
     if store.exists(marker):
-        cell = store.cell(marker, (*STATUS, REGISTER))
-        return [] if isinstance(cell, RegisterCell) and cell.value == status.value else [status]
+        cell = store.register(marker, *STATUS)
+        return [] if cell is not None and cell.value == status.value else [status]
     creation: list[Write] = [
         Create(task, kind, shared_key=_key(kind)),
         SetRegister(marker, NS_PLAIN, "title", MARKER_KINDS[kind]),

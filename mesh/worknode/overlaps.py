@@ -13,7 +13,6 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from crdt.cells import REGISTER, RegisterCell
 from mesh.worknode.declared import CREATE_DECLARED
 from mesh.worknode.lifecycle.status import status_of
 from mesh.worknode.record import Worknode
@@ -31,8 +30,7 @@ _LIMITS: Final = ("expires_after", "max_retries")
 
 def trigger_of(record: Worknode) -> WorknodeId | None:
     """Return the trigger that a task names as its creator."""
-    cell = record.cells.get((NS_PLAIN, CREATED_BY, REGISTER))
-    return node_of(cell.value) if isinstance(cell, RegisterCell) else None
+    return node_of(record.value(NS_PLAIN, CREATED_BY))
 
 
 def is_created_beside(store: Store, task: WorknodeId, trigger: WorknodeId) -> bool:
@@ -48,8 +46,7 @@ def is_created_beside(store: Store, task: WorknodeId, trigger: WorknodeId) -> bo
 
 
 def has_action_without_overlap(record: Worknode) -> bool:
-    cell = record.cells.get((NS_PLAIN, "action", REGISTER))
-    action = to_json(cell.value) if isinstance(cell, RegisterCell) else None
+    action = to_json(record.value(NS_PLAIN, "action"))
     return isinstance(action, dict) and is_without_overlap(action)
 
 
@@ -66,8 +63,8 @@ def revived_hlc(store: Store, task: WorknodeId) -> int:
     An answer or a renewal also writes the status `pending`, but the task keeps its turn.
     """
     record = store.worknodes[task]
-    limits = (record.cells.get((NS_PLAIN, name, REGISTER)) for name in _LIMITS)
-    stamps = [cell.hlc for cell in limits if isinstance(cell, RegisterCell)]
+    limits = (record.register(NS_PLAIN, name) for name in _LIMITS)
+    stamps = [cell.hlc for cell in limits if cell is not None]
     state = TaskState(store.order)
     for step in sorted(record.steps, key=lambda step: sort_key(step, store.order)):
         status = status_of(record, state) if state.highest_attempt else state.status

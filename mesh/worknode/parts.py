@@ -42,7 +42,7 @@ from typing import Final, NamedTuple
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
-from crdt.cells import REGISTER, SET, CellKey, DotCell, RegisterCell
+from crdt.cells import SET, CellKey, DotCell
 from mesh.core import step_keys
 from mesh.core.handler_names import HANDLER
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
@@ -71,7 +71,7 @@ _KEY: Final = re.compile(rb"\xffpart ([0-9a-f]{1,16}) ([1-9][0-9]{0,11})")
 #: On an address: the attempts that only passed the last part's result on, and ran no handler.
 _CLOSING: Final[CellKey] = (NS_PLAIN, "_closing", SET)
 #: On an address: the era whose parts it continues.
-_CONTINUED: Final[CellKey] = (NS_PLAIN, "_continued_era", REGISTER)
+_CONTINUED: Final = (NS_PLAIN, "_continued_era")
 #: The era of a part's own steps until it starts afresh.
 _FIRST_ERA: Final = "0"
 #: The fields that decide who runs a task and how. A part has a copy of its address's.
@@ -118,14 +118,14 @@ def address_of(store: Store, task: WorknodeId) -> WorknodeId:
 
 
 def has_ever_restarted(store: Store, task: WorknodeId) -> bool:
-    return store.cell(task, RESTARTED) is not None
+    return store.register(task, *RESTARTED) is not None
 
 
 def _era_of_parts(store: Store, address: WorknodeId, since_hlc: int | None = None) -> int:
     """Return the era of an address's parts after its last fresh start, or after *since_hlc*."""
     since_hlc = fresh_start_hlc(store, address) if since_hlc is None else since_hlc
-    cell = store.cell(address, _CONTINUED)
-    if isinstance(cell, RegisterCell) and cell.hlc >= since_hlc:
+    cell = store.register(address, *_CONTINUED)
+    if cell is not None and cell.hlc >= since_hlc:
         return _hexadecimal(cell.value)
     return since_hlc
 
@@ -133,7 +133,7 @@ def _era_of_parts(store: Store, address: WorknodeId, since_hlc: int | None = Non
 def continuation_writes(store: Store, part: Part) -> list[Write]:
     """Return the writes with which an address goes on in *part*. Submit them with its reopening."""
     return [
-        SetRegister(part.address, *_CONTINUED[:2], f"{part.era:x}"),
+        SetRegister(part.address, *_CONTINUED, f"{part.era:x}"),
         *marker_writes(store, part.address, OF_RESTART, is_wanted=True),
     ]
 
@@ -188,16 +188,16 @@ def last_part(replica: Readable, task: WorknodeId) -> WorknodeId:
 
 def latest_part(store: Store, task: WorknodeId) -> Part:
     """Return the last part of the latest era in which *task* has restarted, or else number 0."""
-    cell = store.cell(task, RESTARTED)
-    if not isinstance(cell, RegisterCell):
+    cell = store.register(task, *RESTARTED)
+    if cell is None:
         return Part(task, 0, 0)
     return _last(store, Part(task, _hexadecimal(cell.value), 0))
 
 
 def restarted_hlc(store: Store, task: WorknodeId) -> int:
     """Return when an address last handed its work to a first part; 0 if it never has."""
-    cell = store.cell(task, RESTARTED)
-    return cell.hlc if isinstance(cell, RegisterCell) else 0
+    cell = store.register(task, *RESTARTED)
+    return cell.hlc if cell is not None else 0
 
 
 def _hexadecimal(text: object) -> int:
@@ -240,7 +240,7 @@ def creation_writes(store: Store, part: Part, start_name: str, text: str) -> lis
     writes: list[Write] = []
     if part.number == 1:
         writes += marker_writes(store, address, OF_RESTART, is_wanted=True)
-        writes.append(SetRegister(address, *RESTARTED[:2], f"{part.era:x}"))
+        writes.append(SetRegister(address, *RESTARTED, f"{part.era:x}"))
     start = Step(
         run=start_name, number=0, attempt=0, key=step_keys.START_KEY, name="restart",
         duration_ms=0, text=text,
@@ -256,9 +256,8 @@ def creation_writes(store: Store, part: Part, start_name: str, text: str) -> lis
 
 def _copies(store: Store, part: Part) -> Iterator[Write]:
     for name in COPIED_REGISTERS:
-        cell = store.cell(part.address, (NS_PLAIN, name, REGISTER))
-        if isinstance(cell, RegisterCell) and cell.value is not None:
-            yield SetRegister(part.id, NS_PLAIN, name, cell.value)
+        if (value := store.value(part.address, NS_PLAIN, name)) is not None:
+            yield SetRegister(part.id, NS_PLAIN, name, value)
     for name in COPIED_SETS:
         if isinstance(cell := store.cell(part.address, (NS_PLAIN, name, SET)), DotCell):
             yield from (AddToSet(part.id, NS_PLAIN, name, value) for value in distinct(cell))

@@ -11,7 +11,7 @@ from capability.entry import LANE_DATA
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK, OP_REGISTER, OP_RESULT
 from capability.pruning import Manifest
-from crdt.cells import LOG, REGISTER, SET, CellKey, Dot, DotCell, RegisterCell, dot_entry
+from crdt.cells import LOG, SET, CellKey, Dot, DotCell, RegisterCell, dot_entry
 from crdt.classes import define, field
 from mesh.core.errors import NotFound, Pruned
 from mesh.core.writes import SetRegister
@@ -101,8 +101,8 @@ def needs_review(store: Store, item: WorknodeId) -> bool:
     """Whether *item* is a stub with writes that no person has dismissed."""
     if not is_stub(store, item) or (is_archived(store, item) and not erased_above(store, item)):
         return False
-    cell = store.cell(item, (*_REVIEWED, REGISTER))
-    if isinstance(cell, RegisterCell) and cell.value == review_write(store, item).value:
+    cell = store.register(item, *_REVIEWED)
+    if cell is not None and cell.value == review_write(store, item).value:
         return False
     return any(late_writes(store.worknodes[item])) or erased_above(store, item) == item
 

@@ -212,7 +212,7 @@ def _working_node(replica: Readable, task: WorknodeId, record: Worknode) -> Node
     store = replica.store
     if (holder := record.task_state(store.order).holder) is not None:
         return replica.table.authors[dot_entry(holder.at)]
-    for author, reported in store.reported.items() if RESTARTED in record.cells else ():
+    for author, reported in store.reported.items() if record.register(*RESTARTED) else ():
         below = (it for it in reported if store.parent(it) == task) if task in reported else ()
         claims = filter(None, (store.task_state(it).holder for it in below))
         if any(replica.table.authors[dot_entry(claim.at)] == author for claim in claims):

@@ -91,6 +91,16 @@ class Worknode:
     #: The cache of `mesh.worknode.lifecycle.history_of`, which the store drops on each change.
     history: object = field(default=None, eq=False, repr=False)
 
+    def register(self, ns: int, name: str) -> RegisterCell | None:
+        """Return the latest write to a single-valued field; None if it was never written."""
+        cell = self.cells.get((ns, name, REGISTER))
+        return cell if isinstance(cell, RegisterCell) else None
+
+    def value(self, ns: int, name: str) -> Value:
+        """Return the value of a single-valued field; None if it was never written."""
+        cell = self.cells.get((ns, name, REGISTER))
+        return cell.value if isinstance(cell, RegisterCell) else None
+
     def step(self, step: Step) -> None:
         """Add a step, and update the cached task state; drop that if the step is out of order."""
         self.steps.append(step)
@@ -133,9 +143,8 @@ class Worknode:
     @property
     def seats(self) -> tuple[Seat, ...]:
         """The successive sets of nodes whose majority picks this task's claimant, oldest first."""
-        cell = self.cells.get(VOTERS)
         later = self.cells.get(SUCCESSIONS)
-        value = cell.value if isinstance(cell, RegisterCell) else None
+        value = self.value(*VOTERS[:2])
         named = value if isinstance(value, bytes) else b""
         if not isinstance(later, DotCell):
             return (Seat(named),)

@@ -70,7 +70,7 @@ STATUS: Final = (NS_WORK, "status")
 PROGRESS: Final = (NS_WORK, "progress")
 #: On a task that has restarted: the era of its latest restart, in hexadecimal. See
 #: `mesh.worknode.parts`.
-RESTARTED: Final[CellKey] = (NS_PLAIN, "_restarted", REGISTER)
+RESTARTED: Final = (NS_PLAIN, "_restarted")
 
 #: One node's current progress: task → (stamp, percent).
 Reported: TypeAlias = dict[WorknodeId, tuple[int, int]]
@@ -284,6 +284,19 @@ class Store:
         """Return the CRDT state of one field of an item, for reading; None if never written."""
         record = self.worknodes.get(node)
         return None if record is None else record.cells.get(key)
+
+    def register(self, node: WorknodeId, ns: int, name: str) -> RegisterCell | None:
+        """Return the latest write to a single-valued field; None if it was never written."""
+        record = self.worknodes.get(node)
+        # This and `value` run often for each task, so they spare the call of the record's method.
+        cell = None if record is None else record.cells.get((ns, name, REGISTER))
+        return cell if isinstance(cell, RegisterCell) else None
+
+    def value(self, node: WorknodeId, ns: int, name: str) -> Value:
+        """Return the value of a single-valued field; None if it was never written."""
+        record = self.worknodes.get(node)
+        cell = None if record is None else record.cells.get((ns, name, REGISTER))
+        return cell.value if isinstance(cell, RegisterCell) else None
 
     def _cell(self, record: Worknode, key: CellKey) -> Cell:
         cell = record.cells.get(key)

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from capability.values import TAG_INSTANT, Value
+from capability.values import TAG_INSTANT
 from crdt.cells import REGISTER, Cell, CellKey, DotCell, RegisterCell
 from crdt.hlc import milliseconds
 from mesh.core.writes import SetRegister, Write
@@ -35,8 +35,8 @@ from mesh.worknode.text import Json, from_json, instant_value, to_json
 #: The end of a wait without a timeout: a moment on the first day of the year 2999. It is not
 #: midnight, since people defer a task until that date to park it, and that must stay a deferral.
 ENDLESS_MS: Final = 32_472_144_061_137
-_SUSPENSION: Final[CellKey] = (NS_PLAIN, SUSPENSION, REGISTER)
-_NOT_BEFORE: Final[CellKey] = (NS_PLAIN, "not_before", REGISTER)
+_SUSPENSION: Final = (NS_PLAIN, SUSPENSION)
+_NOT_BEFORE: Final = (NS_PLAIN, "not_before")
 
 
 class Suspension(NamedTuple):
@@ -48,7 +48,7 @@ class Suspension(NamedTuple):
 
 def suspension_of(record: Worknode, state: TaskState) -> Suspension | None:
     """Return the task's suspension, unless an event has ended it. Its deadline may have passed."""
-    if _SUSPENSION not in record.cells:
+    if (*_SUSPENSION, REGISTER) not in record.cells:
         return None
     match _recorded(record):
         case {"until_ms": int(until_ms), "is_receiving": bool(is_receiving), "had": dict(had)}:
@@ -103,7 +103,7 @@ def is_shown(record: Worknode) -> bool:
 
 def is_endless(key: CellKey, cells: Mapping[CellKey, Cell]) -> bool:
     """Whether a field is the `not_before` of an endless wait, which is not shown to people."""
-    cell = cells.get(key) if key == _NOT_BEFORE else None
+    cell = cells.get(key) if key == (*_NOT_BEFORE, REGISTER) else None
     return isinstance(cell, RegisterCell) and cell.value == instant_value(ENDLESS_MS)
 
 
@@ -133,8 +133,8 @@ def suspension_writes(
     }
     at_ms = _backdated_ms(record)
     return [
-        SetRegister(task, *_SUSPENSION[:2], from_json(document), at_ms),
-        SetRegister(task, *_NOT_BEFORE[:2], instant_value(suspension.until_ms), at_ms),
+        SetRegister(task, *_SUSPENSION, from_json(document), at_ms),
+        SetRegister(task, *_NOT_BEFORE, instant_value(suspension.until_ms), at_ms),
     ]
 
 
@@ -142,31 +142,26 @@ def clearing_writes(task: WorknodeId, record: Worknode) -> list[Write]:
     """Return the writes after which older nodes, too, read that a task is not suspended."""
     if not is_shown(record):
         return []
-    return [SetRegister(task, *_NOT_BEFORE[:2], None, _backdated_ms(record))]
+    return [SetRegister(task, *_NOT_BEFORE, None, _backdated_ms(record))]
 
 
 def _backdated_ms(record: Worknode) -> int:
     """Return the earliest timestamp at which a new write wins over both current registers."""
-    cells = (record.cells.get(key) for key in (_SUSPENSION, _NOT_BEFORE))
-    stamps = [cell.hlc for cell in cells if isinstance(cell, RegisterCell)]
+    cells = (record.register(*key) for key in (_SUSPENSION, _NOT_BEFORE))
+    stamps = [cell.hlc for cell in cells if cell is not None]
     creations = [creation.hlc for creation in record.creates.values()]
     return milliseconds(max(stamps or creations, default=0)) + 1
 
 
 def _recorded(record: Worknode) -> Json:
-    return to_json(_value(record, _SUSPENSION))
+    return to_json(record.value(*_SUSPENSION))
 
 
 def _not_before_ms(record: Worknode) -> int | None:
-    match _value(record, _NOT_BEFORE):
+    match record.value(*_NOT_BEFORE):
         case (tag, int(ms)) if tag == TAG_INSTANT:
             return ms
     return None
-
-
-def _value(record: Worknode, key: CellKey) -> Value:
-    cell = record.cells.get(key)
-    return cell.value if isinstance(cell, RegisterCell) else None
 
 
 def _stamps(record: Worknode, key: CellKey) -> list[int]:

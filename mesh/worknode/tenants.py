@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 
 from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN, NS_PLAN
-from crdt.cells import REGISTER, RegisterCell
 from mesh.core.errors import UsageError
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.worknode.gates import lineage
@@ -55,8 +54,7 @@ def tenancy_write(swarm: WorknodeId, tenancy: Tenancy | None) -> Write:
 
 
 def stored_value(store: Store, item: WorknodeId, register: tuple[int, str]) -> Json:
-    cell = store.cell(item, (*register, REGISTER))
-    return to_json(cell.value) if isinstance(cell, RegisterCell) else None
+    return to_json(store.value(item, *register))
 
 
 def is_swarm(store: Store, item: WorknodeId) -> bool:

@@ -7,20 +7,18 @@ from typing import Final
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_CONFIG, NS_PLAIN
 from capability.values import TAG_LIST, Value
-from crdt.cells import REGISTER, CellKey, RegisterCell
 from mesh.worknode.store import Store
 
 #: The register of a swarm or the root that lists them.
 FIELD: Final = "voters"
-_CELL: Final[CellKey] = (NS_CONFIG, FIELD, REGISTER)
+_CELL: Final = (NS_CONFIG, FIELD)
 #: The register that names the node whose claim on an exclusive task a revocation has voided. It is
 #: written together with a question to a person, and cleared by the next claim.
 VOID_HOLDER: Final = "_void_holder"
 
 
 def void_holder(store: Store, task: WorknodeId) -> Value:
-    cell = store.cell(task, (NS_PLAIN, VOID_HOLDER, REGISTER))
-    return cell.value if isinstance(cell, RegisterCell) else None
+    return store.value(task, NS_PLAIN, VOID_HOLDER)
 
 
 def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:
@@ -36,9 +34,7 @@ def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[No
 
 def voters_at(store: Store, node: WorknodeId) -> tuple[NodeKey, ...]:
     """Return the voters that *node* itself lists, not an ancestor."""
-    record = store.worknodes.get(node)
-    cell = None if record is None else record.cells.get(_CELL)
-    return keys_of(cell.value) if isinstance(cell, RegisterCell) else ()
+    return keys_of(store.value(node, *_CELL))
 
 
 def keys_of(value: Value) -> tuple[NodeKey, ...]:

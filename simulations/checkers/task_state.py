@@ -15,7 +15,7 @@ from attrs import define, evolve, field, frozen
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT
-from crdt.cells import REGISTER, RegisterCell, dot, dot_entry
+from crdt.cells import dot, dot_entry
 from mesh.worknode import task_state as rules
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import Step, TaskState
@@ -174,8 +174,7 @@ class SameState(_TaskChecker):
         )
         self.require(host, what, that=actual == expected)
         if all(rules.is_status_change(step) for step in now.steps.values()):
-            cell = host.running.replica.store.cell(node, (*STATUS, REGISTER))
-            shown = cell.value if isinstance(cell, RegisterCell) else None
+            shown = host.running.replica.store.value(node, *STATUS)
             what = f"task {node.hex()[:8]} is {now.status}, but its status field is {shown!r}"
             self.require(host, what, that=now.status == (shown or "pending"))
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from capability.values import Value
-from crdt.cells import REGISTER, SET, RegisterCell
+from crdt.cells import SET
 from mesh.core.branches import COMMITTED_NOTE
 from mesh.core.writes import Append
 from mesh.features.agents.claim_views import current_delivery
@@ -63,11 +63,11 @@ def notes_of(replica: Replica, task: WorknodeId) -> list[Note]:
                 document := id_bytes(name)
             ):
                 notes.append(Note(hlc, signer, attempt, kind, _text(replica, node_value(document))))
-    cell = replica.store.cell(task, (NS_PLAIN, RESULT, REGISTER))
+    cell = replica.store.register(task, NS_PLAIN, RESULT)
     delivered = read_fields(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     last = max((attempt for attempt in delivered if type(attempt) is int), default=None)
     is_noted = any((note.attempt, note.kind) == (last, SUMMARY) for note in notes)
-    if isinstance(cell, RegisterCell) and last is not None and not is_noted:
+    if cell is not None and last is not None and not is_noted:
         signer = replica.author_of(cell.dot)
         notes.append(Note(cell.hlc, signer, last, SUMMARY, _text(replica, cell.value)))
     return sorted(note for note in notes if note.text)

@@ -13,7 +13,7 @@ from zlib import crc32
 from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN, OP_RESULT
 from capability.values import TAG_PAIRS, Value
-from crdt.cells import LOG, REGISTER, SET, DotCell, RegisterCell
+from crdt.cells import LOG, REGISTER, SET, DotCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core import sessions
@@ -331,8 +331,8 @@ class ItemReader:
                 took_s=took_s(replica, task),
             )
         elif item.state is State.DONE:
-            cell = store.cell(task, (*STATUS, REGISTER))
-            assert isinstance(cell, RegisterCell), "its status was set by hand"
+            cell = store.register(task, *STATUS)
+            assert cell is not None, "its status was set by hand"
             actor = item.actor(replica.author_of(cell.dot), b"")
             at_ms = milliseconds(cell.hlc)
             item.completion = Completion(

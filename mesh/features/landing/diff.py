@@ -156,10 +156,10 @@ def _evidence(
 
 def _late_patch(replica: Replica, task_id: WorknodeId, delivery: Delivery) -> FileRecord | None:
     """Return the patch whose digest its worker had recorded by the time of the delivery."""
-    cell = replica.store.cell(task_id, (NS_PLAIN, CHANGE, REGISTER))
+    cell = replica.store.register(task_id, NS_PLAIN, CHANGE)
     stored = mapping_at(replica, task_id, CHANGE)
     if (
-        not isinstance(cell, RegisterCell)
+        cell is None
         or cell.hlc > delivery.hlc
         or replica.author_of(cell.dot) != replica.author_of(delivery.dot)
         or stored.get("commit") != delivery.commit

@@ -20,7 +20,7 @@ from capability.data_body import parse_op
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN, Register
 from capability.permissions import APPROVE, PLAN
-from crdt.cells import REGISTER, RegisterCell, dot_entry
+from crdt.cells import dot_entry
 from crdt.classes import define, field, frozen
 from crdt.hlc import milliseconds
 from mesh.core.errors import Denied
@@ -176,8 +176,8 @@ class Succession:
 
     def _stored(self, name: str) -> tuple[int | None, Mapping[str, Json]]:
         """Return the entry that last wrote a register, whatever its right, and the value."""
-        cell = self.context.node.replica.store.cell(self.folder, (NS_PLAIN, name, REGISTER))
-        if not isinstance(cell, RegisterCell):
+        cell = self.context.node.replica.store.register(self.folder, NS_PLAIN, name)
+        if cell is None:
             return None, {}
         value = to_json(cell.value)
         return dot_entry(cell.dot), value if isinstance(value, dict) else {}
@@ -198,8 +198,8 @@ class Succession:
 
     def _guarded_hlc(self) -> int | None:
         store = self.context.node.replica.store
-        marks = (store.cell(item, (NS_PLAN, GUARDED, REGISTER)) for item in self._ruled())
-        return min((mark.hlc for mark in marks if isinstance(mark, RegisterCell)), default=None)
+        marks = (store.register(item, NS_PLAN, GUARDED) for item in self._ruled())
+        return min((mark.hlc for mark in marks if mark is not None), default=None)
 
 
 def _could_approve(replica: Replica, author: NodeKey, hlc: int) -> bool:

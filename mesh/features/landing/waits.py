@@ -12,7 +12,6 @@ from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
-from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
@@ -104,12 +103,10 @@ def _unless_left(context: Context, task_id: WorknodeId, target: Target, wait: Wa
     """Return a recorded *wait*, corrected if the lander that would end it has itself ended."""
     replica = context.node.replica
     landers = list(presences(context, task_id, target))
-    cell = replica.store.cell(task_id, (NS_PLAIN, WAITING, REGISTER))
+    cell = replica.store.register(task_id, NS_PLAIN, WAITING)
     last = _last_lander(context, target, landers)
     # A released lander may have recorded it, and be waiting to try again.
-    if last is None or not (
-        isinstance(cell, RegisterCell) and publishes(context, replica.author_of(cell.dot))
-    ):
+    if last is None or not (cell is not None and publishes(context, replica.author_of(cell.dot))):
         return wait
     missing = _no_lander(context, target, wait, last)
     if wait["needs_person"]:

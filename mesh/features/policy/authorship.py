@@ -101,7 +101,7 @@ def texts_of(replica: Replica, item: WorknodeId, *, is_context: bool) -> Iterato
 def _mirrored_delivery(replica: Replica, item: WorknodeId) -> Iterator[Text]:
     """Yield the current delivery, if the register that shows it is from another entry."""
     delivery = current_delivery(replica, item)
-    mirror = replica.store.cell(item, (NS_PLAIN, DELIVERED, REGISTER))
+    mirror = replica.store.register(item, NS_PLAIN, DELIVERED)
     if delivery and dot_entry(delivery.dot) != dot_entry(getattr(mirror, "dot", 0)):
         yield Text(DELIVERED, delivery.fact.author, None, delivery.hlc, delivery.fact.about)
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, OP_RESULT
-from crdt.cells import REGISTER, SET, Dot, RegisterCell, dot_entry
+from crdt.cells import SET, Dot, dot_entry
 from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.waits import Wait, new_wait
@@ -55,9 +55,9 @@ def late_results(context: Context, stub: WorknodeId) -> list[ResultView]:
         for step in sorted(store.worknodes[stub].steps, key=lambda step: step.hlc)
         if step.code == OP_RESULT and isinstance(step.value, tuple) and is_ok(step)
     ]
-    cell = store.cell(stub, (NS_PLAIN, RESULT, REGISTER))
+    cell = store.register(stub, NS_PLAIN, RESULT)
     creates = store.worknodes[stub].creates
-    if isinstance(cell, RegisterCell) and dot_entry(cell.dot) not in map(dot_entry, creates):
+    if cell is not None and dot_entry(cell.dot) not in map(dot_entry, creates):
         attempts = members(context.node.replica, stub, NS_PLAIN, DELIVERED_ATTEMPTS, SET)
         attempt = max((it for it in attempts if type(it) is int), default=0)
         return results or [_result_view(context, cell.dot, attempt, cell.value)]

@@ -13,7 +13,6 @@ from typing import Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK, OP_RESULT
-from crdt.cells import REGISTER, RegisterCell
 from crdt.hlc import milliseconds
 from mesh.features.agents.attempt_notes import CHECK, SUMMARY, cut, notes_of
 from mesh.features.agents.claim_views import holder_name, result_summary
@@ -211,8 +210,8 @@ def _messages(
 ) -> Iterator[_Fact]:
     replica = context.node.replica
     for message in messages:
-        cell = replica.store.cell(message, (NS_PLAIN, "body", REGISTER))
-        if isinstance(cell, RegisterCell) and trusts(replica.author_of(cell.dot)):
+        cell = replica.store.register(message, NS_PLAIN, "body")
+        if cell is not None and trusts(replica.author_of(cell.dot)):
             view = message_view(context, message)
             by = str(view["from"])
             mark = to_json(read_fields(replica, message).register(NS_PLAIN, CORRECTION))

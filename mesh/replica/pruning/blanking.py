@@ -16,7 +16,7 @@ from capability.data_body import Data, encode_data, is_padding, padding, parse_o
 from capability.entry import LANE_DATA
 from capability.ids import WorknodeId
 from capability.ops import NS_SELF, Op, Register
-from crdt.cells import REGISTER, RegisterCell, dot, dot_entry
+from crdt.cells import dot, dot_entry
 from crdt.classes import define, field
 from crdt.codec import Value, encode
 from crdt.hlc import milliseconds
@@ -78,8 +78,8 @@ class Blanking:
         table = self.entry_store.table
         if op.node not in self.choice.thinned or not isinstance(write, Register):
             return False
-        cell = self.entry_store.store.cell(op.node, (write.ns, write.name, REGISTER))
-        if not isinstance(cell, RegisterCell) or cell.dot == dot(n, index):
+        cell = self.entry_store.store.register(op.node, write.ns, write.name)
+        if cell is None or cell.dot == dot(n, index):
             return False
         # An invalid write that is the later one may still be adopted.
         is_earlier = table.hlcs[n] - op.age <= cell.hlc

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from capability.values import Value
-from crdt.cells import LOG, REGISTER, Dot, DotCell, RegisterCell, dot_entry
+from crdt.cells import LOG, REGISTER, Dot, DotCell, dot_entry
 from mesh.worknode.delivery import DELIVERED, LAND, OVERRIDE, RESULT, REVIEWED
 from mesh.worknode.goals import COMPLETED_BY, is_goal
 from mesh.worknode.lifecycle.deliveries import Delivery
@@ -106,8 +106,7 @@ class History:
         return max(seen, default=0)
 
     def register(self, name: str) -> Value:
-        cell = self.record.cells.get((NS_PLAIN, name, REGISTER))
-        return cell.value if isinstance(cell, RegisterCell) else None
+        return self.record.value(NS_PLAIN, name)
 
     # -- done or cancelled ----------------------------------------------------------------------
 
@@ -284,8 +283,8 @@ class History:
         if delivery is None:
             return None
         entry = dot_entry(delivery.dot)
-        cell = self.record.cells.get((NS_PLAIN, RESULT, REGISTER))
-        is_last = isinstance(cell, RegisterCell) and dot_entry(cell.dot) == entry
+        cell = self.record.register(NS_PLAIN, RESULT)
+        is_last = cell is not None and dot_entry(cell.dot) == entry
         is_by_its_agent = (delivery.fact.author, delivery.attempt) in self.state.claims
         if is_last or delivery.fact.is_legacy or not is_by_its_agent:
             return self.register(RESULT)

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN, NS_WORK, OP_RELEASE, OP_RESULT
-from crdt.cells import REGISTER, SET, DotCell, RegisterCell, dot_entry
+from crdt.cells import SET, DotCell, dot_entry
 from mesh.worknode.delivery import (
     ATTESTED,
     DELIVERED,
@@ -56,8 +56,8 @@ _REGISTERS: Final = (
 def legacy_facts(record: Worknode, state: TaskState, explained: Collection[int]) -> Iterator[Fact]:
     """Yield the facts of a task's entries, except those whose numbers are in *explained*."""
     for ns, name, kind in _REGISTERS:
-        cell = record.cells.get((ns, name, REGISTER))
-        if not isinstance(cell, RegisterCell) or dot_entry(cell.dot) in explained:
+        cell = record.register(ns, name)
+        if cell is None or dot_entry(cell.dot) in explained:
             continue
         header = Header(cell.hlc, state.order(dot_entry(cell.dot))[0], cell.dot)
         data = to_json(cell.value)
@@ -104,8 +104,8 @@ def legacy_completion(record: Worknode, state: TaskState, explained: set[int]) -
     step = state.result or (last_status(record, state) if state.status == COMPLETED else None)
     if step is None or dot_entry(step.at) in explained:
         return None
-    cell = record.cells.get((NS_PLAIN, LANDED, REGISTER))
-    landing = to_json(cell.value) if state.result and isinstance(cell, RegisterCell) else None
+    cell = record.register(NS_PLAIN, LANDED)
+    landing = to_json(cell.value) if state.result and cell is not None else None
     return acceptance(_header(state, step), {"landing": landing})
 
 
@@ -124,6 +124,6 @@ def _incidental_entries(record: Worknode) -> set[int]:
     dots = [step.at for step in record.steps if step.code == OP_RELEASE]
     if isinstance(delivered := record.cells.get((NS_PLAIN, DELIVERED_ATTEMPTS, SET)), DotCell):
         dots += delivered.dots
-    if isinstance(question := record.cells.get((NS_PLAIN, QUESTION, REGISTER)), RegisterCell):
+    if question := record.register(NS_PLAIN, QUESTION):
         dots.append(question.dot)
     return set(map(dot_entry, dots))

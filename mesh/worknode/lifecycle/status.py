@@ -13,7 +13,6 @@ from __future__ import annotations
 from typing import Final
 
 from capability.ops import NS_PLAIN
-from crdt.cells import REGISTER, RegisterCell
 from mesh.worknode.lifecycle.history import History, is_plain
 from mesh.worknode.record import CLOSED, Worknode
 from mesh.worknode.store import STATUS
@@ -26,8 +25,7 @@ RETRIES_DEFAULT: Final = 3
 def status_of(record: Worknode, task_state: TaskState) -> str:
     """Return a task's status, which is `failed` once it is out of retries; empty if unset."""
     if not task_state.highest_attempt:
-        status = record.cells.get((*STATUS, REGISTER))
-        value = status.value if isinstance(status, RegisterCell) else None
+        value = record.value(*STATUS)
         return value if isinstance(value, str) else ""
     is_idle = task_state.failures and task_state.status in FREE and task_state.holder is None
     return FAILED if is_idle and _is_spent(record, task_state) else task_state.status
@@ -75,6 +73,5 @@ def is_last_retry(record: Worknode, task_state: TaskState) -> bool:
 
 
 def _retries_max(record: Worknode) -> int:
-    cell = record.cells.get((NS_PLAIN, "max_retries", REGISTER))
-    tries = cell.value if isinstance(cell, RegisterCell) else None
+    tries = record.value(NS_PLAIN, "max_retries")
     return max(0, tries) if type(tries) is int else RETRIES_DEFAULT

@@ -8,7 +8,7 @@ from typing import Final
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN, NS_WORK
 from capability.values import Value
-from crdt.cells import REGISTER, RegisterCell
+from crdt.cells import REGISTER
 from crdt.classes import frozen
 from mesh.core.writes import AddToSet, Append, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.worknode.delivery import (
@@ -257,6 +257,6 @@ class HistoryWriter:
 
     def _ended(self, status: str) -> list[Write]:
         """After these writes, no released node completes the goal by its present subtasks."""
-        cell = self.store.cell(self.task, (NS_PLAN, DECISION, REGISTER))
-        decided = cell.hlc if isinstance(cell, RegisterCell) else None
+        cell = self.store.register(self.task, NS_PLAN, DECISION)
+        decided = cell.hlc if cell is not None else None
         return [self._set(COMPLETED_BY, decided), self._status(status)]

@@ -169,8 +169,8 @@ def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:
                 hlc, signer, "edit", by, "", fields, was_open=True, is_in_time=_says(mark, IN_TIME)
             )
     for name in TEXTS:
-        cell = record.cells.get((NS_PLAIN, name, REGISTER))
-        if isinstance(cell, RegisterCell) and dot_entry(cell.dot) not in explained:
+        cell = record.register(NS_PLAIN, name)
+        if cell is not None and dot_entry(cell.dot) not in explained:
             yield Correction(cell.hlc, replica.author_of(cell.dot), "edit", "", fields=(name,))
 
 
