@@ -8,7 +8,7 @@ ledger, so they judge the mesh from outside.
 | --- | --- |
 | The handler | `programs` runs the little program that is each task's input |
 | The ledger | `ledger` writes it, and `history` pairs up its runs and faults |
-| The checkers | `checkers`, with the manual's sentences in `allowances` |
+| The checkers | `checkers`, with the guarantees' exceptions in `allowances` |
 
 Nothing here knows of a process or a namespace.
 """

@@ -12,7 +12,7 @@ from tests.judging.history import Fault, History, kinds
 
 @frozen
 class Finding:
-    """It is a violation, unless a sentence of the manual allows it."""
+    """It is a violation, unless it is a named exception to a guarantee."""
 
     text: str
     allowance: Allowance | None = None

@@ -7,9 +7,8 @@ import statistics
 import time
 from collections import defaultdict
 
-from tests.judging.allowances import Allowance
 from tests.judging.checkers.data import why_lost
-from tests.judging.checkers.errors import why_refused
+from tests.judging.checkers.errors import needs_a_person
 from tests.judging.findings import Finding, Findings, checker, named
 from tests.judging.history import Fault, History, kinds
 from tests.judging.ledger import Line
@@ -64,19 +63,19 @@ def schedule(history: History) -> Findings:
 
 @checker
 def deaths(history: History) -> Findings:
+    """A program ends by itself only if it needs a person, or reaches no member when it joins."""
     for death in history["died"]:
         if not death["was_ordered"]:
             words = " ".join(death["last_words"].split())
             faults = history.faults_of([death["host"]], death["t"], death["t"])
-            allowance = why_refused(words)
             was_ready = any(line["life"] == death["life"] for line in history["ready"])
             is_cut_off = any(fault.pairs or fault.kind == "kill_relay" for fault in faults)
-            if "join" in kinds(faults) and is_cut_off and not was_ready:
-                allowance = Allowance.NO_MEMBER_AT_JOIN
+            cannot_join = "join" in kinds(faults) and is_cut_off and not was_ready
+            if cannot_join or needs_a_person(words):
+                continue
             yield Finding(
                 f"{death['life']} has ended by itself at {history.at(death['t'])} with the code "
-                f"{death['code']}; {named(faults)}: {words[-200:]}",
-                allowance,
+                f"{death['code']}; {named(faults)}: {words[-200:]}"
             )
 
 
@@ -126,6 +125,7 @@ def final_health(history: History) -> Findings:
 
 @checker
 def peer_alerts(history: History) -> Findings:
+    """An alert has a cause, and a node ends each alert that its home still records."""
     alerts = [line for line in history["alert"] if line["alert"]["check"] == "peers"]
     for line in alerts:
         if line["alert"]["state"] != "raised":
@@ -144,11 +144,11 @@ def peer_alerts(history: History) -> Findings:
         later = [other["alert"] for other in alerts if other["t"] >= now]
         # The cause may be worded otherwise by then. A guest's home is gone with its alerts.
         ends = (it for it in later if it["state"] == "over")
-        if host in CORE and not any(it["found"].split()[:4] == found.split()[:4] for it in ends):
-            yield Finding(
-                f"{host} has never ended its alert of {history.at(now)}: {found}",
-                Allowance.FORGOTTEN_ALERT if _is_undone_by_a_restore(history, line) else None,
-            )
+        is_ended = host not in CORE or any(
+            it["found"].split()[:4] == found.split()[:4] for it in ends
+        )
+        if not is_ended and not _is_undone_by_a_restore(history, line):
+            yield Finding(f"{host} has never ended its alert of {history.at(now)}: {found}")
 
 
 def _is_undone_by_a_restore(history: History, alert: Line) -> bool:

@@ -25,7 +25,7 @@ def print_report(history: History) -> int:
             print(f"       {text}")
         allowances = Counter(finding.allowance for finding in findings if finding.allowance)
         for allowance, count in allowances.items():
-            print(f'       {count} allowed by docs/{allowance.page}: "{allowance.words}"')
+            print(f'       {count} allowed by the exception "{allowance.value}"')
     for name, value in totals(history).items():
         print(f"{name}: {json.dumps(value)}")
     for error in history["harness_error"]:

@@ -13,7 +13,7 @@ for _module in pkgutil.iter_modules(__path__):
 
 
 def violations(history: History) -> list[tuple[str, str]]:
-    """Return the checker and the text of each finding that the manual does not allow."""
+    """Return the checker and the text of each finding that has no allowance."""
     return [
         (name, finding.text)
         for name, check in CHECKERS.items()

@@ -49,7 +49,9 @@ def stops(history: History) -> Findings:
             if history.must_know(start, stop):
                 finding = _despite(history, start, "starts", stop)
                 is_allowed = _is_unknown_child(history, start, stop)
-                yield evolve(finding, allowance=Allowance.UNKNOWN_CHILD) if is_allowed else finding
+                yield (
+                    evolve(finding, allowance=Allowance.UNSEEN_CHILDREN) if is_allowed else finding
+                )
     for effect in history["effect"]:
         # The brake stops no exclusive task, and a subtask's run goes on at a cancellation.
         whats = ["cancel"] if effect["key"] == root_of(effect["key"]) else []
@@ -115,7 +117,7 @@ def outcomes(history: History) -> Findings:
         if final["stage"] == "cancelled" and _is_brought_back(history, key):
             yield Finding(
                 f"{key} is cancelled, although a person has brought it back",
-                Allowance.PARKED_REOPENING if _has_parked_rival(history, key) else lost,
+                Allowance.PARKED_DECISION if _has_parked_rival(history, key) else lost,
             )
         elif final["stage"] == "done" and "flags" in final:
             for finding in _judge_done_task(history, key, final["flags"]):

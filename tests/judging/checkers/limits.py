@@ -1,4 +1,4 @@
-"""Budgets, rates and schedules without overlap hold, within the manual's bounds."""
+"""Budgets, rates and schedules without overlap hold, within their bounds."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ FORGETFUL_FAULTS = {"kill", "kill_worker", "restore", "clone", "revoke"}
 
 @checker
 def budget(history: History) -> Findings:
+    """A hard budget is exceeded only by calls that could not be counted in time."""
     calls = history["spent"]
     for count, call in enumerate(calls if history["limit"] else (), 1):
         limit_usd = max(limit["usd"] for limit in history["limit"] if limit["t"] <= call["t"])
@@ -28,11 +29,11 @@ def budget(history: History) -> Findings:
             excess = count - calls_max
             made = calls[:count]
             bound = sum(_may_be_uncounted(history, other, used_up, made) for other in made)
-            yield Finding(
-                f"{call['run']} at {history.at(call['t'])} is {excess} calls over the budget; "
-                f"the bound is {bound}",
-                Allowance.HARD_BUDGET if excess <= bound else None,
-            )
+            if excess > bound:
+                yield Finding(
+                    f"{call['run']} at {history.at(call['t'])} is {excess} calls over the budget; "
+                    f"the bound is {bound}"
+                )
 
 
 def _may_be_uncounted(history: History, call: Line, used_up: Line, calls: list[Line]) -> bool:
@@ -79,13 +80,13 @@ def budget_per_task(history: History) -> Findings:
             if calls > allowances * calls_max and not history.is_forked(key):
                 yield Finding(
                     f"{key} has made {calls} calls, with a limit of {limit['usd']}",
-                    Allowance.NEVER_STOPPED if history.is_exclusive(key) else None,
+                    Allowance.EXCLUSIVE_RUN if history.is_exclusive(key) else None,
                 )
 
 
 @checker
 def rate(history: History) -> Findings:
-    """The rate applies to the tasks of one `type`, or without one to all."""
+    """The rate applies on each side of a split, to the tasks of one `type` or else to all."""
     for limit in history["rate"]:
         window_s = limit["period_s"] - limit["lateness_s"]
         starts = [it for it in history["start"] if limit.get("type", it["type"]) == it["type"]]
@@ -98,10 +99,9 @@ def rate(history: History) -> Findings:
                 is_per_side = (
                     may_be_apart and max(hosts.values()) <= limit["starts"] + limit["jobs"]
                 )
-                yield Finding(
-                    f"{dict(hosts)} starts within one period at {history.at(now)}; {named(faults)}",
-                    Allowance.RATE_APART if is_per_side else None,
-                )
+                if not is_per_side:
+                    at = history.at(now)
+                    yield Finding(f"{dict(hosts)} starts in one period at {at}; {named(faults)}")
 
 
 @checker

@@ -49,5 +49,5 @@ def _finding(history: History, undone: dict, later: float, what: str) -> Finding
     return Finding(
         f"{what} at {history.at(later)}, after its on_failure at {history.at(undone['t'])}; "
         f"{named(faults)}",
-        Allowance.HOOKS_APART if faults else None,
+        Allowance.APART if faults else None,
     )

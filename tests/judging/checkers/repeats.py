@@ -1,4 +1,4 @@
-"""A run or a step is repeated only where the manual says so, and a verdict tells of it."""
+"""A run or a step is repeated only where the guarantees say so, and a verdict tells of it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.judging.ledger import Line
 from tests.judging.programs import is_in_map, root_of
 
 #: These faults keep no node from the others, so they excuse no repeat. A clock that is very far
-#: behind, and the thread of a terminated program, have sentences of their own.
+#: behind, and the thread of a terminated program, are exceptions of their own.
 HARMLESS_FAULTS = {"clock", "terminate", "latency"}
 #: A claim that is parked for longer holds no task.
 CLOCK_DIFFERENCE_S_MAX = 11 * 60
@@ -26,8 +26,6 @@ STOPPING_S = 2
 INSTANT_S = 0.01
 #: These decisions end a claim, so that the task can begin again elsewhere.
 CLAIM_ENDS = ("cancel", "archive", "release", "defer", "brake")
-#: After these second starts, a task still has only one line of steps.
-ON_ONE_LINE = (Allowance.SUBTASKS, Allowance.STILL_STOPPING)
 
 
 @frozen
@@ -110,29 +108,30 @@ def _why_started_again(history: History, second: SecondStart) -> Allowance | Non
     earlier = second.earlier
     is_terminated = "terminate" in kinds(second.faults)
     if earlier.is_threaded and (is_terminated or _was_stopped(history, earlier, second.run.start)):
-        return Allowance.ABANDONED_THREAD
+        return Allowance.UNSTOPPABLE
     is_paying = any(it["run"] == earlier.name for it in history.of(earlier.key, "pays"))
     if is_paying and second.verb == "overlaps" and _was_stopped(history, earlier, second.run.start):
-        return Allowance.SPARED_CALL
+        return Allowance.UNSTOPPABLE
     if allowance := _why_repeated(second.faults):
         return allowance
     if is_in_map(earlier.key) and _was_reopened_apart(history, root_of(earlier.key)):
-        return Allowance.EARLIER_CHILDREN
+        return Allowance.UNSEEN_CHILDREN
     is_brief = earlier.end - second.run.start <= STOPPING_S and earlier.host != second.run.host
     if is_brief and _was_stopped(history, earlier, second.run.start):
         return Allowance.STILL_STOPPING
     is_behind = _is_behind_another(second)
     if is_behind and second.verb == "overlaps" and _was_stopped(history, earlier, second.run.start):
         return Allowance.PARKED_DECISION
-    if second.verb == "repeats" and _has_gained_subtasks(history, earlier):
-        return Allowance.SUBTASKS
     return None
 
 
 @checker
 def second_starts(history: History) -> Findings:
+    """A finished task runs again only after the subtasks that it has gained."""
     for second in _second_starts(history):
         run, earlier = second.run, second.earlier
+        if second.verb == "repeats" and _has_gained_subtasks(history, earlier):
+            continue
         yield Finding(
             f"{run.key}: {run.name} at {history.at(run.start)} {second.verb} {earlier.name} "
             f"({history.at(earlier.start)} to {history.at(earlier.end)}); {named(second.faults)}",
@@ -171,11 +170,11 @@ def steps(history: History) -> Findings:
     stored = defaultdict(list)
     for step in history["stored"]:
         stored[step["key"], step["step"]].append(step)
-    # Two machines may each have stored steps for these tasks.
+    # Two machines may each have stored steps for these tasks. A stopping run stores none.
     diverged = {
         second.run.key
         for second in _second_starts(history)
-        if _why_started_again(history, second) not in {None, *ON_ONE_LINE}
+        if _why_started_again(history, second) not in {None, Allowance.STILL_STOPPING}
     }
     for effect in history["effect"]:
         key = effect["key"]
@@ -218,16 +217,16 @@ def _why_shared_twice(history: History, key: str, *, is_by_region: bool) -> Allo
     runs = history.runs[key]
     creations = itertools.combinations(history.decisions(key, "task"), 2)
     if any(not history.must_know(second, first) for first, second in creations):
-        return Allowance.SAME_KEY if is_by_region else Allowance.CREATED_TWICE
+        return Allowance.OUTSIDE_SHARES
     # A region's share does not depend on who was heard of last.
     if is_by_region:
         return None
     if runs[0].type == "alone" and history.is_forked(key):
-        return Allowance.CREATED_TWICE
+        return Allowance.OUTSIDE_SHARES
     # A silent cut is noticed only after three heartbeats.
     delays_s = (run.start - fault.start for run in runs for fault in history.faults)
     if any(-1 <= delay_s <= 3 * history.heartbeat_s for delay_s in delays_s):
-        return Allowance.NEAR_THE_CUT
+        return Allowance.OUTSIDE_SHARES
     return None
 
 

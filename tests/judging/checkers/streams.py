@@ -9,20 +9,24 @@ from tests.judging.history import History
 
 @checker
 def exact_streams(history: History) -> Findings:
-    """Each step emits its value, and one item outside steps follows it."""
+    """
+    Each step emits its value, and one item outside steps follows it.
+
+    Where a confirmation is asked again, the later items outside steps are emitted again. The
+    product does not match them with the earlier ones, so only the text is judged there.
+    """
     for read in history["streamed"]:
         key = read["key"]
         has_text = read["text"] == "".join(read["trace"])
         surplus = read["between"] - len(read["trace"])
         if has_text and (surplus == 0 or (surplus < 0 and read["gaps"])):
             continue
+        if has_text and surplus > 0 and _has_lost_a_yes(history, key):
+            continue
         text = (
             f"the {read['reader']} reader of {key} has {read['text']!r} and {read['between']} "
             f"items outside steps, but the task has stored {read['trace']}"
         )
-        if has_text and surplus > 0 and _has_lost_a_yes(history, key):
-            yield Finding(text, Allowance.ASKED_AGAIN)
-            continue
         yield Finding(text, _allowance(history, key, read["reader"], read["gaps"]))
 
 
@@ -34,10 +38,10 @@ def _has_lost_a_yes(history: History, key: str) -> bool:
 
 def _allowance(history: History, key: str, reader: str, gaps: int) -> Allowance | None:
     if gaps and history["pruned"]:
-        return Allowance.PRUNED_ITEMS
+        return Allowance.PRUNING
     has_restarted = any(end["outcome"] == "restarted" for end in history.of(key, "end"))
-    if reader == "live" and has_restarted and history.is_forked(key):
-        return Allowance.EARLIER_PARTS
-    if has_restarted and history.is_forked(key) and history.decisions(key, "reopen"):
-        return Allowance.REOPENED_PARTS
+    # The reader may have a part from the side whose steps are ignored.
+    may_have_other_part = reader == "live" or history.decisions(key, "reopen")
+    if has_restarted and history.is_forked(key) and may_have_other_part:
+        return Allowance.OTHER_STEPS
     return None

@@ -1,4 +1,4 @@
-"""A tenant keeps to its limit of one running task, and a lock has one holder."""
+"""On each side of a split, a tenant runs one task at a time, and a lock has one holder."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import itertools
 from collections.abc import Callable, Iterator
 from operator import le, lt
 
-from tests.judging.allowances import Allowance
 from tests.judging.findings import Finding, Findings, checker, named
 from tests.judging.history import ALL, History, Run
 from tests.judging.majorities import Majorities
@@ -25,7 +24,7 @@ def tenant_limits(history: History) -> Findings:
             is_beside = run.start < earlier.end and earlier.start < run.end
             is_counted = earlier.outcome in _UNINTERRUPTED and not _waits(history, earlier, run)
             if is_beside and is_counted:
-                yield _finding(history, "in its tenant", earlier, run)
+                yield from _judge(history, "in its tenant", earlier, run)
 
 
 def _waits(history: History, run: Run, other: Run) -> bool:
@@ -45,7 +44,7 @@ def locks(history: History) -> Findings:
         holder, rival = sorted((history.runs[key] for key in keys), key=lambda runs: runs[0].start)
         last = holder[-1]
         if rival[0].start < (last.end if last.outcome in _UNINTERRUPTED else last.start):
-            yield _finding(history, "with its lock", holder[0], rival[0])
+            yield from _judge(history, "with its lock", holder[0], rival[0])
 
 
 def _rivals(history: History, fact: str) -> Iterator[tuple[str, str]]:
@@ -62,13 +61,14 @@ def _rivals(history: History, fact: str) -> Iterator[tuple[str, str]]:
             yield first, second
 
 
-def _finding(history: History, where: str, earlier: Run, run: Run) -> Finding:
+def _judge(history: History, where: str, earlier: Run, run: Run) -> Findings:
+    """Yield a finding, unless the two runs may have been on different sides."""
     faults = history.faults_anywhere(earlier.start - history.spread_s, run.start)
     majorities = Majorities(history)
     needs_majority = run.key in majorities.tasks()
     is_one_side = needs_majority and majorities.has(earlier.host, earlier.start, run.start)
-    return Finding(
-        f"{run.name} of {run.key} at {history.at(run.start)} runs beside {earlier.key} {where}; "
-        f"{named(faults)}",
-        Allowance.TENANTS_APART if faults and not is_one_side else None,
-    )
+    if is_one_side or not faults:
+        yield Finding(
+            f"{run.name} of {run.key} at {history.at(run.start)} runs beside {earlier.key} "
+            f"{where}; {named(faults)}"
+        )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tests.judging.allowances import Allowance
 from tests.judging.checkers.data import why_a_decision_is_lost
 from tests.judging.findings import Finding, Findings, checker
 from tests.judging.history import History, kinds
@@ -16,13 +15,14 @@ def _first(history: History, event: str, line: Line) -> Line:
 
 @checker
 def sleeps(history: History) -> Findings:
+    """A sleep ends by its worker's clock, so it is judged only while the clocks are right."""
     for woke in history["woke"]:
         sleep = _first(history, "sleeps", woke)
         early_s = sleep["t"] + sleep["seconds"] - woke["t"]
         if early_s > history.spread_s / 5:
             faults = history.faults_anywhere(sleep["t"], woke["t"])
-            allowance = Allowance.WORKERS_CLOCK if "clock" in kinds(faults) else None
-            yield Finding(f"{woke['key']} has woken {early_s:.1f} s early", allowance)
+            if "clock" not in kinds(faults):
+                yield Finding(f"{woke['key']} has woken {early_s:.1f} s early")
 
 
 @checker
