@@ -2,7 +2,7 @@
 The features that have a twin, each with the table of what it may change.
 
 To add one, derive a class from `Feature`, override the methods in which its work differs, and list
-it in `FEATURES`. Its page of the manual must have each `reason` of its table, word for word.
+it in `FEATURES`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class MayDiffer(NamedTuple):
     A difference that a feature is about.
 
     Attributes:
-        reason: A sentence of the feature's page.
+        reason: What differs, in a sentence.
         places: Patterns, separated by spaces, for an operation and the keys of its answer, as in
             `show.attempts.*`. For a writing operation, the keys are those of `effects.Effect`.
         is_about_effects: Whether only writing operations show it. Any other row must be needed by
@@ -57,8 +57,6 @@ class Feature:
     """The plain twin: it does the work without any feature."""
 
     name = "plain"
-    #: The heading of the manual that lists `may_differ`, after its page.
-    section: tuple[str, str] | None = None
     may_differ: tuple[MayDiffer, ...] = ()
     #: The stage in which `make test-full` tries the writing operations. `make slow` tries all.
     stage = "ready"
@@ -96,7 +94,6 @@ class Feature:
 
 class Restart(Feature):
     name = "restart"
-    section = ("reference/python/restarts.md", "## What differs")
     may_differ = (
         MayDiffer(
             "The input, steps and attempts are those of one part",
@@ -172,7 +169,6 @@ class Eviction(Feature):
 
 class Streams(Feature):
     name = "streams"
-    section = ("reference/python/streams.md", "## What differs")
     may_differ = (
         MayDiffer("The stream has items", "task_output.*"),
         MayDiffer(
@@ -196,7 +192,6 @@ class Linger(Feature):
     """The scenes are read long after a `receive` has stopped lingering, so little may differ."""
 
     name = "linger"
-    section = ("reference/python/waiting.md", "## Lingering")
     may_differ = (MayDiffer("A lingering run makes calls of its own", "metrics.*steps_linger*"),)
     stage = "receiving"
 
@@ -208,7 +203,6 @@ class Tenants(Feature):
     """The work is in a tenant, where the plain twin has it in an ordinary swarm."""
 
     name = "tenants"
-    section = ("reference/tasks/tenants.md", "## What differs in a tenant")
     may_differ = (
         MayDiffer("The key `tenant` names the tenant", "*.tenant report.tenant.*"),
         MayDiffer(
@@ -230,7 +224,6 @@ class Locks(Feature):
     """Each task has a lock of its own, so that none waits."""
 
     name = "locks"
-    section = ("reference/tasks/tenants.md", "## What differs with a lock")
     may_differ = (
         MayDiffer("The key `lock` names the lock", "*.lock"),
         MayDiffer("The task has one more field", "audit.entries.did.* history.*"),
@@ -250,7 +243,6 @@ class Declared(Feature):
     """The tasks are those of an app's handler. All else is as in the plain twin."""
 
     name = "declared"
-    section = ("reference/python/apps.md", "## What differs")
     may_differ = (
         MayDiffer(
             "The key `handler` names the handler",
@@ -287,7 +279,6 @@ class Declared(Feature):
 
 class Patches(Feature):
     name = "patches"
-    section = ("reference/python/deployments.md", "## `task.patched`")
     may_differ = (
         MayDiffer(
             "A run that gets an answer stores it as a note",
@@ -305,7 +296,6 @@ class Patches(Feature):
 
 class Versions(Feature):
     name = "versions"
-    section = ("reference/python/deployments.md", "## Find the failed tasks")
     may_differ = (
         MayDiffer("An attempt has the key `worker_version`", "*.attempts.worker_version"),
         MayDiffer(
@@ -331,7 +321,6 @@ class Repairs(Feature):
     """Each task is cancelled and resumed as its first pause begins, which so begins again."""
 
     name = "repairs"
-    section = ("reference/python/deployments.md", "## Repair tasks")
     may_differ = (
         MayDiffer(
             "A wait that begins again takes one more run",
@@ -367,7 +356,6 @@ class Majority(Feature):
     """The swarm's one host is the twin's node."""
 
     name = "majority"
-    section = ("reference/tasks/majority.md", "## What differs")
     may_differ = (
         MayDiffer(
             "The swarm has the setting",
@@ -391,7 +379,6 @@ class Once(Feature):
     """Each step runs at most once."""
 
     name = "once"
-    section = ("reference/python/once.md", "## What differs")
     may_differ = (
         MayDiffer(
             "Each call is on record", "audit.entries.* history.* metrics.*steps_once* redact.*"

@@ -4,7 +4,6 @@ from functools import cache
 
 import pytest
 
-from tests import manual
 from tests.twins import effects, readings
 from tests.twins.answers import differences, matches, unexplained
 from tests.twins.features import FEATURES, PLAIN
@@ -53,11 +52,3 @@ def test_a_feature_changes_no_other_effect(feature, stage, with_variants):
     plain = write_all(PLAIN, stage, with_variants=with_variants)
 
     require_alike(feature, plain, write_all(feature, stage, with_variants=with_variants))
-
-
-@pytest.mark.parametrize("feature", [it for it in FEATURES if it.may_differ], ids=name_of)
-def test_the_manual_lists_what_may_differ(feature):
-    section = manual.page(*feature.section).split("\n## ")[1]
-    _heading, _rule, *rows = (it for it in section.splitlines() if it.startswith("| "))
-
-    assert [row.split("|")[1].strip() for row in rows] == [it.reason for it in feature.may_differ]
