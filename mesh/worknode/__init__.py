@@ -47,7 +47,7 @@ Which tasks can start:
 - `step_order`: what a step of an imported plan waits for if the one before it is skipped.
 - `stops`: what pauses, the brake and questions bar, and how they are lifted. `cancelled_swarms`
   stores the stop of a cancelled swarm.
-- `markers`: the items that keep a task from the workers of old nodes.
+- `markers`: items below a task that are no work, such as the one that a restart adds.
 
 Claims and runs:
 

@@ -2,7 +2,7 @@
 Follow-ups as stored in the tree: work that a confined agent has discovered, and proposes.
 
 They are in a folder below the goal, so the goal's gates and budget cover them, and it does not wait
-for them. A proposed one has the stop `FollowUp`, which nodes of every version obey.
+for them. A proposed one has the stop `FollowUp`.
 """
 
 from __future__ import annotations

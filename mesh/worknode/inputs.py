@@ -1,7 +1,7 @@
 """
 A task's input: JSON text in the hidden registers `_input`, `_input_2`, `_input_3` and so on.
 
-It is written once, with the task, and leaves memory with it. Released nodes store and ignore it.
+It is written once, with the task, and leaves memory with it.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """
 A task's mailbox: the messages that `m.send` has added, for `task.receive` to take.
 
-The mailbox is a hidden log of the task, which older nodes store and ignore. A sender only appends,
-and nothing marks a message as read. Instead, the step that has taken a message names it. So each
-line of steps reads each message once, and a message is unread again if its line is discarded. It
-is also unread again if that step has a newer error note, which a cancelled `receive` leaves.
+The mailbox is a hidden log of the task. A sender only appends, and nothing marks a message as read.
+Instead, the step that has taken a message names it. So each line of steps reads each message once,
+and a message is unread again if its line is discarded. It is also unread again if that step has a
+newer error note, which a cancelled `receive` leaves.
 
 A message's id follows from its key. Two machines that are apart may both append one key, and
 readers then keep the first record.

@@ -1,9 +1,8 @@
 """
-Markers: items that keep a task from the workers of older nodes.
+Markers: items below a task that are no work, and whose block on the task is ignored.
 
-A marker is below its task and blocks it. A node that knows the marker ignores that block.
-Up to version 0.3.0, workers would complete a judged goal without a verdict, and run any command for
-a revert. Up to 0.9.0, they would run a restarted task from its beginning.
+Those of goals and reverts are only read: 0.11.0 and earlier have stored them. That of a restarted
+task is still written, and stores each sender's latest mailbox.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from mesh.worknode.text import Json, node_of, to_json
 
 #: The field that names the trigger that created an item.
 CREATED_BY: Final = "trigger"
-#: An action of its own, so that an older node creates nothing rather than an overlapping task.
+#: The stored action of a schedule without overlaps.
 CREATE_WITHOUT_OVERLAP: Final = "create_without_overlap"
 #: A write to one of these can revive a task without a change of its status.
 _LIMITS: Final = ("expires_after", "max_retries")

@@ -30,8 +30,7 @@ A done or cancelled task that is reopened begins a new era, and so gives up its 
 `mesh redrive --from` and `--resume`, the address instead records that it *continues* the parts of
 the earlier era. That record lasts until the address's next fresh start.
 
-Releases up to 0.9.0 would run a part, or the address, as a fresh task. A marker blocks the address
-there, and each part depends on that marker.
+The address has a marker (`markers`), on which each part depends.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
 A *rewind*: a fresh start whose first run is a copy of the task's earlier records.
 
-A node of an earlier release reads that copy like any other run, so its workers continue it too.
+That copy is read like any other run.
 
 A copy may need many entries. But a run counts only once its first record has arrived, and only that
 record names the era. So the other records are stored beforehand, and change nothing. The first is a

@@ -4,7 +4,7 @@ The stage of a task: where it is in its lifecycle, for people and for dependants
     waiting → ready → running → review → landing → done
 
 A stage is derived on read from replicated state and the time; nothing stores it. It is finer than
-the `status` field, whose values are fixed by released versions.
+the `status` field, whose values are fixed by the stored logs.
 """
 
 from __future__ import annotations

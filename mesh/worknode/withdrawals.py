@@ -58,7 +58,8 @@ def missed_archivings(store: Store, task: WorknodeId) -> list[int]:
         return []
     missed = []
     for item, hlc in archivings(store, task).items():
-        # An older node leaves no note, and no note has a task that its author did not know.
+        # An archiving of 0.5.0 or earlier has no note, and no note has a task that its author did
+        # not know.
         landings = history_of(store, task).landings
         has_landed_since = bool(landings) and landings[-1].hlc > hlc
         missed += _noted(store, item, ARCHIVED, task) or ([hlc] if has_landed_since else [])

@@ -23,7 +23,7 @@ Clocks only break ties, such as which of two rival deliveries is the current one
 - `history` is the one reader, and `status` turns its answers into a status.
 - `writer` is the one writer, and `encoding` the stored form.
 - `legacy` derives facts from entries that have none.
-- `mirror` brings `status` and the registers, which released nodes read, back in line after a race.
+- `mirror` brings `status` and the registers back in line after a race.
 
 Source: docs/development/history.md.
 """

@@ -59,7 +59,7 @@ class Delivery:
         given = [it for it in about if isinstance(it, Approved)]
         needs = fact.document.get("needs")
         if not isinstance(needs, list):
-            # Version 0.1.0 knows only validators, and writes no `needs`.
+            # A delivery that 0.1.0 has stored has no `needs`, and only validators.
             needs = [ATTESTED]
         if isinstance(target, dict) and "round" in target and not fact.is_legacy:
             # A machine that had missed a reopening may have written the target since.

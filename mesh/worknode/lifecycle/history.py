@@ -69,7 +69,7 @@ def history_of(store: Store, task: WorknodeId) -> History:
 
 class History:
     """
-    What a task's facts amount to. Without the *stored* ones, it is what 0.4.0 reads.
+    What a task's facts amount to. Without the *stored* ones, it is what the registers say.
 
     Attributes:
         state: The replay of its claims, results and statuses, in the order of the clock.
@@ -363,7 +363,7 @@ class History:
             return False
         if self.of(PlanApproved):
             return True
-        # An older node keeps only its last decision, but a verdict shows that subtasks had run.
+        # A legacy goal has only its last decision, but a verdict shows that subtasks had run.
         return bool(self.of(PlanRejected) and self.of(Judged))
 
     # -- for the writer and the mirror ----------------------------------------------------------

@@ -1,8 +1,8 @@
 """
-The facts that an entry without any amounts to: one of a node up to 0.4.0, or on a plain task.
+The facts that an entry without any amounts to: a plain task's, or one of 0.4.0 or earlier.
 
 Such an entry does not say what its author had seen, and only the last write of each register is
-left. These rules are frozen, since they decide how released homes read.
+left. These rules are frozen, since they decide how stored logs read.
 """
 
 from __future__ import annotations

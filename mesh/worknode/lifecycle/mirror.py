@@ -1,9 +1,9 @@
 """
 The writes that bring replay and the registers back in line with a history, after a race.
 
-Claims obey replay, and released nodes read nothing else. The history ignores these writes, so they
-lift no decision, and any number of nodes may make them. Verdicts are never written again, since
-only their authors can vouch for them.
+Claims obey replay, which reads no facts. The history ignores these writes, so they lift no
+decision, and any number of nodes may make them. Verdicts are never written again, since only their
+authors can vouch for them.
 """
 
 from __future__ import annotations

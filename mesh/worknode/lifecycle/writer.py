@@ -1,4 +1,4 @@
-"""The writer: an event becomes a fact, and the `status` and registers of released nodes."""
+"""The writer: an event becomes a fact, with the `status` and registers that match it."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ class HistoryWriter:
             *([ReleaseTask(self.task)] if releases else []),
         ]
         if REVIEWED in document["needs"] or target:
-            # Older nodes offer a pending task as soon as it has no open check.
+            # To a reader of `status`, a delivered task must not look open.
             writes.append(self._status("in_progress"))
         return writes
 
@@ -175,7 +175,7 @@ class HistoryWriter:
         return [*self.fact(Kind.MIRRORED), self._status("pending")]
 
     def renewed(self) -> list[Write]:
-        """Reset the counts of a task's failures, also for older nodes. This lifts no decision."""
+        """Reset the counts of a task's failures, also in replay. This lifts no decision."""
         return [*self.fact(Kind.MIRRORED), self._status("pending")]
 
     def dropped(self, *, is_stray: bool = False) -> list[Write]:
@@ -256,7 +256,7 @@ class HistoryWriter:
         return [*self.fact(Kind.SETTLED), *self._ended(COMPLETED)]
 
     def _ended(self, status: str) -> list[Write]:
-        """After these writes, no released node completes the goal by its present subtasks."""
+        """After these writes, the goal's present subtasks do not complete it again."""
         cell = self.store.register(self.task, NS_PLAN, DECISION)
         decided = cell.hlc if cell is not None else None
         return [self._set(COMPLETED_BY, decided), self._status(status)]
