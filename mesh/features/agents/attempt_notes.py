@@ -2,7 +2,7 @@
 What each attempt has reported, apart from its outcome, and the task's summary that follows from it.
 
 A delivery's result is replaced by the next one, and a failure stores only a short reason. So the
-texts are also appended to a hidden log on the task, which released nodes store and ignore.
+texts are also appended to a hidden log on the task.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def note_writes(task: WorknodeId, attempt: int, kind: str, text: Value) -> list[
 
 
 def notes_of(replica: Replica, task: WorknodeId) -> list[Note]:
-    """Return a task's notes, oldest first, with the result of a delivery by a released node."""
+    """Return a task's notes, oldest first, with the result of a delivery that has no note."""
     notes = []
     for hlc, signer, value in log(replica, task, NS_WORK, ATTEMPT_NOTES):
         match to_json(value):

@@ -1,19 +1,19 @@
 """
 Questions and answers on a task.
 
-Both are stored as comments with a `type`, so nodes of earlier versions show them too. An answer
-names the open questions that its author's node had, and applies only to those. One of a node up to
-0.5.0 names none, and applies to all unanswered questions before it.
+Both are stored as comments with a `type`. An answer names the open questions that its author's node
+had, and applies only to those. One that 0.5.0 or earlier has stored names none, and applies to all
+unanswered questions before it.
 
 A *step question* belongs to one call of `task.confirm`, or of `task.ask` with `again` or a timeout.
 It records that call's key and its line's anchor, so no other call can use its answer. If its line
-is given up, it is *withdrawn* by a comment that older nodes take for an answer to several questions
-at once. For a step question, that counts as none.
+is given up, it is *withdrawn* by a comment in the form of an answer to several questions at once.
+For a step question, that counts as none.
 
 A yes from a member with APPROVE comes with an *approval*: a record that names the question and its
-text, in a namespace that replicas of every release guard with that permission. The answer's comment
-alone would prove nothing, since it needs only COMMENT, and its author chooses the name in it.
-Replicas check that permission where the task was created, and `places` checks it where the task is.
+text, in a namespace that every replica guards with that permission. The answer's comment alone
+would prove nothing, since it needs only COMMENT, and its author chooses the name in it. Replicas
+check that permission where the task was created, and `places` checks it where the task is.
 
 An imported question or answer is recognized by the time (`at`) in its comment. It is only history,
 and no run reads it.
@@ -48,7 +48,7 @@ _ID_CHARACTERS: Final = 6
 YES: Final = "yes"
 NO: Final = "no"
 _WORDS: Final = {YES: YES, "y": YES, NO: NO, "n": NO}
-#: Follows the text of a repeated question. It is part of the text, so that older nodes show it.
+#: Follows the text of a repeated question. It is stored as part of that text.
 ASKED_AGAIN: Final = (
     "\n\nAsked again: a yes counts only from a member with the permission APPROVE, "
     "on version 0.9.0 or later."
@@ -212,7 +212,7 @@ def question_key(hlc: int, signer: NodeKey) -> str:
 
 
 def answered_keys(answer: Json) -> list[Json] | None:
-    """Return the keys of the questions that a stored answer names; None for an older node's."""
+    """Return the keys of the questions that an answer names; None if 0.5.0 or earlier wrote it."""
     keys = answer.get("answers")
     return keys if isinstance(keys, list) else None
 

@@ -2,7 +2,7 @@
 Why a run has given its task back without using an attempt.
 
 A release carries no reason, so the reason is appended to a hidden log of the task, as
-`CAUSE ATTEMPT DETAIL`. Releases up to 0.9.0 count the causes that they know, and ignore the others.
+`CAUSE ATTEMPT DETAIL`.
 """
 
 from __future__ import annotations

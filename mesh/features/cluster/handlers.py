@@ -88,7 +88,6 @@ class StatusResult(NodeStatus):
     expiring: list[ExpiringGrant]
     tickets: list[TicketView]
     pruning: PruningStatus | None
-    #: Nodes up to 0.10.0 omit it.
     majorities: NotRequired[list[MajorityView]]
 
 

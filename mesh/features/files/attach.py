@@ -275,7 +275,7 @@ def _backdate_ms(context: Context, new: NewFile) -> int | None:
     """
     Return the time of the claim for a patch that shares an entry with its delivery.
 
-    Nodes of every version show a patch only if it is older than the delivery.
+    A patch is shown only if it is older than the delivery.
     """
     if (context.outer_operation, new.role) != ("worker_finish", "patch"):
         return None

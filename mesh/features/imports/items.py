@@ -50,7 +50,8 @@ class Item:
 
     `fields` are single-valued fields by name, with times in Unix ms. `links` are (type, target id),
     with the types of `hierarchy.LINK_FIELDS`. A comment has `text`, and optionally `at` in ms,
-    `author` and other keys. Nodes of released versions reject unknown attributes, so add none.
+    `author` and other keys. A node refuses an unknown attribute, so a new one needs an upgraded
+    node.
     """
 
     id: str

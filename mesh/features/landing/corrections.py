@@ -72,7 +72,7 @@ def _finished_claim(replica: Replica, task: WorknodeId) -> Step | None:
     delivery = current_delivery(replica, task)
     done = history_of(replica.store, task).completion
     if done and done.is_legacy and (landing := landing_of(replica, task)) is not None:
-        # An older lander does not name its delivery, which may have been replaced during the push.
+        # A legacy landing does not name its delivery, which may have been replaced during the push.
         receipts = receipts_of(replica, task)
         pull = record_of(replica, task)
         pushed = (r for r in receipts if r["commit"] == landing["commit"] and not r["found"])

@@ -85,7 +85,7 @@ def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) 
             stale = f"it builds on the delivery of {layer.task[:8]}, which will not land first"
     bases = texts_in(document.get("bases"))
     if not bases and (change := change_of(node.replica, task_id)):
-        # Earlier releases record a base only on the task.
+        # A delivery of an early release has its base only on the task.
         bases = change["bases"] if change["commit"] == document.get("commit") else []
     return {
         "bases": list(filter(commit_in, bases)),

@@ -30,7 +30,7 @@ from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, from_json
 
-#: Each renewal is a log entry. The expiry is for a process that hangs, or dies on a released node.
+#: Each renewal is a log entry. The expiry is for a process that hangs.
 RENEW_MS: Final = 5 * 60_000
 EXPIRE_MS: Final = 3 * RENEW_MS
 _PREFIX: Final = "_writer:"

@@ -53,7 +53,8 @@ def left_out_of(replica: Replica, task: WorknodeId) -> list[tuple[int, str]]:
         return []
     # A commit may turn out to be an agent's from across a partition.
     own = _agents_commits(replica, task)
-    # Workers up to 0.5.0 record no pushes, so a diverging commit may be from any run of theirs.
+    # Runs of 0.5.0 or earlier have recorded no pushes, so a diverging commit may be from any of
+    # them.
     known = {latest.fact.author, *(signer for _, signer, _ in log(replica, task, NS_WORK, _PUSHED))}
     has_rival = any(
         not run.is_delivered and replica.author_of(run.claim.at) not in known

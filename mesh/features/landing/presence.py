@@ -3,7 +3,8 @@ Which landers and writers are running, on every machine.
 
 A node learns of its own from their polls of the queue, since a worker's session names its process.
 It watches those processes, and writes to its profile when the first lander of a target starts and
-when the last one ends. Released nodes publish nothing, so their landers are known only by claims.
+when the last one ends. The landers of a node that has published nothing are known only by their
+claims.
 """
 
 from __future__ import annotations

@@ -57,7 +57,7 @@ def lane_of(replica: Replica, task: WorknodeId) -> Lane | None:
         target["branch"],
         target["via"],
         target["repository"],
-        # A released worker drops the mark when it works on feedback.
+        # A delivery that an early release has stored after feedback lacks the mark.
         is_marked=target["pull_request"] or record is not None,
         is_settled=is_single and is_proposed(replica, task, delivery),
     )

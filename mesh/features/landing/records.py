@@ -22,8 +22,8 @@ COMMITS: Final = "commits"
 WAITING: Final = "_waiting"
 #: A key that only a landing by a forge has: the tree of its commit, or "" if that is unknown.
 FORGE_TREE: Final = "forge_tree"
-#: Released landers know nothing of pull requests, but skip the tasks of another repository. So
-#: do released writers, which know nothing of stacks.
+#: Stands for the repository in the stored target of a pull request, and for the pull request in
+#: that of a stack.
 _NO_REPOSITORY: Final = "0" * 40
 _COMMIT: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 

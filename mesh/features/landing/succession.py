@@ -5,8 +5,8 @@ The lander of `--via mesh` publishes commits that nobody reviews. Where a gate o
 role therefore needs APPROVE, or an appointment by a member who has it. The registers are plain, and
 any member can write them, so each reader skips the writes that had no such right.
 
-Released nodes took the role freely, and their holders keep it: reading restricts only the writes
-that are later than a `GUARDED` mark, which this version puts beside every gate and plan.
+Early releases took the role freely, and their holders keep it: reading restricts only the writes
+that are later than a `GUARDED` mark, which is put beside every gate and plan.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class Succession:
         return {}
 
     def is_overwritten(self) -> bool:
-        """Return whether the last write does not count. Released nodes obey it all the same."""
+        """Return whether the last write does not count."""
         return self._stored(self.name)[1] != self.holder()
 
     def require_right(self, epoch: int, branch: str) -> None:
@@ -162,7 +162,7 @@ class Succession:
         return SetRegister(self.folder, NS_APPROVAL, self._appointment_name(epoch, node), True)
 
     def guard_writes(self) -> list[Write]:
-        """Return the marks that the gates and plans of released nodes lack, if the caller may."""
+        """Return the marks that gates and plans of early releases lack, if the caller may."""
         may_plan = permission_filter(self.context, PLAN)
         items = filter(may_plan, self._ruled())
         return [write for item in items for write in guard_writes(self.context, item)]

@@ -135,7 +135,7 @@ def _findings_on(context: Context, repository: str, branch: str) -> list[Finding
 
 
 def _served_on(findings: list[Finding]) -> str | None:
-    """Return a machine that has passed the target with services, which older landers lack."""
+    """Return a machine that has passed the target with services, which old findings lack."""
     last = next((f for f in reversed(findings) if f["has_services"] is not None), None)
     return last["by"] if last and last["has_services"] and last["blame"] is None else None
 

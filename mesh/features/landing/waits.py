@@ -41,7 +41,7 @@ PULL_REQUEST: Final = "pull_request"
 LASTING_MS: Final = 30 * 60_000
 #: Landers look at the queue every few seconds, so after this long without a claim none is running.
 NO_LANDER_MS: Final = 2 * 60_000
-#: After a lander has ended, a service manager or a lander on a released node has this long to act.
+#: After a lander has ended, a service manager or another lander has this long to act.
 SUCCESSOR_MS: Final = 30_000
 
 
@@ -105,7 +105,7 @@ def _unless_left(context: Context, task_id: WorknodeId, target: Target, wait: Wa
     landers = list(presences(context, task_id, target))
     cell = replica.store.register(task_id, NS_PLAIN, WAITING)
     last = _last_lander(context, target, landers)
-    # A released lander may have recorded it, and be waiting to try again.
+    # A lander whose node publishes no presence may have recorded it, and be waiting to try again.
     if last is None or not (cell is not None and publishes(context, replica.author_of(cell.dot))):
         return wait
     missing = _no_lander(context, target, wait, last)

@@ -2,9 +2,9 @@
 Which node sends to a webhook or mailbox that several have.
 
 Each node lists digests of its own in its profile, since an address may be a secret. The responsive
-nodes with the same digest are ranked by their keys. A topic of notices, or of alerts that older
-nodes cannot raise, has a digest of its own. So a node that has the channel but does not send that
-topic has no rank in it.
+nodes with the same digest are ranked by their keys. A topic of notices, or of alerts that not every
+release raises, has a digest of its own. So a node that has the channel but does not send that topic
+has no rank in it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """
 Whether a person or an agent has changed an open task's text. A signature names only a machine.
 
-A guard adds a mark to the entry of each such change. Released nodes store and ignore the marks, and
-write none.
+A guard adds a mark to the entry of each such change. The changes that early releases have stored
+have no marks.
 """
 
 from __future__ import annotations

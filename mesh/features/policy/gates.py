@@ -120,7 +120,7 @@ def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) 
     """Return the approvals (automated or human) that a task's delivery still needs."""
     if "needs" in delivery.document or OVERRIDE in delivery.approvals:
         return set(delivery.missing)
-    # Version 0.1.0 delivers without knowing of human gates.
+    # A delivery that 0.1.0 has stored names no human gates.
     required = required_verdicts(gates_of(context, task_id))
     return {name for name in required if name not in delivery.approvals}
 

@@ -78,7 +78,7 @@ def _check_answer(context: Context, task: WorknodeId, answer: Json, threads: lis
     keys = answered_keys(answer) or []
     named = [thread for thread in threads if thread.key in keys]
     confirmations = [thread for thread in named if thread.is_confirmation]
-    # An older node counts an imported answer too, if the answer names a question of this task.
+    # An imported answer is checked only if it names a confirmation of this task.
     if is_imported(answer) and not confirmations:
         return
     is_approvers = bool(confirmations) and permission_filter(context, APPROVE)(task)

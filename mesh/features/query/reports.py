@@ -81,7 +81,7 @@ class Report(TypedDict, Generic[_Finished]):
     """
     A progress report on a subtree: task counts, time spent, LLM usage and contributors.
 
-    These counts include the checks of gates, as they did in released versions.
+    These counts include the checks of gates.
     """
 
     of: WorknodeRef
@@ -90,11 +90,10 @@ class Report(TypedDict, Generic[_Finished]):
     tasks: int
     percent: int | None
     by_status: dict[str, int]
-    #: Older nodes omit it.
     by_stage: NotRequired[dict[str, int]]
     duplicates: int
     duplicated: list[DuplicatedTask]
-    #: How many of the `duplicates` have discarded steps. Nodes up to 0.9.0 omit it.
+    #: How many of the `duplicates` have discarded steps.
     with_discarded_steps: NotRequired[int]
     finished: int
     by: list[Contribution]

@@ -43,7 +43,7 @@ class MeshProblem:
             line in `mesh health`.
         is_timed: Whether `find` returns it only once it has lasted for a time that the user has
             chosen. Each occurrence then raises an alert, however soon after the last.
-        topic: Set if older nodes cannot find the problem. The nodes that can find it choose the
+        topic: Set if not every release finds the problem. The nodes that can find it choose the
             sender of its alert among themselves, by this name; see `senders`.
     """
 

@@ -71,7 +71,7 @@ class _Watch:
 
 
 def own_workers(node: Node) -> list[OwnWorker]:
-    """Read the status files. A worker of 0.9.0 or earlier has none, and is left out."""
+    """Read the status files. A worker without one is left out."""
     watch = node.services.get(_Watch)
     home = node.home.path
     listed: list[AnyRegistration] = [*registrations(home), *loop_registrations(home)]

@@ -50,8 +50,7 @@ def worker_names(workers: Collection[WorkerId]) -> dict[WorkerId, str]:
     """
     Name the workers of one machine, each differently.
 
-    Workers in different containers may have the same process id. Only those get their long names,
-    since a node of 0.10.0 finds a worker's trouble by the short one.
+    Workers in different containers may have the same process id. Only those get their long names.
     """
     counts = Counter(map(_short_name, set(workers)))
     names = {}

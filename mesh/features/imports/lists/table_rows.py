@@ -184,7 +184,8 @@ class _RowReader:
             is_valid = column.role in {"title", "status_category"} or _set_field(item, column, cell)
             if not is_valid:
                 item.warnings.append(f"{column.role} {cell!r:.40} is not recognized, kept as text")
-            # Two only influence the status. Released versions have the third in `source_extra`.
+            # Two only influence the status. Earlier imports have stored the third in
+            # `source_extra`.
             if not is_valid or column.role in {"status_category", "cancelled", "not_before"}:
                 self.extra.setdefault(column.heading, []).append(cell)
         self._resolve_status(item)

@@ -5,9 +5,9 @@ A rate's *room* is the number of runs that may still start. All nodes see the sa
 could fill it before it hears of the others' claims. So they ask one arbiter, which gives them turns
 (`mesh.features.tasks.claiming.arbitration`).
 
-Released nodes do not ask, and the arbiter may not answer. So a node also limits its unconfirmed
-claims to the room divided by the number of machines. The other nodes' claims arrive with the
-confirmation, and the node then divides the room that is left.
+The arbiter may not answer. So a node also limits its unconfirmed claims to the room divided by the
+number of machines. The other nodes' claims arrive with the confirmation, and the node then divides
+the room that is left.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """
 What the reconciler writes for a restarted task: its address and its part follow each other.
 
-Stages and offers are derived, and do not wait for these writes. Triggers, `mesh wait` and older
-nodes read the address's `status`, and a worker learns of a cancellation from the part's `status`.
+Stages and offers are derived, and do not wait for these writes. Triggers and `mesh wait` read the
+address's `status`, and a worker learns of a cancellation from the part's `status`.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def _status_writes(context: Context, address: WorknodeId, row: Row) -> list[Writ
     writer = writer_for(context, address)
     current = backlog.row(part)
     if current is not None and current.status == COMPLETED:
-        # `done` completes the address first, so a person has set this status on an older node.
+        # `done` completes the address first, so this status was set on the part itself.
         return writer.decided(COMPLETED)
     if current is None or not backlog.is_open(part) or current.is_stub:
         return writer.cancelled(_PART_CANCELLED)

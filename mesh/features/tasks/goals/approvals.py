@@ -23,8 +23,7 @@ from mesh.worknode.text import to_json
 FILES: Final = "_proposed_files"
 #: A PLAN register of any item: whether breakdowns below it need a person's approval.
 SETTING: Final = "_breakdown_approval"
-#: The third value of `SETTING`, besides True and False. Released nodes ignore this value, so they
-#: do not approve work that they could not interrupt at the hard budget.
+#: The third value of `SETTING`, besides True and False.
 UNATTENDED: Final = "unattended"
 #: The title of the plan that an approval creates from a subtask's proposed files.
 PLAN_TITLE: Final = "Files of this subtask"

@@ -2,7 +2,7 @@
 Requests for more files: a question with a line `FILES: PATTERN, …`, on a task that has a plan.
 
 Granting one widens the task's own plan and answers the question, in one write. The plans above the
-task stay as they are. To nodes of earlier versions a request is an ordinary question.
+task stay as they are. A request is stored as an ordinary question.
 """
 
 from __future__ import annotations

@@ -100,7 +100,7 @@ def replaced_gates(context: Context, goal: WorknodeId) -> list[Gate]:
         cancellation = history_of(replica.store, task).cancellation
         if cancellation is None or (isinstance(cancellation, Dropped) and cancellation.is_stray):
             continue
-        # A node of 0.4.0 writes no `Dropped` fact, so only `close_reason` shows its replanning.
+        # A replanning that 0.4.0 has stored has no `Dropped` fact, only a `close_reason`.
         reason = read_fields(replica, task).register(NS_PLAIN, "close_reason")
         if isinstance(cancellation, Dropped) or reason in (_FAILED, _WAITED):
             own = (gate for gate in gates_of(context, task) if gate.defined_on == task)

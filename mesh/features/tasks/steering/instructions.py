@@ -156,8 +156,8 @@ def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:
     """
     Yield the edits of a task's instructions that are recorded in `MARKS`.
 
-    A released node writes no mark. So the last write of a field also counts as an edit, unless its
-    entry has a mark or created the task.
+    An edit that an early release has stored has no mark. So the last write of a field also counts
+    as an edit, unless its entry has a mark or created the task.
     """
     explained = set(map(dot_entry, record.creates))
     for at, hlc, mark in _mappings(record, NS_PLAIN, MARKS):
@@ -235,9 +235,9 @@ def unseen_by(replica: Replica, task: WorknodeId, claim: Step) -> list[Correctio
     """
     Return the corrections that the run of *claim* has not been given.
 
-    A released worker does not record what a run has been given. Without such a record, the run is
-    assumed to have the corrections from before its claim. That does not hold for the messages to
-    a Python handler's task, which the handler has only if it has read its inbox.
+    Not every worker records what a run has been given. Without such a record, the run is assumed to
+    have the corrections from before its claim. That does not hold for the messages to a Python
+    handler's task, which the handler has only if it has read its inbox.
     """
     corrections = corrections_of(replica, task)
     version = version_of(replica, task, claim) if corrections else None

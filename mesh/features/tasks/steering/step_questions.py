@@ -123,7 +123,7 @@ def _timely_answers(thread: Thread, *, needs_approval: bool) -> Iterator[str]:
 
 
 def _answers(thread: Thread, *, needs_approval: bool) -> Iterator[tuple[str, int]]:
-    """Yield the well-formed answers with their times. An older node accepts any answer."""
+    """Yield the well-formed answers with their times. A stored answer may be any text."""
     for answer, is_alone, at_ms, _, has_approval in thread.replies:
         if answer.get("timed_out") or answer.get("withdrawn"):
             continue
