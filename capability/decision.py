@@ -3,7 +3,7 @@ Decisions: field values signed by a majority of voters, which any node can verif
 
 A writer states which decision it last saw for the field. Of all writers that saw the same decision,
 the voters accept only one. The signed value is stored next to the field's ordinary value, which
-older versions that do not read decisions continue to show.
+shows at the other levels.
 
 Source: docs/development/formats/log.md §Decided fields.
 """

@@ -66,7 +66,7 @@ __all__ = [
 
 TICKET_PREFIX: Final = "wnjoin"
 _VERSION: Final = 1
-#: A reusable ticket has the same fields. Its own version makes older programs ask for an upgrade.
+#: A reusable ticket has the same fields. Only its version tells it apart.
 _VERSION_REUSABLE: Final = 2
 _CHECK_BYTES: Final = 4
 _HANDSHAKE_HASH_BYTES: Final = 32

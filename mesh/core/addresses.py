@@ -2,8 +2,7 @@
 Addresses as text, and the addresses that lead through an SSH host.
 
 An SSH address is `("ssh://[USER@]HOST[:PORT]", port)`: a port on that host's loopback interface. It
-is a host and a port like any other, so earlier releases store and forward it, and fail to resolve
-it.
+is a host and a port like any other, so nodes store and forward it.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from typing import Final
 SKEW_MS_MAX: Final = 60_000
 #: Buffered writes are sealed at most this long after they were made, in ms.
 FLUSH_INTERVAL_MS: Final = 10_000
-#: The same for SOFT writes. Current peers have them by gossip; this is for older ones.
+#: The same for SOFT writes. Connected peers already have them by gossip.
 SOFT_FLUSH_MS: Final = 120_000
 #: Pending LOCAL rows above which they are sealed at once. This bounds memory and start-up time.
 PENDING_ROWS_MAX: Final = 10_000

@@ -82,7 +82,7 @@ class PutSnapshot:
 
 @frozen
 class PutPruning:
-    """Store the encoded pruning that the log follows. Earlier releases then refuse the database."""
+    """Store the encoded pruning that the log follows. That raises the database's format number."""
 
     data: bytes
 

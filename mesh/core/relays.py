@@ -2,8 +2,8 @@
 The URLs of relays: those that `mesh relay` prints, and SSH hosts.
 
 `mesh relay` prints `BASE/wnrelayTOKEN`. A node's address there is `("BASE/ROOM", port)`. Only
-tickets have the token in it, `BASE/wnrelayTOKEN/ROOM`, since earlier releases pass every other
-address on and cannot mask it.
+tickets have the token in it, `BASE/wnrelayTOKEN/ROOM`, since every other address is passed on and
+shown.
 """
 
 from __future__ import annotations

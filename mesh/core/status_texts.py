@@ -1,7 +1,8 @@
 """
 Texts in a node's status by which `mesh status` and `mesh doctor` recognize a problem.
 
-Do not reword them: homes store some of them, and the command also reads the status of older nodes.
+Do not reword them: homes store some of them, and the command also reads the status of nodes of the
+last release.
 """
 
 from __future__ import annotations

@@ -79,7 +79,7 @@ def disputed_key(head: str) -> str:
 
 
 class Circumstance(StrEnum):
-    """What a lander knows about its run of the check on the target. Those of 0.4.0 tell none."""
+    """What a lander knows about its run of the check on the target. A record of 0.4.0 has none."""
 
     SET_UP = "set_up"
     #: The run had `start` or `[env]`.

@@ -13,7 +13,7 @@ REASON_BYTES_MAX: Final = 200
 #: A host name or address literal. Source: RFC 1035 §2.3.4, 253 visible characters.
 HOST_BYTES_MAX: Final = 253
 #: Addresses of one node in a message. Only the first `mesh.core.limits.ADDRESSES_MAX` are stored
-#: and forwarded, because older versions accept no more.
+#: and forwarded, which bounds a list of peers.
 ADDRESSES_RECEIVED_MAX: Final = 64
 #: Extension pairs of a hello. Leaves room for later versions.
 EXT_PAIRS_MAX: Final = 16
@@ -116,7 +116,7 @@ SETTLE_MS: Final = 500
 IDLE_COMPARE_MS: Final = 15_000
 #: Longest anti-entropy backoff for a peer that does not deliver what it advertises, in ms.
 REPAIR_BACKOFF_MS_MAX: Final = 60_000
-#: Nodes whose addresses fit one message. Released nodes accept no more.
+#: Nodes whose addresses fit one message. A receiver accepts no more.
 PEERS_ANNOUNCED_MAX: Final = 64
 #: A link may announce PEERS_ANNOUNCED_MAX nodes per this interval, in ms. Each may be dialled, so
 #: without a limit a member could direct unlimited connection attempts at any address.

@@ -1,7 +1,7 @@
 """
 Live output on the node whose runs write it. Its requests are two further subjects of file transfer.
 
-They need no new message, so any member relays them, also an older one.
+They need no new message, so any member relays them.
 
 - A *read* fetches a run's lines from an offset. It may also begin a *watch* of that run, which has
   a number within the reading node's *session*.

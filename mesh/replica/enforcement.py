@@ -1,8 +1,8 @@
 """
 Gate enforcement on the replica: a result that bypassed a gate stays in review.
 
-Upgraded nodes refuse to write such a result, but an older node or a custom program can sign one.
-Every replica therefore derives the outcome from the log, as a function that converges:
+A node refuses to write such a result, but an old log may have one, and a custom program can sign
+one. Every replica therefore derives the outcome from the log, as a function that converges:
 
 - Only gates marked `enforced` count, and only for work that causally follows the gate's definition.
 - The task's position is taken as of that work, so a later move changes nothing.

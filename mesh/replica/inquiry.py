@@ -4,8 +4,6 @@ A recovering node asks the members that it has no link to how much of its log th
 A linked peer reports that in its hello. For the others, the node floods a signed inquiry. Each
 member that it names signs an answer, which returns along the inquiry's path. An answer repeats the
 inquiry's number, so one from before the restore is not accepted.
-
-There is no feature bit: earlier releases ignore both messages, and would ask to be upgraded.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
 Members whose absence is expected: ephemeral machines, and those forgotten mesh-wide.
 
-Neither loses any right. Both marks use existing formats, so older nodes store and ignore them.
+Neither loses any right.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ class Registration(RegistryFile):
 
 
 def timed_reason(reason: str, resumes_at_s: float) -> str:
-    """Return the pause reason of a worker that knows when it resumes. Older nodes show it as is."""
+    """Return the pause reason of a worker that knows when it resumes."""
     return f"until {time.strftime(_TIME_FORMAT, time.gmtime(resumes_at_s))}: {reason}"
 
 

@@ -1,9 +1,4 @@
-"""
-The messages of `mesh.swarm.arbiters`. None is signed.
-
-There is no feature bit for them. Earlier releases ignore these messages, but would ask to be
-upgraded if they saw an unknown bit. A peer that sends `Askers` understands them all.
-"""
+"""The messages of `mesh.swarm.arbiters`. None is signed."""
 
 from __future__ import annotations
 

@@ -2,8 +2,7 @@
 Askers: the nodes that are known to ask an arbiter before they claim, and to answer as one.
 
 A node becomes an asker when it first looks for work. Each node tells each peer, once, of the askers
-that are alive. Nodes of earlier releases do not forward this list, so a node hears only of askers
-that a question can reach.
+that are alive. So a node hears only of askers that a question can reach.
 """
 
 from __future__ import annotations

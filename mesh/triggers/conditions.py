@@ -28,7 +28,7 @@ class ConditionEvaluator:
     view: View
     wall_ms: int
     _views: Views = field(init=False)
-    #: The views as releases up to 0.10.0 evaluate them.
+    #: The views for the time before a stored trigger began to read stages.
     _views_without_stage: Views = field(init=False)
     _registry: KindRegistry = field(init=False)
     _predicates: dict[WorknodeId, Predicate] = field(factory=dict)

@@ -5,7 +5,7 @@ One cut names at most `PIN_ROWS_MAX` keys, and voids all that the others have wr
 keys have written under a grant, the revoker first adopts the valid entries of those that are left
 out. It does so under a temporary grant to itself with their permissions, so that no operation
 becomes valid that was refused before. An adoption needs a valid grant to the author, who therefore
-gets one without permissions. Released nodes understand all of these entries.
+gets one without permissions.
 
 Source: docs/development/formats/log.md, rules 11 and 12.
 """

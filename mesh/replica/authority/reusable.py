@@ -2,9 +2,9 @@
 Reusable tickets: their records, and the ordinary tickets that members issue in exchange.
 
 The *record* is a join grant that allows no use, to a hash of the ticket's key. It confers nothing,
-but the ledger of any release decides whether its author may delegate those rights, and whether it
-is revoked. An *admitter* issues an ordinary ticket under its own grant, and names the record in
-that ticket's label.
+but the ledger decides whether its author may delegate those rights, and whether it is revoked. An
+*admitter* issues an ordinary ticket under its own grant, and names the record in that ticket's
+label.
 
 Source: docs/development/formats/log.md §Reusable ticket.
 """

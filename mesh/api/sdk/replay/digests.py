@@ -60,7 +60,8 @@ _SURROUNDING_BYTES_MAX: Final = 256 * 1024
 _SAMPLE_MEMBERS: Final = 128
 #: Other mappings and sequences may fetch each member from a disk or a server.
 _CONTAINERS_IN_MEMORY: Final = (dict, list, tuple, deque, range, MappingProxyType, UserDict)
-#: Begins the digest of a call with an abridged value. A worker of 0.8.0 has abridged none.
+#: Begins the digest of a call with an abridged value. The digests that 0.8.0 has stored are never
+#: abridged.
 ABRIDGED: Final = "~"
 _DEPTH_MAX: Final = 40
 _NO_DATA: Final = "?"

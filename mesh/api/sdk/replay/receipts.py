@@ -119,6 +119,6 @@ class Receipts:
 
 
 def _note(call: Scope) -> Record:
-    # A worker of 0.9.0 reads this as an error that is not kept, and replays the message.
+    # It is stored as an error that is not kept.
     note = ErrorNote(is_kept=False, text=_NOTE_TEXT, arguments="", next=call.key)
     return Record(key=step_keys.error_key(call.key), name=call.name, text=json.dumps(note))
