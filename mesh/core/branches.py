@@ -8,7 +8,7 @@ from typing import Final
 ID_CHARACTERS: Final = 8
 _SLUG_CHARACTERS: Final = 40
 _SAVED: Final = ".saved-"
-#: Released writers act only on pull requests from `mesh/ID.pr`, so stacked ones end in this.
+#: The branch of a stacked pull request ends in this, which tells it from `mesh/ID.pr`.
 STACK_SUFFIX: Final = "stack"
 #: Starts the note that a worker adds to a result when it has committed the command's files.
 COMMITTED_NOTE: Final = "Committed leftover changes to "

@@ -85,7 +85,7 @@ def write(folder: Path, spec: ProcessSpec, state: State) -> None:
         OSError: The file cannot be written.
     """
     process = None if state.process is None else state.process.text()
-    # Released versions refuse a file with this key, which is right only if it is set.
+    # The key is stored only if it is set, so that a release without it refuses only such a file.
     plan = {key: value for key, value in asdict(spec).items() if value or key != "is_strict"}
     document = {"plan": plan, "state": {**asdict(state, recurse=False), "process": process}}
     replace_file(folder / f"{spec.name}.json", json.dumps(document), mode=0o600, is_durable=True)

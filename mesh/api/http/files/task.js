@@ -37,7 +37,7 @@ const REQUESTS = {
   follow_up: ['Proposed as a follow-up', 'Approve', 'Reject', 'Why is it not needed?'],
   files: ['Its agent asks for more files', 'Grant', 'Refuse', 'What should it do instead?'],
 };
-/** Items that only keep a task from older nodes. */
+/** Markers, which are no work. */
 const MARKERS = new Set(['judgement', 'revert']);
 let shownId;
 

@@ -33,7 +33,7 @@ const CAUSES = {
 };
 
 export function timeline({ created, attempts = [], corrections = [], fields }) {
-  // A rejection is also stored as a comment, for older versions.
+  // A rejection is also stored as a comment.
   const reasons = new Set(attempts.map(({ reason }) => reason));
   const comments = [fields.comments ?? []].flat().filter((item) => typeof item?.text === 'string' && !reasons.has(item.text));
   const entries = [

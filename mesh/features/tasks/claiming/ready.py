@@ -157,8 +157,8 @@ async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
     warn_if_unable_to_validate(context, task_filter)
     counts = count(context, task_filter)
     if missing_entries(context.node) or context.node.prunings.holds_claims():
-        # More tasks may become available. Workers, including released ones, exit when nothing is
-        # ready, claimed or deferred, so report at least one deferred task.
+        # More tasks may become available. Workers exit when nothing is ready, claimed or deferred,
+        # so report at least one deferred task.
         counts["later"] = max(counts["later"], 1)
         context.warn(why_claims_wait(context.node))
     return counts
