@@ -43,5 +43,6 @@ Texts that several layers print or recognize:
 - `visible_text`: users' text without the controls that steer a terminal or reorder a line.
 
 `progress` reports how far a long pass over the log is, and `timing` counts calls and their
-durations. `bounded` keeps a dictionary within a size by dropping its oldest keys.
+durations. `bounded` keeps a dictionary within a size by dropping its oldest keys. `backoff` gives
+the pause before another try.
 """

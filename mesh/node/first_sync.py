@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from crdt.classes import define
+from mesh.core.backoff import Backoff
 from mesh.core.errors import Unavailable
 from mesh.node.node import Node
 
@@ -89,12 +90,11 @@ def _is_receiving_log(node: Node) -> bool:
 
 
 async def _wait_while(condition: Callable[[Node], bool], node: Node, deadline_s: float) -> bool:
-    pause_s = _POLL_S_MIN
+    backoff = Backoff()
     while condition(node):
         if trio.current_time() >= deadline_s:
             return False
-        await trio.sleep(pause_s)
-        pause_s = min(2 * pause_s, _POLL_S_MAX)
+        await trio.sleep(backoff.pause(trio.current_time(), _POLL_S_MIN, _POLL_S_MAX))
         await node.settled()
     return True
 

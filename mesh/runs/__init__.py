@@ -8,6 +8,6 @@ drives them with threads and processes, and `mesh.api.sdk` with async tasks. The
 
 `attempt` decides when a run must end and what it amounts to, as one of the `outcomes`. When runs
 keep failing, `breaker` pauses `mesh work`, and `pacer` slows or pauses a Python loop. `groups`
-keeps the failures of tenants and swarms apart, by `group_breakers` and `group_pacers`. `backoff`
-gives the pause before another try. `ends` says what each end is called in reports and telemetry.
+keeps the failures of tenants and swarms apart, by `group_breakers` and `group_pacers`. `ends` says
+what each end is called in reports and telemetry.
 """

@@ -35,6 +35,7 @@ import trio
 
 from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
+from mesh.core.backoff import Backoff
 from mesh.core.effects import Log
 from mesh.core.inputs import MDNS, Address, Found
 from mesh.transport.interfaces import bindable_addresses, by_family, one_family_each
@@ -226,7 +227,7 @@ class Discovery:
 
     async def run(self) -> None:
         """Run mDNS discovery until cancelled, restarting after failures and address changes."""
-        retry_s = RETRY_S_MIN
+        backoff = Backoff()
         while True:
             started_s = trio.current_time()
             try:
@@ -235,9 +236,8 @@ class Discovery:
                 self.problem = f"{type(error).__name__}: {error}"
                 self._log(Log("warning", "mdns.failed", (("reason", self.problem),)))
                 if trio.current_time() - started_s > RETRY_S_MAX:
-                    retry_s = RETRY_S_MIN
-                await trio.sleep(retry_s)
-                retry_s = min(retry_s * 2, RETRY_S_MAX)
+                    backoff.reset()
+                await trio.sleep(backoff.pause(trio.current_time(), RETRY_S_MIN, RETRY_S_MAX))
 
     async def _session(self) -> None:
         """Announce this node and look for peers until the machine wakes or changes address."""
@@ -291,15 +291,16 @@ class Discovery:
 
     async def _keep_asking(self, zeroconf: Zeroconf, mesh_id: bytes) -> None:
         """Ask for the missing members, with a backoff that restarts when another goes missing."""
-        pause_s = ASK_S_MIN
+        backoff = Backoff()
         asked = set[str]()
         while True:
-            await trio.sleep(pause_s)
+            await trio.sleep(backoff.pause(trio.current_time(), ASK_S_MIN, ASK_S_MAX))
             names = self._missing().names(mesh_id)
             if names:
                 _ask(zeroconf, names)
             is_repeated = bool(names) and names <= asked
-            pause_s = min(2 * pause_s, ASK_S_MAX) if is_repeated else ASK_S_MIN
+            if not is_repeated:
+                backoff.reset()
             asked = names
 
     async def _browse(self, zeroconf: Zeroconf, announcement: Announcement) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from copy import copy
 from typing import Final
 
 import trio
 
 from crdt.classes import define, field, frozen
+from mesh.core.backoff import Backoff
 from mesh.core.bounded import drop_oldest
 from mesh.core.inputs import Address
 from mesh.core.limits import PEERS_MAX
@@ -22,8 +24,7 @@ PAUSE_S_MAX: Final = 30.0
 
 @frozen
 class _Pause:
-    length_s: float
-    until_s: float
+    backoff: Backoff
     error: DialError
 
 
@@ -38,17 +39,19 @@ class Pauses:
     def attempt(self, address: Address) -> Iterator[None]:
         """Enclose a dial of *address*. Raises its last DialError during a pause."""
         last = self._pauses.get(address)
-        if last is not None and trio.current_time() < last.until_s:
+        if last is not None and not last.backoff.is_due(trio.current_time()):
             # The peer may have returned since the relay answered.
             last.error.is_absent = False
             raise last.error.with_traceback(None)
         try:
             yield
         except DialError as error:
-            length_s = min(2 * last.length_s, PAUSE_S_MAX) if last else PAUSE_S_MIN
-            if isinstance(error, Obstacle) and error.is_refusal:
-                length_s = PAUSE_S_MAX
-            self._pauses[address] = _Pause(length_s, trio.current_time() + length_s, error)
+            # A copy, so that dials which fail together count as one try.
+            backoff = copy(last.backoff) if last else Backoff()
+            is_refusal = isinstance(error, Obstacle) and error.is_refusal
+            first_s = PAUSE_S_MAX if is_refusal else PAUSE_S_MIN
+            backoff.pause(trio.current_time(), first_s, PAUSE_S_MAX)
+            self._pauses[address] = _Pause(backoff, error)
             drop_oldest(self._pauses, PEERS_MAX)
             raise
         self._pauses.pop(address, None)

@@ -25,6 +25,7 @@ import trio
 
 from crdt.classes import define, field
 from mesh.core.addresses import CONNECTING, SshHost, ssh_host
+from mesh.core.backoff import Backoff
 from mesh.transport.program import Program
 from mesh.transport.tcp import DialError, describe
 
@@ -32,6 +33,7 @@ from mesh.transport.tcp import DialError, describe
 PORTS_PER_NODE: Final = 4
 #: Relay ports lie below the ephemeral ports of Linux and the node ports of Kubernetes.
 RELAY_PORTS: Final = range(20_000, 30_000, PORTS_PER_NODE)
+RETRY_S_MIN: Final = 1.0
 #: The longest wait between logins: under the 6 connections in 30 s that `ufw limit` allows.
 RETRY_S_MAX: Final = 6.0
 #: The wait after a rejected login: under the 5 failures in 10 minutes that fail2ban allows.
@@ -144,7 +146,7 @@ class Login:
             await self._keep_logged_in()
 
     async def _keep_logged_in(self) -> None:
-        wait_s = 0.5
+        backoff = Backoff()
         while True:
             began_s = trio.current_time()
             is_refused = False
@@ -156,8 +158,9 @@ class Login:
             except OSError as error:
                 self._report(describe(error))
             self.tried.set()
-            has_lasted = trio.current_time() - began_s > LOGIN_S_MAX
-            wait_s = 1.0 if has_lasted else min(2 * wait_s, RETRY_S_MAX)
+            if trio.current_time() - began_s > LOGIN_S_MAX:
+                backoff.reset()
+            wait_s = backoff.pause(trio.current_time(), RETRY_S_MIN, RETRY_S_MAX)
             await trio.sleep(REJECTED_RETRY_S if is_refused else wait_s)
 
     def _report(self, problem: str) -> None:

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from crdt.classes import define, field
+from mesh.core.backoff import Backoff
 from mesh.core.errors import MeshError
 from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
@@ -102,8 +103,7 @@ class _Route:
     #: No run up to this time calls for a report.
     run_ms: int
     told: Told | None = None
-    failures: int = 0
-    retry_s: float = 0.0
+    retries: Backoff = field(factory=Backoff)
 
 
 @define(eq=False)
@@ -203,7 +203,7 @@ class Notifier:
         now_s = self._now_s()
         rested_s = (abs(node.now().wall_ms - last.at_ms) - last.pause_ms) / 1_000
         delay_s = sender_rank(node, route.channel, route.topic) * TAKEOVER_S
-        return now_s >= route.retry_s and min(now_s - ready_s, rested_s) >= delay_s
+        return route.retries.is_due(now_s) and min(now_s - ready_s, rested_s) >= delay_s
 
     def _field(self, route: _Route) -> str:
         return f"_told_{channel_digest(self.node, route.channel, route.topic)}"
@@ -236,10 +236,9 @@ class Notifier:
                 send = partial(deliver, route.channel, payload, server)
                 await trio.to_thread.run_sync(send, abandon_on_cancel=True)
         except (OSError, ValueError, trio.TooSlowError) as error:
-            if not route.failures:
+            if not route.retries.tries:
                 node.log(undelivered(route.channel, error))
-            route.retry_s = self._now_s() + min(RETRY_S * 2 ** min(route.failures, 16), PAUSE_S_MAX)
-            route.failures += 1
+            route.retries.pause(self._now_s(), RETRY_S, PAUSE_S_MAX)
             note_outcome(node, route.channel, error)
             return
         note_outcome(node, route.channel, None)
@@ -248,7 +247,8 @@ class Notifier:
         doubled_s = 2 * told.pause_ms / 1_000 if is_steady else 0
         pause_s = min(max(doubled_s, PAUSE_S_MIN), PAUSE_S_MAX)
         route.told = told._replace(at_ms=now_ms, pause_ms=round(1_000 * pause_s))
-        route.failures, name = 0, self._field(route)
+        route.retries.reset()
+        name = self._field(route)
         # The disk may be full, or this member may only read.
         with suppress(MeshError):
             await node.submit(

@@ -7,12 +7,14 @@ survived a killed node, and are otherwise started again.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from typing import Final
 
 import trio
 
 from crdt.classes import define, field, frozen
+from mesh.core.backoff import Backoff
 from mesh.core.effects import Log
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition
 from mesh.features.processes import launch
@@ -187,14 +189,14 @@ class ProcessSupervisor:
         """Run the process under its restart policy; return when it is not to be restarted."""
         spec = supervised.spec
         state = supervised.state
-        failures = 0
+        backoff = Backoff()
         while True:
             started_s = trio.current_time()
             exit_ = await self._run_once(supervised)
             state.code, state.reason = exit_.code, exit_.reason
             if trio.current_time() - started_s >= STABLE_S:
-                failures = 0
-            is_over = exit_.is_final or not spec.is_ours or failures >= RESTARTS_MAX
+                backoff.reset()
+            is_over = exit_.is_final or not spec.is_ours or backoff.tries >= RESTARTS_MAX
             if (
                 is_over
                 or spec.restart == "never"
@@ -204,8 +206,7 @@ class ProcessSupervisor:
             state.status = "starting"
             self._record_change(supervised)
             supervised.started.set()
-            await trio.sleep(RESTART_S * 2**failures)
-            failures += 1
+            await trio.sleep(backoff.pause(trio.current_time(), RESTART_S, math.inf))
             state.restarts += 1
         state.is_wanted = False
         state.status = "stopped" if exit_.is_success or not spec.is_ours else "failed"

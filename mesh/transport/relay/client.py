@@ -16,6 +16,7 @@ from capability.ids import NodeKey
 from capability.keys import Signer
 from crdt.classes import define, field
 from mesh.core.addresses import CONNECTING
+from mesh.core.backoff import Backoff
 from mesh.core.inputs import Address
 from mesh.core.relays import RelayUrl
 from mesh.core.status_texts import NOT_AT_RELAY
@@ -83,7 +84,7 @@ class RelayClient:
     async def wait_for_callers(self, signer: Signer, accept: Callable[[WebSocket], None]) -> None:
         """Keep one idle socket at the relay until cancelled, and pass each called one on."""
         proof = protocol.proof_of(signer, self.url.token)
-        pause_s = RETRY_S_MIN
+        backoff = Backoff()
         while True:
             began_s = trio.current_time()
             is_refused = False
@@ -96,8 +97,9 @@ class RelayClient:
                 self._report(DialError(f"{type(error).__name__}: {error}"))
             else:
                 continue
-            has_lasted = trio.current_time() - began_s > PAUSE_S_MAX
-            pause_s = RETRY_S_MIN if has_lasted else min(2 * pause_s, RETRY_S_MAX)
+            if trio.current_time() - began_s > PAUSE_S_MAX:
+                backoff.reset()
+            pause_s = backoff.pause(trio.current_time(), RETRY_S_MIN, RETRY_S_MAX)
             jitter = random.uniform(0.75, 1.25)  # noqa: S311
             await trio.sleep(jitter * (PAUSE_S_MAX if is_refused else pause_s))
 

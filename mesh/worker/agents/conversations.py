@@ -19,7 +19,7 @@ from typing import Final
 
 from attrs import define, field, frozen
 
-from mesh.runs.backoff import Backoff
+from mesh.core.backoff import Backoff
 from mesh.worker.agents.requests import ReadRequest, Request, Requests
 from mesh.worker.clock import Clock
 

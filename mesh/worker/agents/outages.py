@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from attrs import define, evolve, field
 
-from mesh.runs.backoff import Backoff
+from mesh.core.backoff import Backoff
 from mesh.runs.breaker import RESET_S_MAX
 from mesh.runs.outcomes import Fault, Outcome, Report
 from mesh.worker.agents.models import Choice

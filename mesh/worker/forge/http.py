@@ -19,8 +19,8 @@ from urllib.request import HTTPErrorProcessor, Request, build_opener
 
 from attrs import define, field, frozen
 
+from mesh.core.backoff import Backoff
 from mesh.core.errors import MeshError
-from mesh.runs.backoff import Backoff
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.protocol import (
     CertificateRefused,

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from attrs import define, evolve, field
 
+from mesh.core.backoff import Backoff
 from mesh.core.branches import is_stack_branch
 from mesh.core.errors import MeshError
-from mesh.runs.backoff import Backoff
 from mesh.runs.outcomes import as_pairs
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.decisions import (

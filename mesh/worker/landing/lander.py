@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import Factory, define, field
 
+from mesh.core.backoff import Backoff
 from mesh.core.errors import Conflict, MeshError
-from mesh.runs.backoff import Backoff
 from mesh.worker.git.branches.leftovers import LANDING_LOCK
 from mesh.worker.git.branches.trailers import find_landing
 from mesh.worker.git.clones.process import GitError

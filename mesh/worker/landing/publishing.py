@@ -7,9 +7,9 @@ from typing import Final
 
 from attrs import Factory, define, field
 
+from mesh.core.backoff import Backoff
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
-from mesh.runs.backoff import Backoff
 from mesh.worker.git.clones.reference_listing import ReferenceListing
 from mesh.worker.git.remotes.publishing import UNPUBLISHED
 from mesh.worker.git.remotes.push_rate import RateReached

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from attrs import define, field
 
+from mesh.core.backoff import Backoff
 from mesh.core.branches import ID_CHARACTERS, is_saved_branch
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.runs.backoff import Backoff
 from mesh.worker.git.attempts.checkout import WORKED
 from mesh.worker.git.branches import leftovers
 from mesh.worker.git.branches.trailers import rewritten_deliveries

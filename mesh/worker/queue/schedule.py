@@ -8,10 +8,10 @@ from typing import Final
 
 from attrs import define, field, frozen
 
+from mesh.core.backoff import Backoff
 from mesh.core.bounded import drop_oldest
 from mesh.core.errors import MeshError, Precondition
 from mesh.core.workers import TARGET_FAILING
-from mesh.runs.backoff import Backoff
 from mesh.worker.obstacles import LandingError
 
 #: Claimed deliveries at which no further one is claimed. The values are Zuul's defaults.

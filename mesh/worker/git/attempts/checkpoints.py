@@ -6,7 +6,7 @@ from typing import Final
 
 from attrs import define, field
 
-from mesh.runs.backoff import Backoff
+from mesh.core.backoff import Backoff
 from mesh.worker.git.branches.task_branch import TaskBranch
 from mesh.worker.git.remotes.push_rate import RateReached
 from mesh.worker.git.remotes.remote import VIA_MESH, Remote

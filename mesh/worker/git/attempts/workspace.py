@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, evolve, field
 
+from mesh.core.backoff import Backoff
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError, Unavailable
 from mesh.core.excerpts import last_lines
-from mesh.runs.backoff import Backoff
 from mesh.runs.outcomes import Call, Outcome, Report
 from mesh.worker import machine
 from mesh.worker.git.attempts import revert

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
-from mesh.runs.backoff import Backoff
+from mesh.core.backoff import Backoff
 from mesh.worker.git.clones.process import Result
 from mesh.worker.git.remotes import failures
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.runs.backoff import Backoff
+from mesh.core.backoff import Backoff
 from mesh.worker.forge.protocol import ForgeDown, TokenRefused
 from mesh.worker.git.remotes.remote import Offline
 from mesh.worker.queue import turn as steps

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from attrs import define
+from crdt.classes import define
 
 #: More doublings than any limit needs, and few enough for a float.
 _DOUBLINGS_MAX: Final = 64
