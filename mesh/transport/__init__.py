@@ -9,7 +9,8 @@ ends, so `rate_limit` limits how many handshakes start and `tcp.HandshakeGate` h
 
 `routes` chooses between TCP and tunnels. `relay` has both sides of `mesh relay`, and `proxy`
 connects through an HTTP proxy; `pauses` spaces out the dials through either. `ssh` keeps the login
-to one SSH host, and `program` makes a stream of a child process.
+to one SSH host, and `program` makes a stream of a child process. `no_proxy` says which hosts need
+no proxy, also for webhooks, forges and the sandbox.
 
 `interfaces` lists the addresses at which this machine may be reachable. `discovery` announces them
 by mDNS and finds other members, and `nearby` does the same for a machine that has not joined yet.

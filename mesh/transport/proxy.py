@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import ipaddress
 import os
 import ssl
 from collections.abc import Mapping
@@ -20,6 +19,7 @@ from crdt.classes import field, frozen
 from mesh.core.inputs import Address
 from mesh.transport import tcp
 from mesh.transport.certificates import missing_certificates
+from mesh.transport.no_proxy import is_exempt
 from mesh.transport.tcp import DialError, Obstacle
 
 #: How long a proxy may take to connect, or a server to answer. An estimate.
@@ -109,10 +109,7 @@ class Proxy:
 def proxy_for(target: Address, environment: Mapping[str, str] = os.environ) -> Proxy | None:
     """Return the proxy through which to reach *target*, if any. Raises Obstacle for a bad URL."""
     text = (environment.get("https_proxy") or environment.get("HTTPS_PROXY", "")).strip()
-    exempt = environment.get("no_proxy") or environment.get("NO_PROXY", "")
-    if not text or tcp.is_loopback(target[0]):
-        return None
-    if any(_matches(rule, target) for rule in exempt.lower().replace(",", " ").split()):
+    if not text or is_exempt(target, environment):
         return None
     scheme, _, rest = text.partition("://") if "://" in text else ("http", "", text)
     # Not left to `urlsplit`, since people do not always escape their passwords.
@@ -128,16 +125,6 @@ def proxy_for(target: Address, environment: Mapping[str, str] = os.environ) -> P
         f"set it to http://HOST:PORT, or add {target[0]} to NO_PROXY",
         needs_restart=True,
     )
-
-
-def _matches(rule: str, target: Address) -> bool:
-    """Whether a rule of `NO_PROXY` covers *target*: `*`, a network, or a domain and maybe port."""
-    host = target[0].lower()
-    with suppress(ValueError):
-        return ipaddress.ip_address(host) in ipaddress.ip_network(rule.strip("[]"), strict=False)
-    domain = rule.removeprefix("*").removeprefix(".")
-    names = (host, tcp.text_of((host, target[1])))
-    return rule == "*" or any(name == domain or name.endswith(f".{domain}") for name in names)
 
 
 async def start_tls(stream: trio.abc.Stream, host: str) -> trio.abc.Stream:

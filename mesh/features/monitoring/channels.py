@@ -19,6 +19,7 @@ from mesh.core.visible_text import with_visible_direction
 from mesh.operations.version import VERSION
 from mesh.storage import setup_notices
 from mesh.storage.setup_notices import CHANNELS, Notice
+from mesh.transport.no_proxy import proxy_handler
 from mesh.worknode.redaction import redacted
 from mesh.worknode.text import iso
 
@@ -209,8 +210,9 @@ def _post(url: str, alert: dict[str, Any]) -> None:
         def redirect_request(self, *_: object, **__: object) -> None:
             """Fail, since urllib would follow with a GET, and so lose the alert silently."""
 
+    opener = urllib.request.build_opener(Redirects, proxy_handler(url))
     try:
-        urllib.request.build_opener(Redirects).open(request, timeout=TIMEOUT_S).close()
+        opener.open(request, timeout=TIMEOUT_S).close()
     except urllib.error.HTTPError as error:
         error.close()
         raise

@@ -21,6 +21,7 @@ from attrs import define, field, frozen
 
 from mesh.core.backoff import Backoff
 from mesh.core.errors import MeshError
+from mesh.transport.no_proxy import proxy_handler
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.protocol import (
     CertificateRefused,
@@ -258,7 +259,8 @@ class Http:
             headers |= {**self.headers, **(condition or {})} if is_home else {}
             try:
                 request = Request(url, data, headers, method=method)  # noqa: S310 - checked above
-                with build_opener(_AnyStatus).open(request, timeout=TIMEOUT_S) as response:
+                opener = build_opener(_AnyStatus, proxy_handler(url))
+                with opener.open(request, timeout=TIMEOUT_S) as response:
                     answer = Answer(response.status, response.headers, _read(response, is_text))
                 if answer.status not in _REDIRECTS or not answer.headers["Location"]:
                     return answer

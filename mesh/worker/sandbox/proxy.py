@@ -11,6 +11,7 @@ from urllib.parse import unquote, urlsplit
 
 from attrs import define, field, frozen
 
+from mesh.transport.no_proxy import is_exempt
 from mesh.worker.sandbox.hosts import Host, refusal
 from mesh.worker.sandbox.relay import Relay, read_until, splice
 
@@ -152,7 +153,10 @@ def _through_outer_proxy(request: Request) -> socket.socket | None:
     # ALL_PROXY often names a SOCKS server for a few programs, on a network that needs none.
     general = proxies["all"] if proxies.get("all", "").startswith("http") else None
     url = proxies.get("http" if request.head else "https", general)
-    if url is None or target.is_local or proxy_bypass(str(target)):
+    if url is None or is_exempt((target.name, target.port or 0)):
+        return None
+    # A Mac also has exceptions in its system settings.
+    if proxy_bypass(str(target)):
         return None
     outer = urlsplit(url if "//" in url else f"//{url}")
     if outer.scheme not in {"", "http"}:

@@ -8,7 +8,9 @@ import pytest
 import trio
 import trio.lowlevel
 
+from mesh.core.addresses import text_of
 from mesh.transport import routes, tcp
+from mesh.transport.no_proxy import proxy_handler
 from mesh.transport.proxy import proxy_for
 from mesh.transport.tcp import DialError, Obstacle
 
@@ -47,8 +49,12 @@ def test_proxy_url(name, text, address, login):
         ("", "127.0.0.1", True),
     ],
 )
-def test_no_proxy(rules, host, is_exempt):
+def test_no_proxy(rules, host, is_exempt, monkeypatch):
     assert (proxy_for((host, 8443), {"HTTPS_PROXY": "p:1", "NO_PROXY": rules}) is None) == is_exempt
+    monkeypatch.setenv("https_proxy", "p:1")
+    monkeypatch.setenv("no_proxy", rules or "other.test")
+    handler = proxy_handler(f"https://{text_of((host, 8443))}/hook")
+    assert ("https" not in handler.proxies) == is_exempt
 
 
 def test_any_setting_gives_a_proxy_or_an_error_without_the_password():
