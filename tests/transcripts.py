@@ -22,7 +22,7 @@ COMMAND = re.compile(r"(?m)^\$ (.*)\n((?:(?!\$ ).*\n)*)")
 ID = r"\b(?=[a-z]*\d)[a-z\d]{8}\b|(?<=--question )\w+"
 VARYING = re.compile(
     rf"({ID})|…|/home/you\S*|\d{{4}}-\d\d-\d\d\S*|\d\d:\d\d\S*"
-    r"|\b\d[\d.,]* ?(?:ms|s|m|min|h|[kKM]i?B|B|entries)\b"
+    r"|\b\d[\d.,]* ?(?:ms|s|m|minutes|h|hours|[kKM]i?B|B|entries)\b"
 )
 END = "-- exit code "
 #: A guide that has this link begins with the commands of its target.

@@ -9,7 +9,7 @@ from typing import Final
 
 from cli.coding_agents.hook_activity import FOLDERS_FILE
 from cli.output.diagnostics import Finding
-from cli.output.render import elapsed
+from mesh.core.durations import rounded_span
 from mesh.features.coding_agents.hook_formats import START, moment_of
 
 #: A start hook is missing if it last ran this long before the agent's latest hook.
@@ -40,11 +40,11 @@ def check_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Fin
             and (since_s if age is None else age - (latest_s or 0)) > MISSED_S
         ]
         summary = ", ".join(
-            f"{name} {'never' if age is None else f'{elapsed(age)} ago'}"
+            f"{name} {'never' if age is None else f'{rounded_span(age)} ago'}"
             for name, age in ages.items()
         )
         if latest_s is None:
-            summary = f"not called yet, set up {elapsed(since_s)} ago"
+            summary = f"not called yet, set up {rounded_span(since_s)} ago"
         remedy = (
             f"restart {agent} in {folders_file.read_text().splitlines()[-1]}; {_REMEDIES[agent]}"
         )

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from cli.output.render import UNKNOWN, done, elapsed, one_line, or_dash, seconds_since, short, table
+from cli.output.render import UNKNOWN, done, one_line, or_dash, seconds_since, short, table
 from cli.output.steps import answer_command, who_may_confirm
-from mesh.core.durations import span
+from mesh.core.durations import rounded_span, span
 from mesh.core.report_texts import by_machine
 
 if TYPE_CHECKING:
@@ -125,7 +125,7 @@ def questions(data: list[OpenQuestion]) -> str:
     counts = Counter(question["task"]["id"] for question in data)
     for question in data:
         task = question["task"]
-        age = elapsed(seconds_since(question["at"]))
+        age = rounded_span(seconds_since(question["at"]))
         asked = f"asked {age} ago by {by_machine(one_line(question['by']))}"
         lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
         lines += [f"    {line}" for line in question["text"].splitlines()]

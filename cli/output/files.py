@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cli.output.processes import size
-from cli.output.render import elapsed, one_line, table
+from cli.output.render import one_line, table
+from mesh.core.durations import rounded_span
 
 if TYPE_CHECKING:
     from mesh.features.files.handlers import Retention, SavedFile
@@ -56,6 +57,6 @@ def file_delete(data: list[FileView]) -> str:
 
 def file_keep(data: Retention) -> str:
     return (
-        f"files in {one_line(data['path'])} are kept for {elapsed(data['keep_s'])} after their "
-        f"task ends ({elapsed(data['keep_failed_s'])} if it failed)"
+        f"files in {one_line(data['path'])} are kept for {rounded_span(data['keep_s'])} after "
+        f"their task ends ({rounded_span(data['keep_failed_s'])} if it failed)"
     )

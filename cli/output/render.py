@@ -10,7 +10,6 @@ from typing import Any, Final
 
 UNKNOWN: Final = "-"
 _TITLE_CHARACTERS: Final = 60
-_UNITS: Final = ((86_400, "days"), (3_600, "h"), (60, "min"), (1, "s"))
 #: Anything but Latin letters and the symbols that commands print, which all take one cell.
 _MAYBE_WIDE: Final = "[^\0-\u02ff\u2010-\u2027✓→█]"
 
@@ -125,12 +124,6 @@ def wrap(line: str, width: int) -> list[str]:
         text = text[len(head) :].lstrip(" ")
         start = " " * (indent + 2)
     return [*lines, start + text] if text else lines
-
-
-def elapsed(seconds: float) -> str:
-    """Format an elapsed time in the largest unit that fits twice: `3 days`, `45 min`."""
-    size, unit = next(((s, u) for s, u in _UNITS if seconds >= 2 * s), _UNITS[-1])
-    return f"{max(0.0, seconds) / size:.0f} {unit}"
 
 
 def seconds_since(at: str) -> float:

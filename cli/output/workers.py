@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table
-from mesh.core.durations import span
+from cli.output.render import one_line, or_dash, seconds_since, short, table
+from mesh.core.durations import rounded_span, span
 from mesh.core.report_texts import counted
 
 if TYPE_CHECKING:
@@ -54,9 +54,9 @@ def _busy(worker: WorkerView) -> str:
 def _run_cells(run: RunView) -> tuple[str, str, str]:
     step = run["step"]
     if step and run["step_since"]:
-        step = f"{step}, for {elapsed(seconds_since(run['step_since']))}"
+        step = f"{step}, for {rounded_span(seconds_since(run['step_since']))}"
     task = f"{short(run['task'])}  {run['task']['title']}"
-    return elapsed(seconds_since(run["since"])), or_dash(step), task
+    return rounded_span(seconds_since(run["since"])), or_dash(step), task
 
 
 def unserved_lines(task: Mapping[str, Any]) -> list[str]:
@@ -77,7 +77,7 @@ def trouble_lines(report: Report) -> list[str]:
     sections = {
         "no worker is running for": [
             f"{one_line(it['path'])}: {counted(it['ready'], 'ready task')}, of which the oldest is "
-            f"{elapsed(seconds_since(it['since']))} old"
+            f"{rounded_span(seconds_since(it['since']))} old"
             for it in report.get("unserved", ())
         ],
         "frozen workers": [

@@ -23,10 +23,11 @@ from capability.ops import NS_PLAIN
 from capability.values import TAG_INSTANT
 from crdt.cells import REGISTER, Cell, CellKey, DotCell, RegisterCell
 from crdt.hlc import milliseconds
+from mesh.core.durations import rounded_span
 from mesh.core.writes import SetRegister, Write
 from mesh.worknode.bookkeeping import SUSPENSION
 from mesh.worknode.mailbox import MAILBOX
-from mesh.worknode.obstacles import Obstacle, WaitReason, span_text
+from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.record import Worknode
 from mesh.worknode.steps import STEPS
 from mesh.worknode.task_state import TaskState, is_status_change
@@ -88,7 +89,8 @@ def suspension_obstacle(suspension: Suspension | None, now_ms: int) -> Obstacle 
     if suspension.until_ms == ENDLESS_MS:
         return Obstacle(WaitReason.RECEIVING, "waits for a message")
     what = "waits for a message for at most" if suspension.is_receiving else "sleeps for"
-    return Obstacle(WaitReason.SLEEPING, f"{what} {span_text(suspension.until_ms - now_ms)}")
+    left = rounded_span((suspension.until_ms - now_ms) / 1000)
+    return Obstacle(WaitReason.SLEEPING, f"{what} {left}")
 
 
 def is_shown(record: Worknode) -> bool:

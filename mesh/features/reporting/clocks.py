@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from mesh.core.clock_blame import Blame, blame_clocks
+from mesh.core.durations import rounded_span
 from mesh.core.waits import new_wait
 from mesh.features.agents.principals import display_name
 from mesh.features.reporting.waits import CLOCK, Found
 from mesh.operations.context import Context
-from mesh.worknode.obstacles import span_text
 
 _HINT: Final = (
     "compare `date -u` on those machines and correct the wrong clock; until then, the machine that "
@@ -36,4 +36,4 @@ def wrong_clocks(context: Context) -> Iterator[Found]:
 
 
 def _relation(skew_ms: int) -> str:
-    return f"{span_text(abs(skew_ms))} {'ahead of' if skew_ms > 0 else 'behind'}"
+    return f"{rounded_span(abs(skew_ms) / 1000)} {'ahead of' if skew_ms > 0 else 'behind'}"
