@@ -67,9 +67,8 @@ class _Report:
         self.warnings.append({"line": line, "reason": reason})
 
 
-def exported_rows(data: bytes) -> Rows:
+def exported_rows(text: str) -> Rows:
     """Parse a file from `mesh export --format csv` into rows; return none for any other file."""
-    text = decoded(data)
     csv.field_size_limit(max(len(text), csv.field_size_limit()))
     for delimiter in ",;\t":
         reader = csv.DictReader(StringIO(text), delimiter=delimiter)
@@ -95,14 +94,14 @@ def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any]
 
     Returns None if none of the rows is an item of this mesh, as for another mesh's export.
     """
-    parts: list[bytes] = []
+    parts: list[str] = []
     app.call(
         "export",
         {"format": "csv"},
         timeout_s=EXPORT_S_MAX,
-        on_item=lambda part: parts.append(part["text"].encode()),
+        on_item=lambda part: parts.append(part["text"]),
     )
-    current = {row["id"]: row for _, row in exported_rows(b"".join(parts))}
+    current = {row["id"]: row for _, row in exported_rows(decoded("".join(parts).encode()))}
     if not any(row["id"] in current for _, row in rows):
         return None
     # A new row's path names its parent, or a task to put it beside.

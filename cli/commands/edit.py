@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.client.invoke import execute
 from crdt.text import merge
-from mesh.core.decoding import decode_typed
+from mesh.core.decoding import decode_text
 from mesh.core.errors import UsageError
 
 if TYPE_CHECKING:
@@ -50,19 +50,17 @@ def _edited(app: App, text: str) -> Iterator[str]:
     with tempfile.NamedTemporaryFile(prefix="mesh-edit-", suffix=".md", delete=False) as file:
         file.write(given)
     path = Path(file.name)
-    reason = "the edit was not stored"
+    is_stored = False
     try:
         try:
             click.edit(filename=file.name)
         except click.ClickException as error:
             raise UsageError(error.message, hint="check VISUAL or EDITOR") from None
-        after, is_guessed = decode_typed(path.read_bytes())
-        yield after
-        reason = ""
-        if is_guessed:
-            reason = "the editor did not save UTF-8, so it was read as Windows-1252"
+        after = decode_text(path.read_bytes(), file.name, hint="set the editor to save UTF-8")
+        yield after.replace("\r\n", "\n")
+        is_stored = True
     finally:
-        if reason and path.exists() and path.read_bytes() != given:
-            app.note(f"{reason}; what you typed is kept in {path}")
+        if not is_stored and path.exists() and path.read_bytes() != given:
+            app.note(f"the edit was not stored; what you typed is kept in {path}")
         else:
             path.unlink(missing_ok=True)

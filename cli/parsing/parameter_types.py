@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import codecs
 import math
 from typing import Final, TextIO
 
 import click
 
+from mesh.core.decoding import decode_text
 from mesh.core.errors import UsageError
 from mesh.core.regions import region_name
 
@@ -61,20 +61,16 @@ class RegionType(click.ParamType[str]):
 
 def read_text(file: TextIO, *, characters_max: int) -> str:
     """
-    Read *file* as UTF-8, or as UTF-16 if it has a byte order mark, as on Windows.
+    Read *file* as UTF-8, or as its byte order mark says.
 
     Raises:
         UsageError: It is not text, or is too long.
     """
     # Read bytes: the file's encoding is independent of the locale.
-    data = file.buffer.read(_CHARACTER_BYTES_MAX * (characters_max + 1))
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    try:
-        # An overlong file may be cut within a character.
-        text = codecs.getincrementaldecoder("utf-16" if is_utf16 else "utf-8-sig")().decode(data)
-    except UnicodeDecodeError:
-        raise UsageError(f"{file.name} is not UTF-8", hint="use a plain text file") from None
-    if len(text) > characters_max:
+    bytes_max = _CHARACTER_BYTES_MAX * (characters_max + 1)
+    data = file.buffer.read(bytes_max + 1)
+    # An overlong file may be cut within a character, so it is not decoded.
+    if len(data) > bytes_max or len(text := decode_text(data, file.name)) > characters_max:
         raise UsageError(
             f"{file.name} has more than {characters_max} characters", hint="use a shorter file"
         )

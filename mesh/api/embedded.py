@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import time
 import tomllib
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -23,6 +22,7 @@ from mesh.api.sdk.session import Session
 from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.termination import TERMINATION
 from mesh.core.addresses import is_ssh
+from mesh.core.decoding import encoding_of
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
@@ -328,8 +328,7 @@ class SavedSettings:
 
     def _read(self, path: Path) -> dict[str, Any]:
         data = path.read_bytes()
-        is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        saved = tomllib.loads(data.decode("utf-16" if is_utf16 else "utf-8-sig"))
+        saved = tomllib.loads(data.decode(encoding_of(data)))
         found = {name: value for name, value in saved.items() if name in _TYPES}
         for name, value in found.items():
             if type(value) is not _TYPES[name]:

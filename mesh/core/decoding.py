@@ -1,29 +1,57 @@
-"""Decoding text that should be UTF-8, without losing what was written in an older encoding."""
+"""
+Turning a file's bytes into text.
+
+A byte order mark decides. Otherwise the text is UTF-8, unless the user names its encoding. Nothing
+is guessed, because a wrong guess garbles text without any error.
+"""
 
 from __future__ import annotations
 
 import codecs
+import re
 from typing import Final
 
-#: An error handler that reads stray bytes as Windows-1252, which includes Latin-1's letters.
-AS_WESTERN: Final = "mesh-as-western"
+from mesh.core.errors import UsageError
+
+#: UTF-32 comes first, since one of its marks begins with one of UTF-16.
+_MARKS: Final = {
+    "utf-32": (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE),
+    "utf-16": (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE),
+    "utf-8-sig": (codecs.BOM_UTF8,),
+}
 
 
-def _as_western(error: UnicodeError) -> tuple[str, int]:
-    assert isinstance(error, UnicodeDecodeError)
-    stray = error.object[error.start : error.end]
-    # Five bytes have no character there, and keep their number.
-    return "".join(bytes([n]).decode("cp1252", "ignore") or chr(n) for n in stray), error.end
+def encoding_of(data: bytes, unmarked: str = "utf-8") -> str:
+    """Return the encoding that the byte order mark of *data* names, and else *unmarked*."""
+    return next((name for name, marks in _MARKS.items() if data.startswith(marks)), unmarked)
 
 
-codecs.register_error(AS_WESTERN, _as_western)
+def decode_text(
+    data: bytes, origin: str, *, unmarked: str = "utf-8", hint: str = "save the file as UTF-8"
+) -> str:
+    """
+    Return the text in *data*, which errors call *origin*.
 
-
-def decode_typed(data: bytes) -> tuple[str, bool]:
-    """Return the text that an editor has saved, and whether its encoding had to be guessed."""
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    Raises:
+        UsageError: The data is not in its encoding, and the message gives the line; or there is no
+            encoding called *unmarked*.
+    """
+    encoding = encoding_of(data, unmarked)
     try:
-        text = data.decode("utf-16" if is_wide else "utf-8-sig")
-    except UnicodeDecodeError:
-        return data.decode("utf-8-sig", AS_WESTERN).replace("\r\n", "\n"), True
-    return text.replace("\r\n", "\n"), False
+        return data.decode(encoding)
+    except UnicodeDecodeError as error:
+        before = error.object[: error.start].decode(encoding, "replace")
+        name = encoding.removesuffix("-sig").upper()
+        raise UsageError(
+            f"{origin}, line {last_line(before)}: the text is not {name}", hint=hint
+        ) from None
+    except (LookupError, ValueError):
+        raise UsageError(
+            f"{encoding!r:.40} is not an encoding of text",
+            hint="use a name such as windows-1252, shift_jis or utf-16-le",
+        ) from None
+
+
+def last_line(text: str) -> int:
+    """Return the number of the line on which *text* ends."""
+    return len(re.findall(r"\r\n?|\n", text)) + 1

@@ -7,7 +7,6 @@ and `"name": "value"`. A key file, such as Rails' `master.key`, has only the val
 
 from __future__ import annotations
 
-import codecs
 import json
 import os
 import re
@@ -16,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from mesh.core.decoding import encoding_of
 from mesh.observe import masking
 
 #: Of a longer file, the start is searched. A guess, far above any file of settings.
@@ -37,8 +37,7 @@ def secrets_in(path: Path) -> set[str]:
     """Return a file's keys, and the values that would be masked as variables of their names."""
     with suppress(OSError), path.open("rb") as file:
         data = file.read(FILE_BYTES_MAX)
-        is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+        text = data.decode(encoding_of(data), errors="replace")
         values = [*_values(text), *_bare_keys(path, text)]
         return {line for value in values for line in masking.secret_lines(value)}
     return set()

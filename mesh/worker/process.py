@@ -13,7 +13,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
-from mesh.core.decoding import AS_WESTERN
 from mesh.core.sessions import Process
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity, shows_variables
@@ -77,7 +76,8 @@ class SupervisedProcess:
         self._selector = selectors.DefaultSelector()
         for name, pipe in (("stdout", self._process.stdout), ("stderr", self._process.stderr)):
             assert pipe is not None
-            decoder = codecs.getincrementaldecoder("utf-8")(errors=AS_WESTERN)
+            # Output cannot be refused, so a byte that is not UTF-8 is kept as its escape.
+            decoder = codecs.getincrementaldecoder("utf-8")(errors="backslashreplace")
             self._selector.register(pipe, selectors.EVENT_READ, (name, pipe, decoder))
         # A pipe, because a file needs disk space; a thread, because the command need not read it.
         threading.Thread(target=_send, args=(self._process.stdin, stdin), daemon=True).start()

@@ -6,12 +6,10 @@ import json
 import os
 import sys
 from pathlib import Path
-from random import Random
 
 import pytest
 
 from cli.main import main
-from mesh.core.decoding import decode_typed
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.project.acceptance import accept
 from tests.mesh.node.nodes import founded
@@ -91,7 +89,7 @@ def test_a_claim_that_ends_with_its_shell_says_so(mesh, monkeypatch):
 @pytest.mark.parametrize(
     ("script", "code", "stored", "is_kept"),
     [
-        (r"printf 'caf\351\n' >>", 0, "Grüße\ncafé", True),
+        (r"printf 'caf\351\n' >>", 2, "Grüße", True),
         (r"printf '\377\376h\000\351\000' >", 0, "hé", False),
         ("trap 'exit 1' EXIT; echo typed >>", 2, "Grüße", True),
         ("yes typed | head -c 2000000 >>", 2, "Grüße", True),
@@ -113,15 +111,6 @@ def test_edited_text_is_stored_or_kept(
     assert [str(path) in said for path in tmp_path.glob("mesh-edit-*")] == [True] * is_kept
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_no_mixture_of_encodings_loses_a_word(seed):
-    random = Random(seed)
-    words = random.choices(("café", "Grüße", "“quoted”", "5 €", "plain", "ÿ"), k=30)
-    data = b" ".join(word.encode(random.choice(("utf-8", "cp1252"))) for word in words)
-    assert decode_typed(data)[0] == " ".join(words)
-    assert "\ufffd" not in decode_typed(b" " + random.randbytes(200))[0]
-
-
 def test_a_worker_in_an_ascii_locale_loses_no_text(running, tmp_path):
     origin = make_origin(tmp_path)
     folder, title = clone(origin, "shop"), "Grüße aus 東京"
@@ -135,4 +124,20 @@ def test_a_worker_in_an_ascii_locale_loses_no_text(running, tmp_path):
     assert run.returncode == 0 and "mesh link" in run.stderr, run
     assert sh(origin, "git show main:title") == title
     assert title in sh(origin, "git log -1 --format=%s main")
-    assert "café" in running.run("show", running.ok("show", task)["result"]["document"]).stdout
+    assert r"caf\xe9" in running.run("show", running.ok("show", task)["result"]["document"]).stdout
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("tasks.csv", "title,notes\nCafé,a\n"),
+        ("tasks.md", "\n- [ ] Café\n"),
+        ("issues.jsonl", '{"id": "a-1", "title": "Café", "issue_type": "task"}\n'),
+    ],
+)
+def test_an_import_in_another_encoding_needs_its_name(mesh, tmp_path, name, text):
+    (file := tmp_path / name).write_text(text, encoding="cp1252")
+    mesh("import", str(file), code=2)
+    assert mesh("list", "--kind", "task")[0] == []
+    mesh("import", str(file), "--encoding", "windows-1252")
+    assert [task["title"] for task in mesh("list", "--kind", "task")[0]] == ["Café"]

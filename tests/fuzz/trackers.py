@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from mesh.core.errors import UsageError
 from mesh.features.imports.batches import BATCH_WRITES_MAX
+from mesh.features.imports.file_text import file_text
 from mesh.features.imports.plan import plan_import
 from mesh.features.imports.records import read_lines
 from mesh.worknode.kinds import KindRegistry
@@ -17,6 +19,10 @@ _REGISTRY: Final = KindRegistry()
 
 def _beads(data: bytes) -> None:
     """Import the same data twice; the second import must write nothing."""
+    try:
+        file_text(data)
+    except UsageError:
+        return
     node = a_node()
     for turn in range(2):
         issues, skipped = read_lines(data)

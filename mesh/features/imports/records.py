@@ -19,6 +19,7 @@ from crdt.errors import CrdtError
 from mesh.core.errors import UsageError
 from mesh.core.limits import TEXT_BYTES_MAX
 from mesh.features.imports.documents import Document, read_documents
+from mesh.features.imports.file_text import file_text
 from mesh.worknode.compose import TITLE_BYTES_MAX
 from mesh.worknode.fuzzy_match import as_choice, choice_of, is_deferred, priority_of
 from mesh.worknode.text import from_json, instant_value, parse_nanoseconds
@@ -122,16 +123,16 @@ class BadLine(ValueError):
     """A line of an import file is not a valid issue; the message gives the reason."""
 
 
-def read_lines(source: bytes | Iterable[bytes]) -> tuple[list[Issue], list[Remark]]:
+def read_lines(data: bytes) -> tuple[list[Issue], list[Remark]]:
     """
     Parse an export of the beads tracker; return its issues and the lines that were skipped.
 
-    Args:
-        source: The whole file, or chunks of any size, such as a file opened in binary mode.
+    Raises:
+        UsageError: The data is not text.
     """
     issues: list[Issue] = []
     skipped: list[Remark] = []
-    for document in read_documents(source):
+    for document in read_documents(file_text(data)):
         try:
             issue = read_issue(document)
         except BadLine as error:
@@ -154,7 +155,7 @@ def read_issue(document: Document) -> Issue:
     """
     if document.reason:
         raise BadLine(document.reason)
-    source = _Source(document.content, list(document.warnings))
+    source = _Source(document.content, [])
     source_id = source.text("id")
     if not source_id:
         raise BadLine("not an issue: the JSON object has no id")

@@ -7,7 +7,6 @@ that section itself is `sandbox = True`. The section `[env]` is one list of NAME
 
 from __future__ import annotations
 
-import codecs
 import json
 import re
 import tomllib
@@ -19,6 +18,7 @@ from typing import Any, Final, TypeAlias
 
 from attrs import frozen
 
+from mesh.core.decoding import decode_text
 from mesh.core.errors import UsageError
 from mesh.worker.project.setting import Change, Kind, Setting, Value, as_git
 from mesh.worker.project.table import SETTINGS
@@ -139,14 +139,10 @@ def decode(data: bytes, origin: str) -> str:
             f"{origin} is larger than {FILE_BYTES_MAX // 1024} KiB",
             hint="move long commands into scripts",
         )
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return re.sub(r"\r\n?", "\n", data.decode("utf-16" if is_wide else "utf-8-sig"))
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise InvalidFile(
-            f"{origin}, line {line}: the text is not UTF-8", hint="save the file as UTF-8"
-        ) from None
+        return re.sub(r"\r\n?", "\n", decode_text(data, origin))
+    except UsageError as error:
+        raise InvalidFile(error.message, hint=error.hint) from None
 
 
 def _load(text: str, origin: str) -> dict[str, Any]:

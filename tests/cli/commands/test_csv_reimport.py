@@ -16,14 +16,14 @@ from mesh.features.imports.lists import read_list
 from tests.mesh.node.nodes import founded
 
 
-def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) -> bytes:
-    """Return the table as an old spreadsheet saves it, with *changes* by row title."""
+def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) -> str:
+    """Return the table as a spreadsheet saves it, with *changes* by row title."""
     rows = list(csv.DictReader(StringIO(text)))
     out = StringIO()
     writer = csv.DictWriter(out, rows[0], delimiter=";")
     writer.writeheader()
     writer.writerows([*({**row, **changes.get(row["title"], {})} for row in rows), *new])
-    return out.getvalue().encode("cp1252")
+    return out.getvalue()
 
 
 def test_an_unedited_status_of_another_kind_is_not_written(tmp_path: Path) -> None:
@@ -68,7 +68,7 @@ def test_other_tables_are_imported_as_lists(tmp_path: Path) -> None:
     app = App()
     app.set_home(founded(tmp_path / "a"))
     for text in ("title,status\na,open\n", "id,kind,path,updated,title\n1,task,/b/a,x,a\n"):
-        rows = exported_rows(text.encode())
+        rows = exported_rows(text)
         assert apply_edits(app, rows, {"dry_run": False, "under": None}) is None
 
 
@@ -81,7 +81,7 @@ def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
     app.call("create", arguments)
     app.call("create", {"title": "ada", "kind": "agent"})
     lines = app.call("export", {"format": "jsonl"})["text"].encode()
-    table = exported_rows(app.call("export", {"format": "csv"})["text"].encode())
+    table = exported_rows(app.call("export", {"format": "csv"})["text"])
     for parsed in (read_list(lines, "all.jsonl"), read_foreign(table)):
         assert ["'ada'" in remark.reason for remark in parsed.skipped] == [True]
         items = parsed.items
@@ -104,7 +104,7 @@ def test_edits_that_cannot_be_applied_are_reported(tmp_path: Path) -> None:
     app = App()
     app.set_home(founded(tmp_path / "a"))
     app.call("create", {"title": "One"})
-    rows = exported_rows(app.call("export", {"format": "csv"})["text"].encode())
+    rows = exported_rows(app.call("export", {"format": "csv"})["text"])
     rows[1][1].update(path="/acme/Elsewhere/One", Room="4")
     rows.append((4, dict.fromkeys(rows[0][1], "") | {"description": "no title"}))
     report = apply_edits(app, rows, {"dry_run": False, "under": None})

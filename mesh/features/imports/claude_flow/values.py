@@ -43,7 +43,7 @@ def text(value: Any) -> str:
     """
     Convert a column value to text: lists and objects become JSON, and None becomes empty.
 
-    Bytes that are not valid UTF-8 are read as Windows-1252.
+    A byte that is not UTF-8 is written as its escape.
     """
     match value:
         case None:
@@ -51,10 +51,7 @@ def text(value: Any) -> str:
         case str():
             return value
         case bytes():
-            try:
-                return value.decode()
-            except UnicodeDecodeError:
-                return value.decode("cp1252", errors="replace")
+            return value.decode(errors="backslashreplace")
         case dict() | list() | bool():
             return json.dumps(value, ensure_ascii=False, default=str)
     return str(value)

@@ -7,7 +7,7 @@ detects the format and calls its reader.
 
 For all formats:
 
-- `texts` decodes the file, and removes invisible characters.
+- `texts` normalizes line endings, and removes invisible characters.
 - `vocabulary` translates other tools' column headings, statuses and priorities.
 - `parsed` is a reader's result: the items, the warnings and the skipped parts.
 - `ordering` decides which steps wait for which, if the list is read as a plan.
@@ -58,6 +58,7 @@ def read_list(
     name: str,
     format_: str | None = None,
     *,
+    encoding: str | None = None,
     in_order: bool = False,
     by_heading: bool = False,
 ) -> ParsedList:
@@ -65,16 +66,17 @@ def read_list(
     Parse a file of tasks to import.
 
     Args:
-        data: The file's content, in any common encoding.
+        data: The file's content.
         name: The file's name, which helps to detect the format.
         format_: `csv`, `markdown`, `github`, `trello` or `task-master`; None to detect it.
+        encoding: That of a file without a byte order mark; None for UTF-8.
         in_order: Read it as a plan.
         by_heading: Make one task of each heading of that plan.
 
     Raises:
         UsageError: The file is not a list of tasks, or a value is ambiguous.
     """
-    parsed = _read(decoded(data), name, format_, in_order=in_order, by_heading=by_heading)
+    parsed = _read(decoded(data, encoding), name, format_, in_order=in_order, by_heading=by_heading)
     if in_order:
         put_in_order(parsed.items)
     return parsed
