@@ -9,6 +9,7 @@ last one.
 Reading a source:
 
 - `file_text` decodes a file, or refuses it.
+- `statuses` translates other tools' statuses, and holds a task whose status is unknown.
 - `lists` reads tables, Markdown and JSON exports, and `claude_flow` the stores of Claude Flow.
 - `items` is the format in which both send their results to the node.
 - `records` defines issues, the input of an import plan, and parses the beads tracker's exports.

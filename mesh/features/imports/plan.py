@@ -47,6 +47,7 @@ from mesh.features.imports.source_digests import (
     digest,
     stored_digests,
 )
+from mesh.features.imports.statuses import understood_status
 from mesh.worknode.compose import shared_key
 from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.inputs import deferred_for_input
@@ -290,8 +291,9 @@ class ImportPlan:
             if name == "status" and value == "blocked" and reader.register(ns, name) != "pending":
                 # An earlier version read the same word as pending, and work has begun since.
                 has_changed &= before.get("source_status") != current.registers.get("source_status")
-                # Putting off an open item says nothing against work that has been done here.
-                if is_deferred(str(issue.registers.get("source_status"))):
+                # A deferred or unknown status says nothing against work that has been done here.
+                word = str(issue.registers.get("source_status"))
+                if is_deferred(word) or understood_status(word) is None:
                     has_changed &= before.get(name) != digest("pending")
             if (has_changed and not is_stored) or (is_stored and name in state):
                 writes.append(self._set(issue, ns, name, value))

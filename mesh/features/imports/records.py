@@ -20,8 +20,9 @@ from mesh.core.errors import UsageError
 from mesh.core.limits import TEXT_BYTES_MAX
 from mesh.features.imports.documents import Document, read_documents
 from mesh.features.imports.file_text import file_text
+from mesh.features.imports.statuses import HELD, understood_status
 from mesh.worknode.compose import TITLE_BYTES_MAX
-from mesh.worknode.fuzzy_match import as_choice, choice_of, is_deferred, priority_of
+from mesh.worknode.fuzzy_match import as_choice, choice_of, priority_of
 from mesh.worknode.text import from_json, instant_value, parse_nanoseconds
 
 #: Issues per file; further ones are reported and left out.
@@ -35,6 +36,7 @@ KEPT_BYTES_MAX: Final = TEXT_BYTES_MAX - 1_024
 STATUSES: Final[Mapping[str, str]] = {
     "open": "pending",
     "in_progress": "pending",
+    "hooked": "pending",
     "closed": "completed",
     "tombstone": "cancelled",
 }
@@ -174,9 +176,9 @@ def read_issue(document: Document) -> Issue:
     for name, nanoseconds in times.items():
         if nanoseconds is not None:
             registers[name] = instant_value(nanoseconds // 1_000_000)
-    registers["status"] = _status(registers.get("source_status"))
     assignee = (source.text("assignee") or "").strip()
     links = tuple(_links(source, source_id))
+    registers["status"] = _status(source, registers.get("source_status"), links, source_id)
     if registers["status"] == "pending" and (condition := _condition(links, source_id)):
         # A dependency alone would start it after a success, such as a rollback after a deployment.
         registers["status"] = "blocked"
@@ -285,13 +287,21 @@ def _condition(links: Iterable[Link], source_id: str) -> str | None:
     return next((link.target for link in own if link.standard_type == IF_FAILED), None)
 
 
-def _status(source_status: Value) -> str:
-    if not isinstance(source_status, str):
+def _status(source: _Source, word: Value, links: Iterable[Link], source_id: str) -> str:
+    if not isinstance(word, str):
         return "pending"
-    if is_deferred(source_status):
-        return "blocked"
-    known = choice_of(source_status, STATUSES)
-    return STATUSES[known] if known else "pending"
+    if known := choice_of(word, STATUSES):
+        return STATUSES[known]
+    status = understood_status(word)
+    if status is None:
+        source.warnings.append(
+            f"the status {word!r:.60} is not understood, so it is blocked; `mesh reopen` starts it"
+        )
+    # The dependency does the blocking, and ends by itself.
+    has_dependency = any(it.owner == source_id and it.standard_type == "blocks" for it in links)
+    if has_dependency and as_choice(word) == "blocked":
+        return "pending"
+    return status or HELD
 
 
 def _priority(source: _Source) -> int | None:

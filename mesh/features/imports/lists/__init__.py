@@ -8,7 +8,7 @@ detects the format and calls its reader.
 For all formats:
 
 - `texts` normalizes line endings, and removes invisible characters.
-- `vocabulary` translates other tools' column headings, statuses and priorities.
+- `vocabulary` translates other tools' column headings and priorities.
 - `parsed` is a reader's result: the items, the warnings and the skipped parts.
 - `ordering` decides which steps wait for which, if the list is read as a plan.
 
@@ -37,6 +37,7 @@ JSON:
 from __future__ import annotations
 
 import json
+from collections import Counter
 
 from mesh.core.errors import UsageError
 from mesh.features.imports.lists.exported import is_export, read_export
@@ -49,6 +50,8 @@ from mesh.features.imports.lists.tables import starts_with_header
 from mesh.features.imports.lists.task_master import read_task_master
 from mesh.features.imports.lists.texts import decoded
 from mesh.features.imports.lists.trello import is_trello, read_trello
+from mesh.features.imports.lists.vocabulary import is_held
+from mesh.features.imports.records import Remark
 
 _JSON_READERS = {"github": read_github, "trello": read_trello, "task-master": read_task_master}
 
@@ -77,9 +80,21 @@ def read_list(
         UsageError: The file is not a list of tasks, or a value is ambiguous.
     """
     parsed = _read(decoded(data, encoding), name, format_, in_order=in_order, by_heading=by_heading)
+    _warn_of_held(parsed)
     if in_order:
         put_in_order(parsed.items)
     return parsed
+
+
+def _warn_of_held(parsed: ParsedList) -> None:
+    held = Counter(item.fields["source_status"] for item in parsed.items if is_held(item))
+    for name, count in held.items():
+        tasks = "1 task is" if count == 1 else f"{count} tasks are"
+        reason = (
+            f"{tasks} blocked, because the status {name!r:.60} is not understood; change it to "
+            "`To do` or `Done` and import again, or start a task with `mesh reopen`"
+        )
+        parsed.warnings.append(Remark(0, reason))
 
 
 def _read(

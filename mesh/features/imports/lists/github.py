@@ -9,8 +9,9 @@ from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.json_record import JsonRecord, name_of
 from mesh.features.imports.lists.parsed import ParsedList
-from mesh.features.imports.lists.vocabulary import set_status, status_of
+from mesh.features.imports.lists.vocabulary import set_status
 from mesh.features.imports.records import Remark
+from mesh.features.imports.statuses import status_of
 
 _TYPICAL_KEYS: Final = frozenset({"number", "state", "body", "url", "closedAt", "stateReason"})
 _TASK_MASTER_KEYS: Final = frozenset({"subtasks", "details", "testStrategy", "status"})
@@ -111,7 +112,9 @@ def _item(record: JsonRecord, key: str) -> Item:
     is_closed = record.flag("closed") or item.fields["closed_at"] is not None
     state = record.text("state")
     set_status(item, state)
-    item.fields["status"] = status_of(state) or ("completed" if is_closed else "pending")
+    if is_closed and status_of(state) is None:
+        item.fields["status"] = "completed"
+    item.fields.setdefault("status", "pending")
     if item.fields["status"] != "completed":
         item.fields["close_reason"] = None
     elif item.fields["close_reason"] in {"not_planned", "duplicate"}:

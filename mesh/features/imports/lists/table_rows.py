@@ -7,7 +7,7 @@ Every cell ends up in a field or in `source_extra`, and every row is a task or r
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any, Final
 
 from crdt.classes import define, field, frozen
@@ -17,27 +17,34 @@ from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.table_dates import AmbiguousDate, DateOrder, date_order, parse_date
 from mesh.features.imports.lists.tables import Row, Table, find_tables
 from mesh.features.imports.lists.vocabulary import (
-    CLOSED,
     NO,
     YES,
     role_of,
     set_status,
     standard_word,
-    status_of,
     unit_of,
 )
+from mesh.features.imports.statuses import CLOSED, status_of
 from mesh.worknode.fuzzy_match import as_choice, is_deferred, priority_of
 from mesh.worknode.text import parse_duration
 
 _LINK_TYPES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "related": "related"}
+_LINK_ROLES: Final = ("parent", *_LINK_TYPES)
 #: Column roles that may occur several times. For the others, only the first filled cell is used.
-_REPEATABLE: Final = frozenset({"labels", "assignees", "comments", *_LINK_TYPES})
+_REPEATABLE: Final = frozenset({"labels", "assignees", "skills", "comments", *_LINK_TYPES})
 _DATES: Final = frozenset(
     {"due", "not_before", "created_at", "updated_at", "closed_at", "done", "cancelled"}
 )
 #: Columns that a spreadsheet template fills in even in its unused rows.
 _PREFILLED: Final = frozenset({"id", "status", "priority", "done", "progress"})
+#: One id in a cell such as `S1 S2`, `S1|S2` or `["S1", "S2"]`.
+_LINK_WORD: Final = re.compile(r"[^\s,;|\[\]\"']+")
+_TEXTS: Final = frozenset(
+    {"description", "type", "close_reason", "acceptance_criteria", "design", "external_ref"}
+)
 _FRACTION: Final = re.compile(r"0?[.,]\d+|[01]([.,]0+)?")
+_READ_APART: Final = frozenset({"id", "title", "status_category"})
+_RETRIES_MAX: Final = 1_000
 #: An apostrophe that keeps a spreadsheet from reading text as a formula.
 _GUARDED: Final = frozenset({"'=", "'+", "'-", "'@"})
 _TOTAL: Final = re.compile(
@@ -61,6 +68,8 @@ class _Column:
     is_single: bool = False
     #: Jira writes a due date as its midnight, and means the whole day.
     is_day: bool = False
+    #: Links name the rows by this column, though its heading is unknown.
+    is_linked: bool = False
 
 
 def read_table(text: str) -> ParsedList:
@@ -122,6 +131,7 @@ def _columns(table: Table) -> list[_Column]:
 
     dates = {index: cells(index) for index, role in enumerate(roles) if role in _DATES}
     common_order = date_order(cell for column in dates.values() for cell in column)
+    linked = _linked_column(table, roles)
     columns = []
     for index, (heading, role) in enumerate(zip(table.header, roles, strict=True)):
         progress = cells(index) if role == "progress" else []
@@ -133,9 +143,38 @@ def _columns(table: Table) -> list[_Column]:
             is_fraction=all(map(_FRACTION.fullmatch, progress)) and any(c[1:] for c in progress),
             is_single=role == "assignees" and (is_jira or is_linear),
             is_day=role == "due" and is_jira,
+            is_linked=index == linked,
         )
         columns.append(column)
     return columns
+
+
+def _linked_column(table: Table, roles: list[str]) -> int | None:
+    """Return the unknown column by whose distinct values the links name other rows, if any."""
+    rows = [row.cells + ("",) * (len(roles) - len(row.cells)) for row in table.rows]
+
+    def values(index: int) -> list[str]:
+        return [cells[index].casefold() for cells in rows if cells[index]]
+
+    def values_of(*wanted: str) -> set[str]:
+        return {it for index, role in enumerate(roles) if role in wanted for it in values(index)}
+
+    known = values_of("id", "title")
+    links = values_of(*_LINK_ROLES)
+    unresolved = {name for cell in links for name in _names(cell, known)} - known
+    counts = {}
+    for index in (index for index, role in enumerate(roles) if not role):
+        ids = set(values(index))
+        # A row does not link to itself, so a copy of the links is no candidate.
+        is_copy = any(
+            values(index) == values(other)
+            for other, role in enumerate(roles)
+            if role in _LINK_ROLES
+        )
+        if len(ids) == len(values(index)) and not is_copy:
+            counts[index] = len(ids & {name for cell in unresolved for name in _names(cell, ids)})
+    best = max(counts, key=counts.__getitem__, default=None)
+    return best if best is not None and counts[best] else None
 
 
 @define
@@ -159,7 +198,7 @@ class _RowReader:
             column = (
                 self.columns[index] if index < len(self.columns) else _Column(f"column {index + 1}")
             )
-            if column.role == "id":
+            if column.role == "id" or column.is_linked:
                 self.ids.append(cell)
             if column.role in _REPEATABLE or (column.role and column.role not in self.first):
                 self.cells.append((column, cell))
@@ -181,13 +220,16 @@ class _RowReader:
         key = self.first.get("id", "")
         item = Item(title_key(key), self.first.get("title", key), line=self.row.line)
         for column, cell in self.cells:
-            is_valid = column.role in {"title", "status_category"} or _set_field(item, column, cell)
+            is_valid = column.role in _READ_APART or _set_field(item, column, cell)
             if not is_valid:
                 item.warnings.append(f"{column.role} {cell!r:.40} is not recognized, kept as text")
             # Two only influence the status. Earlier imports have stored the third in
             # `source_extra`.
             if not is_valid or column.role in {"status_category", "cancelled", "not_before"}:
                 self.extra.setdefault(column.heading, []).append(cell)
+        # A linked column is not the row's key, or adding the first link would duplicate all rows.
+        if self.ids:
+            item.fields["source_id"] = self.first.get("id", self.ids[0])
         self._resolve_status(item)
         extra = {name: cells if cells[1:] else cells[0] for name, cells in self.extra.items()}
         item.fields["source_extra"] = extra or None
@@ -225,15 +267,15 @@ def _split(cell: str) -> list[str]:
 def _set_field(item: Item, column: _Column, cell: str) -> bool:
     """Store a table cell in its column's field of *item*; return False if the value is invalid."""
     match role := column.role:
-        case "id" | "description" | "type" | "close_reason":
-            item.fields["source_id" if role == "id" else role] = cell
+        case _ if role in _TEXTS:
+            item.fields[role] = cell
         case "status":
             set_status(item, cell)
         case "done" | "cancelled":
             if (closed_ms := _date(item, column, cell)) is not None:
                 item.fields.setdefault("closed_at", closed_ms)
             return closed_ms is not None or as_choice(cell) in YES | NO
-        case "assignees" | "labels":
+        case "assignees" | "labels" | "skills":
             item.sets.setdefault(role, []).extend([cell] if column.is_single else _split(cell))
         case "depends_on" | "blocks" | "related":
             item.links.append((_LINK_TYPES[role], cell))
@@ -270,12 +312,14 @@ def _date(item: Item, column: _Column, cell: str) -> int | None:
 
 
 def _number(column: _Column, cell: str) -> int | None:
-    """Parse a cell as its column's priority, estimate in seconds or percentage; None if invalid."""
+    """Parse a cell as its column's priority, count, seconds or percentage; None if invalid."""
     try:
         if column.role == "priority":
             priority = priority_of(standard_word(cell))
             return priority if priority in range(5) else None
-        if column.role == "estimate":
+        if column.role == "max_retries":
+            return int(cell) if int(cell) in range(_RETRIES_MAX + 1) else None
+        if column.role in {"estimate", "actual", "max_duration", "expires_after"}:
             text = re.sub(r"(\d),(\d)", r"\1.\2", cell)
             return parse_duration(text + column.unit if text[-1].isdecimal() else text)
         percent = float(cell.removesuffix("%").replace(",", "."))
@@ -285,19 +329,24 @@ def _number(column: _Column, cell: str) -> int | None:
         return None
 
 
+def _names(cell: str, ids: Container[str]) -> list[str]:
+    """Split a cell of links into the ids or titles that it names."""
+    # A title may contain commas, so try the whole cell first.
+    if cell.casefold() in ids:
+        return [cell]
+    words = _LINK_WORD.findall(cell)
+    return words if words and all(word.casefold() in ids for word in words) else _split(cell)
+
+
 def _resolve_links(items: list[Item], ids: Mapping[str, str]) -> None:
     """Resolve the parents and links that table cells give by id or title to the items' keys."""
     for item in items:
-        # A title may contain commas, so try the whole cell first.
-        links = [
-            (type_, name)
-            for type_, cell in item.links
-            for name in ([cell] if cell.casefold() in ids else _split(cell))
-        ]
+        links = [(type_, name) for type_, cell in item.links for name in _names(cell, ids)]
         item.links = [(type_, ids.get(name.casefold(), name)) for type_, name in links]
         item.parent = ids.get(item.parent.casefold(), item.parent)
         # The dependency does the blocking, and ends by itself.
         has_dependency = any(type_ == "blocks" and name.casefold() in ids for type_, name in links)
-        is_put_off = is_deferred(item.fields.get("source_status", ""))
-        if has_dependency and item.fields.get("status") == "blocked" and not is_put_off:
+        word = item.fields.get("source_status", "")
+        says_blocked = status_of(word) == "blocked" and not is_deferred(word)
+        if has_dependency and says_blocked and item.fields["status"] == "blocked":
             item.fields["status"] = "pending"

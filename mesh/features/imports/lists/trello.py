@@ -10,7 +10,8 @@ from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.json_record import JsonRecord, name_of
 from mesh.features.imports.lists.parsed import ParsedList
-from mesh.features.imports.lists.vocabulary import CLOSED, status_of
+from mesh.features.imports.statuses import CLOSED, HELD, understood_status
+from mesh.worknode.fuzzy_match import is_deferred
 
 _Row = dict[str, Any]
 #: Keys of a card that repeat others or only concern Trello's display.
@@ -47,6 +48,16 @@ def _by_position(rows: list[_Row]) -> list[_Row]:
     return sorted(
         rows, key=lambda row: pos if isinstance(pos := row.get("pos"), int | float) else 0
     )
+
+
+def _unticked_status(card: Item) -> str:
+    """Return the status of a card's open checklist items, which are work only if the card is."""
+    if card.fields["status"] in CLOSED:
+        return "cancelled"
+    # A deferred card holds back its subtasks by itself.
+    if card.fields["status"] == "pending" or is_deferred(card.fields["source_status"]):
+        return "pending"
+    return HELD
 
 
 @define
@@ -102,7 +113,9 @@ class _Board:
         self.dropped_keys |= row.keys() & _DERIVED
         key = card.text("id")
         item = self.parsed.add(Item(key, card.text("name") or "Untitled", parent=folder.id))
-        status = "completed" if card.flag("dueComplete") else status_of(folder.title) or "pending"
+        status = (
+            "completed" if card.flag("dueComplete") else understood_status(folder.title) or HELD
+        )
         if (card.flag("closed") or is_archived) and status not in CLOSED:
             status = "cancelled"
         item.fields = {
@@ -135,10 +148,8 @@ class _Board:
             entry = JsonRecord(row)
             item = Item(entry.text("id"), entry.text("name") or "Untitled", parent=card.id)
             state = entry.text("state")
-            # An unticked item of a closed card is not work to offer.
-            unticked = "cancelled" if card.fields["status"] in CLOSED else "pending"
             item.fields = {
-                "status": "completed" if state == "complete" else unticked,
+                "status": "completed" if state == "complete" else _unticked_status(card),
                 "source_status": state,
                 "due": entry.instant("due"),
             }

@@ -7,12 +7,12 @@ import unicodedata
 from typing import Final
 
 from mesh.features.imports.items import Item
-from mesh.worknode.fuzzy_match import as_choice, choice_of, is_deferred
-from mesh.worknode.kinds import TASK_STATUSES
+from mesh.features.imports.statuses import HELD, status_of, understood_status
+from mesh.worknode.fuzzy_match import as_choice
 
 #: Headings in English and German, by the role of their column.
 _HEADINGS: Final = {
-    "id": "id key no nr nummer # number ticket issue_key issue_id task_id lfd._nr"
+    "id": "id key no nr nummer # number ticket issue_key issue_id task_id lfd._nr source_id"
     " work_item_key work_item_id vorgangsschlüssel vorgangs_id",
     "title": "title task name summary subject item todo to_do what task_name"
     " aufgabe titel bezeichnung betreff thema vorgang vorgangsname was zusammenfassung",
@@ -22,7 +22,8 @@ _HEADINGS: Final = {
     "type": "type issue_type work_type vorgangstyp",
     "status": "status state progress_status stage zustand",
     "status_category": "status_category statuskategorie",
-    "close_reason": "resolution lösung",
+    "close_reason": "resolution lösung close_reason",
+    "acceptance_criteria": "acceptance_criteria akzeptanzkriterien",
     "done": "done completed complete finished completed_at erledigt fertig abgeschlossen ✓ ✔",
     "cancelled": "canceled cancelled",
     "closed_at": "resolved closed_at",
@@ -35,6 +36,8 @@ _HEADINGS: Final = {
     "labels": "labels label tag tags category categories"
     " schlagwort schlagwörter schlagworte stichwörter kategorie kategorien",
     "depends_on": "depends_on dependencies blocked_by depends after predecessors"
+    " dependency predecessor prerequisite prerequisites deps depends_on_id depends_on_ids"
+    " dependency_ids"
     " inward_issue_link_(blocks) abhängig_von abhängigkeiten vorgänger",
     "blocks": "blocks blocking outward_issue_link_(blocks)",
     "related": "related related_to inward_issue_link_(relates) outward_issue_link_(relates)",
@@ -46,18 +49,16 @@ _HEADINGS: Final = {
     "updated_at": "updated updated_at last_modified aktualisiert",
     "progress": "progress percent percent_complete % %_complete fortschritt",
 }
-_ROLES: Final = {name: role for role, names in _HEADINGS.items() for name in names.split()}
+#: Further fields of a task that a person may set, whose heading is their own name.
+_FIELDS: Final = "design external_ref skills actual max_retries max_duration expires_after"
+_ROLES: Final = {name: name for name in _FIELDS.split()} | {
+    name: role for role, names in _HEADINGS.items() for name in names.split()
+}
 
-#: Statuses and priorities that `fuzzy_match` does not know, by one that it does.
+#: Priorities that `fuzzy_match` does not know, by one that it does.
 _SYNONYMS: Final = {
     word: meaning
     for meaning, words in {
-        "pending": "offen neu geplant zu_erledigen",
-        "in progress": "in_arbeit in_bearbeitung begonnen läuft laufend",
-        "completed": "merged erledigt fertig abgeschlossen",
-        "cancelled": "duplicate declined rejected not_planned cannot_reproduce invalid"
-        " abgebrochen storniert verworfen entfällt",
-        "blocked": "blockiert wartet wartend",
         "critical": "kritisch dringend sehr_hoch höchste",
         "high": "hoch wichtig",
         "medium": "mittel",
@@ -68,10 +69,8 @@ _SYNONYMS: Final = {
 }
 YES: Final = frozenset(["x", "yes", "y", "true", "1", "done", "ja", "wahr", "✓", "✔", "☑", "✅"])
 NO: Final = frozenset(["", "no", "n", "false", "0", "nein", "falsch", "☐"])
-CLOSED: Final = frozenset({"completed", "cancelled"})
-#: A claim in another tracker is not a claim here.
-_UNCLAIMED: Final = frozenset({"claimed", "in_progress", "ready"})
 
+_CAMEL_HUMP: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 #: A remark after a heading: `Estimate (h)`, `Status (open/done)`.
 _REMARK: Final = re.compile(r"\s*[(\[]([^()\[\]]*)[)\]]\W*$")
 _UNITS: Final = {
@@ -90,7 +89,7 @@ def role_of(heading: str) -> str:
     if len(heading) > 200:
         return ""
     heading = unicodedata.normalize("NFKC", heading)
-    names = (heading, _REMARK.sub("", heading))
+    names = (heading, _REMARK.sub("", heading), _CAMEL_HUMP.sub("_", heading))
     roles = (_ROLES.get(as_choice(name.rstrip(" :*.?")), "") for name in names)
     return next(filter(None, roles), "")
 
@@ -103,7 +102,7 @@ def unit_of(heading: str) -> str:
 
 def standard_word(text: str) -> str:
     """
-    Translate a German or tracker-specific status or priority to its standard English word.
+    Translate a German priority to its standard English word.
 
     A word without a known translation is returned as it is.
     """
@@ -111,29 +110,20 @@ def standard_word(text: str) -> str:
     return _SYNONYMS.get(as_choice(text), text)
 
 
-def status_of(text: str) -> str | None:
-    """
-    Map another tool's status word to a mesh task status; None if it is not recognized.
-
-    Emoji and punctuation are ignored. A task in progress becomes pending, as no agent has claimed
-    it here.
-    """
-    if is_deferred(text):
-        return "blocked"
-    word = re.sub(r"[^\w\s-]", "", text)
-    status = choice_of(standard_word(word), TASK_STATUSES)
-    return "pending" if status in _UNCLAIMED else status
-
-
 def set_status(item: Item, text: str) -> None:
     """
     Set an imported item's status from *text*, its status in the tool that it came from.
 
-    If *text* is not recognized, the item becomes pending and gets *text* as a label.
+    Unless *text* is a plain word for a status, it also becomes a label.
     """
     if not text:
         return
-    status = status_of(text)
-    item.fields |= {"source_status": text, "status": status or "pending"}
-    if status is None:
+    item.fields |= {"source_status": text, "status": understood_status(text) or HELD}
+    if status_of(text) is None:
         item.label(text)
+
+
+def is_held(item: Item) -> bool:
+    """Whether *item* is blocked only because its status in the source is not understood."""
+    is_blocked = item.fields.get("status") == HELD
+    return is_blocked and understood_status(item.fields.get("source_status") or "") is None

@@ -81,7 +81,7 @@ def test_issue_is_imported_with_all_its_fields() -> None:
         ("in_progress", "pending"),
         ("closed", "completed"),
         ("tombstone", "cancelled"),
-        ("frozen", "pending"),
+        ("frozen", "blocked"),
     ],
 )
 def test_states_are_mapped_and_kept(source_status: str, status: str) -> None:
