@@ -8,7 +8,7 @@ or a step that arrives late ends any suspension, since the task may then have an
 node derives that on read, so waking a task takes no write, and cannot lift a stop. A needless
 waking is harmless: the handler replays its steps, and waits again.
 
-Older nodes know only the field `not_before`, so a suspension is *shown* there. That write is dated
+A suspension is *shown* in the field `not_before`, and counts only while it is. That write is dated
 just after the field's previous one, so that a person's deferral wins against it even across a
 partition. Any other value of the field replaces the suspension.
 """
@@ -141,7 +141,7 @@ def suspension_writes(
 
 
 def clearing_writes(task: WorknodeId, record: Worknode) -> list[Write]:
-    """Return the writes after which older nodes, too, read that a task is not suspended."""
+    """Return the writes after which `not_before` no longer shows a suspension."""
     if not is_shown(record):
         return []
     return [SetRegister(task, *_NOT_BEFORE, None, _backdated_ms(record))]

@@ -63,7 +63,7 @@ _READ: Final = frozenset(
     {"id", "title", "priority", "estimated_minutes", "assignee", "labels", "dependencies"}
     | {"comments", "parent"}
     | _TEXTS.keys()
-    # Released versions have this one in `source_extra`, so it is in both places.
+    # Earlier imports have stored this one in `source_extra`, so it is in both places.
     | (_INSTANTS.keys() - {"defer_until"})
 )
 #: How Go writes an unset time.
