@@ -40,7 +40,15 @@ _PREFILLED: Final = frozenset({"id", "status", "priority", "done", "progress"})
 #: One id in a cell such as `S1 S2`, `S1|S2` or `["S1", "S2"]`.
 _LINK_WORD: Final = re.compile(r"[^\s,;|\[\]\"']+")
 _TEXTS: Final = frozenset(
-    {"description", "type", "close_reason", "acceptance_criteria", "design", "external_ref"}
+    {
+        "description",
+        "type",
+        "close_reason",
+        "acceptance_criteria",
+        "design",
+        "external_ref",
+        "region",
+    }
 )
 _FRACTION: Final = re.compile(r"0?[.,]\d+|[01]([.,]0+)?")
 _READ_APART: Final = frozenset({"id", "title", "status_category"})

@@ -50,7 +50,7 @@ _HEADINGS: Final = {
     "progress": "progress percent percent_complete % %_complete fortschritt",
 }
 #: Further fields of a task that a person may set, whose heading is their own name.
-_FIELDS: Final = "design external_ref skills actual max_retries max_duration expires_after"
+_FIELDS: Final = "design external_ref skills region actual max_retries max_duration expires_after"
 _ROLES: Final = {name: name for name in _FIELDS.split()} | {
     name: role for role, names in _HEADINGS.items() for name in names.split()
 }

@@ -66,7 +66,10 @@ async def test_an_unknown_status_does_not_undo_work_that_was_done_here(tmp_path)
         await import_text(member, "title,status\nA,open\nB,open\n", "backlog.csv")
         await member.do("done", node=(await exported(member))[1]["id"])
         await import_text(member, "title,status\nA,With legal\nB,With legal\n", "backlog.csv")
-        assert [task["status"] for task in (await exported(member))[1:3]] == ["completed", "blocked"]
+        assert [task["status"] for task in (await exported(member))[1:3]] == [
+            "completed",
+            "blocked",
+        ]
 
 
 def test_a_dependency_does_not_free_a_held_task():
