@@ -1,7 +1,7 @@
 """
 Process inspection: identity, parent, liveness and resource use.
 
-The source is /proc where it exists, psutil on macOS, and `ps` as the last resort.
+The source is /proc on Linux, and psutil on macOS.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Usage(NamedTuple):
 def inspect_process(pid: int) -> ProcessInfo | None:
     """Return information about the OS process with this PID, or None if there is none."""
     if not _has_proc():
-        return _inspect_by_psutil(pid) if _psutil() else _inspect_by_ps(pid)
+        return _inspect_by_psutil(pid)
     fields = _stat(pid)
     arguments = _read(pid, "cmdline")
     if not fields or arguments is None:
@@ -104,25 +104,29 @@ def is_running(process: Process) -> bool:
 
 def user_of(process: Process) -> int | None:
     """Return the user id that owns an OS process, or None if the process has ended."""
+    if not _has_proc():
+        users = _ask_psutil(process.pid, "uids")
+        return None if users is None else int(users.effective)
     try:
         return (_PROC / str(process.pid)).stat().st_uid
     except OSError:
-        columns = () if _has_proc() else _ps("-o", "uid=", "-p", str(process.pid)).split()
-        return int(columns[0]) if columns else None
+        return None
 
 
 def folder_of(process: Process) -> str | None:
     """Return a process's working directory; None if it cannot be read."""
-    with suppress(Exception):  # Those of psutil, which may not be installed.
-        pid = process.pid
-        return os.path.realpath(f"/proc/{pid}/cwd" if _has_proc() else _psutil().Process(pid).cwd())
+    if not _has_proc():
+        folder = _ask_psutil(process.pid, "cwd")
+        return os.path.realpath(folder) if folder else None
+    with suppress(OSError):
+        return os.path.realpath(f"/proc/{process.pid}/cwd")
     return None
 
 
 def reads_terminal(process: Process) -> bool:
     """Whether a process's standard input is its controlling terminal."""
     if not _has_proc():
-        return "?" not in (_ps("-o", "tty=", "-p", str(process.pid)) or "?")
+        return _ask_psutil(process.pid, "terminal") is not None
     fields = _stat(process.pid)
     terminal = int(fields[4]) if fields else 0
     try:
@@ -139,7 +143,7 @@ def usage(leader: int) -> Usage | None:
     Cost: O(all processes).
     """
     if not _has_proc():
-        return _usage_by_psutil(leader) if _psutil() else None
+        return _usage_by_psutil(leader)
     memory = 0
     ticks = 0
     count = 0
@@ -155,10 +159,12 @@ def usage(leader: int) -> Usage | None:
 
 def own_memory() -> int | None:
     """Return the resident memory of this process in bytes, or None if unknown."""
+    if not _has_proc():
+        return int(_psutil().Process().memory_info().rss)
     try:
         pages = int((_PROC / "self" / "statm").read_text().split()[1])
-    except (OSError, ValueError, IndexError):
-        return int(_psutil().Process().memory_info().rss) if _psutil() else None
+    except OSError:
+        return None
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
@@ -169,7 +175,7 @@ def process_table() -> Iterator[TableEntry]:
             if (fields := _stat(pid)) and fields[0] != _ZOMBIE:
                 yield TableEntry(pid, int(fields[1]), int(fields[3]))
         return
-    for pid, parent, state in _rows_by_psutil() if _psutil() else _rows_by_ps():
+    for pid, parent, state in _rows_by_psutil():
         if not state.upper().startswith(_ZOMBIE):
             with suppress(OSError):
                 yield TableEntry(pid, parent, os.getsid(pid))
@@ -182,20 +188,17 @@ def shows_variables() -> bool:
 
 def has_variable(pid: int, variable: str) -> bool:
     """Whether a process started with the environment variable `NAME=VALUE`; False if unknown."""
-    if (environment := _read(pid, "environ")) is not None:
-        return b"\0%s\0" % os.fsencode(variable) in b"\0" + environment
-    if psutil := _psutil():
+    if not _has_proc():
         name, _, value = variable.partition("=")
-        with suppress(psutil.Error, *_WITHHELD):
-            return bool(psutil.Process(pid).environ().get(name) == value)
-    return False
+        return bool((_ask_psutil(pid, "environ") or {}).get(name) == value)
+    return b"\0%s\0" % os.fsencode(variable) in b"\0" + (_read(pid, "environ") or b"")
 
 
 # -- /proc --------------------------------------------------------------------------------------
 
 
 def _has_proc() -> bool:
-    return (_PROC / "self").exists()
+    return sys.platform == "linux"
 
 
 def _pids() -> list[int]:
@@ -218,13 +221,17 @@ def _stat(pid: int) -> list[str]:
 # -- psutil -------------------------------------------------------------------------------------
 
 
-@cache
 def _psutil() -> Any:
-    """The psutil module on macOS, else None. On Linux it would only read /proc."""
-    from importlib import import_module  # noqa: PLC0415 - rarely needed
+    from importlib import import_module  # noqa: PLC0415 - psutil is installed only on macOS
 
-    with suppress(ImportError):
-        return import_module("psutil") if sys.platform == "darwin" else None
+    return import_module("psutil")
+
+
+def _ask_psutil(pid: int, question: str) -> Any:
+    """Call the method *question* of a process; None if it has ended, or the answer is withheld."""
+    psutil = _psutil()
+    with suppress(psutil.Error, *_WITHHELD):
+        return getattr(psutil.Process(pid), question)()
     return None
 
 
@@ -234,33 +241,17 @@ def _inspect_by_psutil(pid: int) -> ProcessInfo | None:
     psutil = _psutil()
     try:
         process = psutil.Process(pid)
-        facts = process.as_dict(("ppid", "cmdline", "status"))
-        created_s = _unadjusted_create_time(process)
+        facts = process.as_dict(("ppid", "status"))
+        # The public `create_time` adds each clock correction since the caller imported psutil, so
+        # two callers would disagree about one process.
+        created_s = process._proc.create_time(monotonic=True)  # noqa: SLF001
     except psutil.Error:
         return None
-    except _WITHHELD:
-        return _inspect_by_ps(pid)
-    if created_s is None:
-        return _inspect_by_ps(pid)
-    # The same text as `ps` prints in UTC, so that both sources agree.
-    started = _start_time(time.asctime(time.gmtime(created_s)).split())
+    # Stored claims name their process by this text, so it must not change.
+    started = "-".join(time.asctime(time.gmtime(created_s)).split()).replace(":", ".")
+    command = tuple(_ask_psutil(pid, "cmdline") or ())
     is_zombie = facts["status"] == psutil.STATUS_ZOMBIE
-    return ProcessInfo(
-        Process(pid, started), facts["ppid"] or 0, tuple(facts["cmdline"] or ()), is_zombie
-    )
-
-
-def _unadjusted_create_time(process: Any) -> float | None:
-    """
-    Return the start time that the kernel recorded, or None if this psutil does not offer it.
-
-    The public `create_time` adds each clock correction since the caller imported psutil, so two
-    callers would disagree about one process.
-    """
-    try:
-        return float(process._proc.create_time(monotonic=True))  # noqa: SLF001
-    except (AttributeError, TypeError):
-        return None
+    return ProcessInfo(Process(pid, started), facts["ppid"] or 0, command, is_zombie)
 
 
 def _rows_by_psutil() -> Iterator[tuple[int, int, str]]:
@@ -281,43 +272,3 @@ def _usage_by_psutil(leader: int) -> Usage:
                 cpu_s += sum(process.cpu_times()[:4])
                 count += 1
     return Usage(memory, cpu_s, count)
-
-
-# -- ps -----------------------------------------------------------------------------------------
-
-
-def _inspect_by_ps(pid: int) -> ProcessInfo | None:
-    columns = _ps("-o", "ppid=,state=,lstart=,command=", "-p", str(pid)).split()
-    if not columns:
-        return None
-    parent, state, *argv = columns
-    process = Process(pid, _start_time(argv[:5]))
-    return ProcessInfo(process, int(parent), tuple(argv[5:]), state.startswith(_ZOMBIE))
-
-
-def _rows_by_ps() -> Iterator[tuple[int, int, str]]:
-    for line in _ps("-A", "-o", "pid=,ppid=,state=").splitlines():
-        pid, parent, state = line.split()
-        yield int(pid), int(parent), state
-
-
-def _start_time(argv: list[str]) -> str:
-    return "-".join(argv).replace(":", ".")
-
-
-def _ps(*arguments: str) -> str:
-    """Run `ps` in a fixed time zone and locale: start times are part of a process's identity."""
-    import subprocess  # noqa: PLC0415 - rarely needed
-
-    try:
-        return subprocess.run(  # noqa: S603 - fixed arguments and a number
-            ("ps", *arguments),  # noqa: S607 - its location differs between systems
-            env={**os.environ, "TZ": "UTC0", "LC_ALL": "C"},
-            capture_output=True,
-            text=True,
-            errors="replace",
-            check=True,
-            timeout=5,
-        ).stdout
-    except (OSError, subprocess.SubprocessError):
-        return ""

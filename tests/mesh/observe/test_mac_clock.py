@@ -16,9 +16,11 @@ def test_identity_survives_a_clock_correction(monkeypatch: pytest.MonkeyPatch) -
         return 1.7e9 + (0 if monotonic else correction_s)
 
     def as_dict(_: object) -> dict:
-        return {"ppid": 1, "cmdline": ["mesh"], "status": "running", "create_time": create_time()}
+        return {"ppid": 1, "status": "running", "create_time": create_time()}
 
-    process = SimpleNamespace(as_dict=as_dict, _proc=SimpleNamespace(create_time=create_time))
+    process = SimpleNamespace(
+        as_dict=as_dict, cmdline=list, _proc=SimpleNamespace(create_time=create_time)
+    )
     psutil = SimpleNamespace(Process=lambda _: process, Error=OSError, STATUS_ZOMBIE="zombie")
     monkeypatch.setattr(processes, "_has_proc", lambda: False)
     monkeypatch.setattr(processes, "_psutil", lambda: psutil)

@@ -49,14 +49,19 @@ def test_a_process_whose_arguments_are_withheld_is_not_an_error(monkeypatch):
     def withheld(*_):
         raise SystemError("returned a result with an exception set")
 
-    found = SimpleNamespace(environ=withheld, as_dict=withheld)
-    psutil = SimpleNamespace(Process=lambda _: found, Error=LookupError)
+    found = SimpleNamespace(
+        environ=withheld,
+        cmdline=withheld,
+        as_dict=lambda _: {"ppid": 7, "status": "sleeping"},
+        _proc=SimpleNamespace(create_time=lambda monotonic: 1_704_067_200),
+    )
+    psutil = SimpleNamespace(Process=lambda _: found, Error=LookupError, STATUS_ZOMBIE="zombie")
     monkeypatch.setattr(processes, "_has_proc", lambda: False)
     monkeypatch.setattr(processes, "_read", lambda *_: None)
     monkeypatch.setattr(processes, "_psutil", lambda: psutil)
-    monkeypatch.setattr(processes, "_ps", lambda *_: "7 S Mon Jan 1 00:00:00 2024 sh")
     assert not processes.has_variable(42, "A=b")
     assert processes.inspect_process(42).parent == 7
+    assert processes.identity(42).began == "Mon-Jan-1-00.00.00-2024"
 
 
 def test_a_detached_descendant_with_a_hidden_marker_is_ended(monkeypatch, tmp_path):
