@@ -18,6 +18,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
 
 import msgpack  # type: ignore[import-untyped]  # it ships no stubs; this module is its wrapper
+from msgpack._cmsgpack import Packer  # type: ignore[import-untyped]
 
 from crdt.errors import CodecError
 
@@ -75,11 +76,8 @@ _LONG_ARRAYS: Final = ((b"\xdc", 2), (b"\xdd", 4))
 _OUT_OF_RANGE: Final = re.compile(rb"\xcb|\xcf[\x80-\xff]|\xd3\x80")
 
 # One shared packer, because creating one costs five times as much as packing a small op. Only the
-# compiled packer is safe to share between threads; otherwise `packb` creates one per call.
-_IS_COMPILED: Final = msgpack.Packer.__module__ != "msgpack.fallback"
-_pack: "Final[Callable[[object], bytes]]" = (
-    msgpack.Packer(autoreset=True, use_bin_type=True).pack if _IS_COMPILED else msgpack.packb
-)
+# compiled packer is safe to share between threads, so it is imported by name.
+_pack: "Final[Callable[[object], bytes]]" = Packer(autoreset=True, use_bin_type=True).pack
 
 
 def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:

@@ -1,4 +1,4 @@
-"""The codec is thread-safe, including with pure-Python msgpack."""
+"""The codec is thread-safe, even if the environment asks for pure-Python msgpack."""
 
 import os
 import subprocess

@@ -7,7 +7,6 @@ the main thread. An `Action` has neither limit, and restoring one leaves Python'
 
 from __future__ import annotations
 
-import os
 import signal
 from collections.abc import Callable
 from functools import cache, partial
@@ -34,10 +33,7 @@ class Action:
 
     @classmethod
     def current(cls) -> Action:
-        """Read the action. Where Python lacks `ctypes`, that always gives the default."""
-        if (calls := _calls_of_c()) is None:
-            return cls()
-        ctypes, get_function, sigaction = calls
+        ctypes, get_function, sigaction = _calls_of_c()
         record = ctypes.create_string_buffer(_RECORD_BYTES)
         sigaction(signal.SIGTERM, None, record)
         return cls(get_function(signal.SIGTERM), record.raw)
@@ -46,18 +42,15 @@ class Action:
     def is_default(self) -> bool:
         return self.function is None
 
-    def restore(self) -> bool:
-        """Make this the action; return False where Python lacks `ctypes`."""
-        if (calls := _calls_of_c()) is None:
-            return False
-        _, _, sigaction = calls
+    def restore(self) -> None:
+        """Make this the action."""
+        _, _, sigaction = _calls_of_c()
         sigaction(signal.SIGTERM, self.record, None)
-        return True
 
     def take(self) -> None:
         """Make this the action, and send the signal to the calling thread."""
-        if self.restore():
-            signal.raise_signal(signal.SIGTERM)
+        self.restore()
+        signal.raise_signal(signal.SIGTERM)
 
 
 def own_interrupter() -> Callable[[], None]:
@@ -66,23 +59,18 @@ def own_interrupter() -> Callable[[], None]:
 
     A signal that is sent to the process may go to any thread, and would then not wake this one.
     """
-    if (calls := _calls_of_c()) is None:
-        return partial(os.kill, os.getpid(), signal.SIGTERM)
-    ctypes, _, _ = calls
+    ctypes, _, _ = _calls_of_c()
     # Ask C for the thread's id, since under gevent `threading.get_ident` returns a greenlet's.
     get_thread = ctypes.PYFUNCTYPE(ctypes.c_ulong)(("PyThread_get_thread_ident", ctypes.pythonapi))
     return partial(signal.pthread_kill, get_thread(), signal.SIGTERM)
 
 
 @cache
-def _calls_of_c() -> tuple[Any, Any, Any] | None:
+def _calls_of_c() -> tuple[Any, Any, Any]:
     """Return the module `ctypes`, and the functions `PyOS_getsig` and `sigaction`."""
-    try:
-        import ctypes  # noqa: PLC0415 - most async sessions do not need it
+    import ctypes  # noqa: PLC0415 - most async sessions do not need it
 
-        getter = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)
-        setter = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_int, ctypes.c_char_p, ctypes.c_char_p)
-        get_function = getter(("PyOS_getsig", ctypes.pythonapi))
-        return ctypes, get_function, setter(("sigaction", ctypes.PyDLL(None)))
-    except (ImportError, AttributeError, OSError):
-        return None
+    getter = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)
+    setter = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_int, ctypes.c_char_p, ctypes.c_char_p)
+    get_function = getter(("PyOS_getsig", ctypes.pythonapi))
+    return ctypes, get_function, setter(("sigaction", ctypes.PyDLL(None)))
