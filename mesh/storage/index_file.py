@@ -12,7 +12,6 @@ import sqlite3
 import tempfile
 from collections.abc import Sequence
 from contextlib import closing
-from functools import cache
 from pathlib import Path
 from typing import Final
 from zlib import crc32
@@ -116,14 +115,3 @@ def delete_index(home: Path) -> None:
     """Delete the SQLite query index in the directory *home*, with its WAL. Raises OSError."""
     for suffix in ("-wal", "-shm", ""):
         (home / (NAME + suffix)).unlink(missing_ok=True)
-
-
-@cache
-def has_tokenizer(name: str) -> bool:
-    """Return whether this SQLite has FTS5 with the tokenizer *name*, which may include options."""
-    with closing(sqlite3.connect(":memory:")) as database:
-        try:
-            database.execute(f"CREATE VIRTUAL TABLE probe USING fts5(text, tokenize = '{name}')")
-        except sqlite3.OperationalError:
-            return False
-    return True

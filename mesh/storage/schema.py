@@ -29,11 +29,13 @@ import errno
 import os
 import sqlite3
 from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 from crdt.codec import decode
-from mesh.core.errors import MeshError, StorageError
+from mesh.core.errors import MeshError, Precondition, StorageError
 from mesh.core.events import Event
 from mesh.storage.errors import DatabaseRefused
 from mesh.storage.mounts import has_temporary_folder
@@ -252,7 +254,21 @@ def _pragma(connection: sqlite3.Connection, name: str) -> object:
     return connection.execute(f"PRAGMA {name}").fetchone()[0]
 
 
+@cache
+def _require_trigrams() -> None:
+    """Refuse a SQLite that cannot build the query index, before the home is touched."""
+    with closing(sqlite3.connect(":memory:")) as database:
+        try:
+            database.execute("CREATE VIRTUAL TABLE probe USING fts5(text, tokenize = trigram)")
+        except sqlite3.OperationalError as error:
+            raise Precondition(
+                f"this Python's SQLite {sqlite3.sqlite_version} cannot index text: {error}",
+                hint="install a Python with SQLite 3.34 or later, including FTS5",
+            ) from None
+
+
 def _connect(path: Path) -> sqlite3.Connection:
+    _require_trigrams()
     # `SqliteStore` serializes access itself, because worker threads come and go.
     connection = sqlite3.connect(
         path, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False

@@ -40,7 +40,7 @@ LOOSE_ENTRIES_MIN: Final = 1_024
 BUNDLES_AT_ONCE_MAX: Final = 2
 #: Rows of events are merged only after a commit with fewer events. Longer rows compress well.
 _JOINED_BELOW: Final = 32
-#: Rows per statement. SQLite before 3.32 takes at most 999 values.
+#: Rows per statement. A guess.
 _ROWS_AT_ONCE: Final = 64
 #: The key under which the first unbundled entry is cached among the Worknodes. No Worknode has it.
 _LOOSE: Final = b""

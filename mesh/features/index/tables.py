@@ -13,7 +13,6 @@ from crdt.codec import INT_MAX, decode_trusted, encode_valid
 from crdt.errors import CodecError
 from mesh.features.agents.usage import Used
 from mesh.features.index.items import Actor, Completion, Item, RunFacts, State
-from mesh.storage.index_file import has_tokenizer
 
 #: True of every row with an `amount`, which `facts` has as a JSON list, and of few others.
 MAY_HAVE_AMOUNT: Final = "instr(facts, CAST('[' AS BLOB))"
@@ -91,18 +90,12 @@ _WORDS: Final = """
         title, text, error, tokenize = 'porter unicode61 remove_diacritics 2'
     )
 """
-#: SQLite before 3.27 has only the mode that keeps the accents of letters with several.
-_UNACCENTED: Final = "remove_diacritics 2"
-_UNACCENTED_MOSTLY: Final = "remove_diacritics 1"
 _WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 25)})"
 
 
 def schema() -> list[str]:
-    """Return the SQL that creates the index, without full-text tables that this SQLite lacks."""
-    is_old = not has_tokenizer(f"unicode61 {_UNACCENTED}")
-    words = _WORDS.replace(_UNACCENTED, _UNACCENTED_MOSTLY) if is_old else _WORDS
-    optional = (("trigram", _TRIGRAMS), ("porter", words))
-    return [_TABLES, *(table for tokenizer, table in optional if has_tokenizer(tokenizer))]
+    """Return the SQL that creates the index."""
+    return [_TABLES, _TRIGRAMS, _WORDS]
 
 
 class Facts(NamedTuple):
@@ -260,7 +253,7 @@ class Tables:
         assert key is not None
         self._write_text(key, item)
         self._write_spent(key, previous.spent if previous else [], spent_by(item.runs))
-        if has_tokenizer("porter") and (item.words or (previous and item.state is State.OTHER)):
+        if item.words or (previous and item.state is State.OTHER):
             execute("DELETE FROM words WHERE rowid = ?", (key,))
             if item.words:
                 insert = "INSERT INTO words (rowid, title, text, error) VALUES (?, ?, ?, ?)"
@@ -319,10 +312,9 @@ class Tables:
         if old == (item.text, item.title):
             return
         execute("REPLACE INTO text VALUES (?, ?, ?)", (key, item.text, item.title))
-        if has_tokenizer("trigram"):
-            # A text that is deferred already keeps its row, since `trigrams` has not changed.
-            defer = "INSERT OR IGNORE INTO deferred VALUES (?, ?)"
-            self.deferred += execute(defer, (key, old and old[0])).rowcount
+        # A text that is deferred already keeps its row, since `trigrams` has not changed.
+        defer = "INSERT OR IGNORE INTO deferred VALUES (?, ?)"
+        self.deferred += execute(defer, (key, old and old[0])).rowcount
 
     def add_trigrams(self, most: int) -> None:
         """

@@ -18,7 +18,6 @@ from mesh.features.index.items import storable
 from mesh.features.index.service import Index
 from mesh.features.index.subtrees import EVERYTHING, PAGE_ROWS, Where, key_ranges
 from mesh.operations.timeslice import TimeSlices
-from mesh.storage.index_file import has_tokenizer
 from mesh.worknode.fuzzy_match import unaccented
 
 #: The most terms of a query that are matched separately.
@@ -69,7 +68,7 @@ def _candidates(index: Index, terms: Sequence[str]) -> Iterator[Where]:
     Each selects a limited batch of rows, so that no single query takes long.
     """
     trigrams = list({term[at : at + 3]: None for term in terms for at in range(len(term) - 2)})
-    if not trigrams or not has_tokenizer("trigram"):
+    if not trigrams:
         yield from (Where("text.key BETWEEN ? AND ?", keys) for keys in key_ranges(index))
         return
     # Quote each trigram, so that it cannot be read as a query operator.

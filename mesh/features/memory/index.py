@@ -12,13 +12,11 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX
-from mesh.core.errors import Precondition
 from mesh.features.index.items import MEMORY_KINDS, State, spaced
 from mesh.features.index.service import Index, current_index, index_of
 from mesh.features.index.subtrees import Where
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.storage.index_file import has_tokenizer
 from mesh.worknode.change_feed import ChangeFeed
 from mesh.worknode.error_fingerprint import SIMILAR, fingerprint_of, fingerprint_similarity
 from mesh.worknode.names import is_archived
@@ -85,11 +83,6 @@ class MemoryIndex:
         self, text: str, kinds: Iterable[str], limit: int, visible: Visible
     ) -> list[WorknodeId]:
         """Return the decisions, errors or notes that best match the words of *text*, best first."""
-        if not has_tokenizer("porter"):
-            raise Precondition(
-                "this Python's SQLite has no full-text search (FTS5)",
-                hint="use `mesh search`, or install a Python whose SQLite includes FTS5",
-            )
         wanted = frozenset(kinds)
         matches = self._matching("{title text}", map(spaced, _WORD.findall(text)), prefix="*")
         return [node for node, kind in matches if kind in wanted and visible(node)][:limit]
@@ -99,10 +92,7 @@ class MemoryIndex:
     ) -> list[tuple[float, WorknodeId]]:
         """Return errors similar to *text* with their scores, most similar first."""
         words = fingerprint_of(text)
-        if has_tokenizer("porter"):
-            candidates = [node for node, _ in self._matching("error", words) if visible(node)]
-        else:
-            candidates = self.latest(["issue"], CANDIDATES_MAX, visible)
+        candidates = [node for node, _ in self._matching("error", words) if visible(node)]
         scored = []
         for node in candidates:
             error = read_fields(replica, node).register(NS_PLAIN, "error")

@@ -1,18 +1,20 @@
 """
-The product's SQL works on SQLite 3.26, which the manual names as the oldest.
+The product's SQL works on SQLite 3.34, which the manual names as the oldest.
 
 To run any test on it, put that version's library first on `LD_LIBRARY_PATH`.
 """
 
 import re
+import sqlite3
 from pathlib import Path
 
-from mesh.features.index import tables
+import pytest
+
+from mesh.core.errors import Precondition
+from mesh.storage import schema
 
 ROOT = Path(__file__).parents[3]
-NEWER = re.compile(
-    r"\b(iif\(|unixepoch\(|sqlite_schema|RETURNING|NULLS (FIRST|LAST)|DROP COLUMN|VACUUM INTO)"
-)
+NEWER = re.compile(r"\b(unixepoch\(|RETURNING|DROP COLUMN)")
 
 
 def test_no_source_uses_newer_sql():
@@ -21,6 +23,13 @@ def test_no_source_uses_newer_sql():
     assert not [path for path in sources if NEWER.search(path.read_text())]
 
 
-def test_a_tokenizer_option_is_used_only_where_it_exists(monkeypatch):
-    monkeypatch.setattr(tables, "has_tokenizer", lambda name: name == "porter")
-    assert "remove_diacritics 1" in tables.schema()[-1]
+def test_an_older_sqlite_is_refused_before_the_home_is_touched(monkeypatch, tmp_path):
+    class Old(sqlite3.Connection):
+        def execute(self, statement):
+            return super().execute(statement.replace("trigram", "unknown"))
+
+    monkeypatch.setattr(sqlite3, "connect", lambda path, **_: Old(path))
+    schema._require_trigrams.cache_clear()
+    with pytest.raises(Precondition, match="no such tokenizer"):
+        schema._connect(tmp_path / "mesh.db")
+    assert list(tmp_path.iterdir()) == []

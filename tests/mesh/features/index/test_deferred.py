@@ -15,7 +15,7 @@ from mesh.node.repair import repair_home
 from mesh.node.restore import restore_home
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage import Home
-from mesh.storage.index_file import NAME, find_damage, has_tokenizer
+from mesh.storage.index_file import NAME, find_damage
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.index.inspecting import SECRET, contents, titles
 from tests.mesh.features.members import mesh_of
@@ -23,10 +23,7 @@ from tests.mesh.node.pruned import prune
 from tests.released.release import LATEST, ReleasedMachine
 from tests.waiting import until
 
-pytestmark = [
-    pytest.mark.full,
-    pytest.mark.skipif(not has_tokenizer("trigram"), reason="needs the trigram index"),
-]
+pytestmark = pytest.mark.full
 WORDS = ("alpha", "bravo", "charlie", "delta", "echo")
 ZEBRAS = {"kept zebra", "edited", "new zebra"}
 

@@ -13,9 +13,9 @@ import trio
 
 from capability.ids import WorknodeId
 from mesh.core.progress import report_progress_to
-from mesh.features.index import service, tables, text
+from mesh.features.index import service
 from mesh.features.index.items import Item, ItemReader
-from mesh.storage.index_file import NAME, has_tokenizer
+from mesh.storage.index_file import NAME
 from tests.mesh.features.index.inspecting import SECRET, contents, titles
 from tests.mesh.features.members import Member, mesh_of
 from tests.waiting import until
@@ -162,20 +162,6 @@ async def test_redacted_secret_leaves_every_index(
             assert SECRET.encode() not in contents(tmp_path / name)
 
 
-async def test_search_works_without_trigrams(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with mesh_of(tmp_path) as mesh:
-        await mesh.anna.new("shopping")
-        assert await titles(mesh.anna, "hop") == {"shopping"}
-        await mesh.close("anna")
-        for module in (tables, text):
-            monkeypatch.setattr(
-                module, "has_tokenizer", lambda name: name != "trigram" and has_tokenizer(name)
-            )
-        assert await titles(await mesh.open("anna"), "hop") == {"shopping"}
-
-
 async def test_queries_and_writes_run_concurrently(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,8 +180,6 @@ async def test_queries_and_writes_run_concurrently(
 
 @pytest.mark.parametrize("table", ["words", "trigrams"])
 async def test_the_check_finds_damage_that_only_loses_matches(tmp_path: Path, table: str) -> None:
-    if table == "trigrams" and not has_tokenizer("trigram"):
-        pytest.skip("this SQLite has no trigram index")
     async with mesh_of(tmp_path) as mesh:
         await mesh.anna.do("remember", text="zebra")
         assert await titles(mesh.anna, "zebra") == {"zebra"}
