@@ -7,7 +7,6 @@ that section itself is `sandbox = True`. The section `[env]` is one list of NAME
 
 from __future__ import annotations
 
-import json
 import re
 import tomllib
 import unicodedata
@@ -31,9 +30,8 @@ ENTRIES_MAX: Final = 48
 _UNKNOWN_MAX: Final = 5
 #: CI's servers set it, and only then do some runners refuse a focused test or a missing snapshot.
 CI_VARIABLE: Final = "CI=true"
-#: How a file has that variable if it has no other. Scripts add top-level keys above `[sandbox]`,
-#: and an `[env]` of their own, so a proposal must not have that section.
-_CI_LINE: Final = 'env.CI = "true"\n'
+#: The line with which `mesh setup` set that variable up to 0.11.0.
+_OLD_CI_LINE: Final = 'env.CI = "true"\n'
 
 Values: TypeAlias = Mapping[str, Value]
 _Key: TypeAlias = tuple[str, ...]
@@ -72,10 +70,8 @@ def parse(data: bytes | str, origin: str = PATH) -> Values:
 def parse_leniently(data: bytes | str, origin: str = PATH) -> ProjectFile:
     """Like `parse`, but pass over unknown keys, which a later version may have written."""
     text = decode(data.encode(errors="replace") if isinstance(data, str) else data, origin)
-    text, has_ci = split_off_ci(text)
+    text = migrated(text)
     document = _load(text, origin)
-    if has_ci and isinstance(variables := document.setdefault("env", {}), dict):
-        variables.setdefault("CI", "true")
     values: dict[str, Value] = {}
     unknown: list[InvalidFile] = []
     for key, raw in _entries(document):
@@ -99,38 +95,53 @@ def parse_leniently(data: bytes | str, origin: str = PATH) -> ProjectFile:
     return ProjectFile(values, tuple(unknown))
 
 
-def split_off_ci(text: str) -> tuple[str, bool]:
-    """Blank a proposal's line for `CI`, which TOML forbids beside `[env]`; say if it was there."""
+def migrated(text: str) -> str:
+    """Move the old line for `CI` into `[env]`. TOML forbids that line beside such a section."""
     top = re.split(r"(?m)^[ \t]*\[", text, maxsplit=1)[0]
-    rest, count = re.subn(rf"(?m)^{re.escape(_CI_LINE)}", "\n", top)
-    return rest + text[len(top) :], bool(count)
+    rest, count = re.subn(rf"(?m)^{re.escape(_OLD_CI_LINE)}", "\n", top)
+    if not count:
+        return text
+    import tomlkit  # noqa: PLC0415 - slow to import
+
+    text = rest + text[len(top) :]
+    with suppress(tomlkit.exceptions.TOMLKitError):  # `_load` reports it.
+        document = tomlkit.parse(text)
+        if isinstance(variables := document.setdefault("env", {}), dict):
+            variables.setdefault("CI", "true")
+        return tomlkit.dumps(document)
+    return text
 
 
 def render(values: Values) -> str:
     """Return a file with *values*, in the order of the table."""
+    import tomlkit  # noqa: PLC0415 - slow to import
+
     assert values.keys() <= SETTINGS.keys()
-    sections: dict[str, list[str]] = {"": []}
-    for name in sorted(filter(values.__contains__, SETTINGS), key=lambda n: n.startswith("models")):
-        section, _, key = name.rpartition(".")
-        if name == "env" and values[name] == (CI_VARIABLE,):
-            sections[""].append(_CI_LINE)
-        elif name == "env":
-            pairs = (entry.partition("=") for entry in as_git(values[name]))
-            sections[name] = [f"{variable} = {literal(text)}\n" for variable, _, text in pairs]
+    document: dict[str, Any] = {}
+    for name in sorted(filter(values.__contains__, SETTINGS), key=_section_rank):
+        *sections, key = name.split(".")
+        if name == "env":
+            document[name] = dict(entry.partition("=")[::2] for entry in as_git(values[name]))
         elif name != "sandbox":
-            sections.setdefault(section, []).append(f"{key} = {literal(values[name])}\n")
+            table = document
+            for section in sections:
+                table = table.setdefault(section, {})
+            table[key] = values[name]
         elif values[name]:
-            sections[name] = []
-    blocks = []
-    for name, lines in sections.items():
-        heading = f"[{name}]\n" if name else ""
-        blocks.append(heading + "".join(lines))
-    return "\n".join(filter(None, blocks))
+            document.setdefault(name, {})
+    return tomlkit.dumps(document)
+
+
+def _section_rank(name: str) -> tuple[bool, bool]:
+    """Put `[sandbox]` first, since people and scripts add top-level keys just above it."""
+    return name.startswith("models"), name == "env"
 
 
 def literal(value: Value) -> str:
     """Return *value* as the file spells it, on one line."""
-    return json.dumps(value, ensure_ascii=False)
+    import tomlkit  # noqa: PLC0415 - slow to import
+
+    return tomlkit.item(value).as_string()
 
 
 def decode(data: bytes, origin: str) -> str:

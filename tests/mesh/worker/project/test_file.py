@@ -5,7 +5,14 @@ from random import Random
 
 import pytest
 
-from mesh.worker.project.file import FILE_BYTES_MAX, InvalidFile, parse, parse_leniently, render
+from mesh.worker.project.file import (
+    FILE_BYTES_MAX,
+    InvalidFile,
+    migrated,
+    parse,
+    parse_leniently,
+    render,
+)
 from mesh.worker.project.setting import Change, Kind
 from mesh.worker.project.table import SETTINGS
 
@@ -153,12 +160,23 @@ def test_rendered_values_read_back_and_damage_raises_only_invalid_file(seed):
             assert parse(render(damaged)) == damaged
 
 
-@pytest.mark.parametrize(
-    ("added", "variables"), [("A = 1", ("A=1", "CI=true")), ('CI = ""', ("CI=",))]
-)
-def test_a_script_can_add_its_own_variables_to_a_proposal(added, variables):
+def test_a_proposal_has_its_variables_in_a_section():
     values = {"check": "make test", "env": ("CI=true",), "sandbox": True}
-    proposal = render(values)
-    assert parse(proposal) == values and tomllib.loads(proposal)["env"] == {"CI": "true"}
-    edited = proposal.replace("[sandbox]", f'start = "true"\n[env]\n{added}\n[sandbox]')
-    assert parse(edited) == values | {"start": "true", "env": variables}
+    assert render(values) == 'check = "make test"\n\n[sandbox]\n\n[env]\nCI = "true"\n'
+
+
+@pytest.mark.parametrize(
+    ("added", "variables"),
+    [
+        ("", ("CI=true",)),
+        ("env.A = 1", ("A=1", "CI=true")),
+        ("[env]\nA = 1", ("A=1", "CI=true")),
+        ('[env]\nCI = ""', ("CI=",)),
+    ],
+)
+def test_the_old_line_for_ci_is_migrated(added, variables):
+    old = f'# Ours\nenv.CI = "true"\ncheck = "make"\n{added}\n[sandbox]\n'
+    assert parse(old) == {"check": "make", "sandbox": True, "env": variables}
+    assert migrated(old).startswith("# Ours") and "CI" in tomllib.loads(migrated(old))["env"]
+    with pytest.raises(InvalidFile, match="line 3"):
+        parse(old.replace('"make"', "1"))
