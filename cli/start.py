@@ -25,12 +25,6 @@ def main() -> NoReturn:
         from cli.first_process import fork_command  # noqa: PLC0415 - only in a container
 
         fork_command()
-    if "up" in sys.argv or "join" in sys.argv:
-        from cli.daemon.prefork import prelaunch  # noqa: PLC0415 - only for these commands
-
-        # The command retries, and reports the error.
-        with contextlib.suppress(OSError):
-            prelaunch(sys.argv[1:])
     from cli import main as command  # noqa: PLC0415 - after the above
 
     try:

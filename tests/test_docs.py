@@ -160,7 +160,7 @@ def test_the_python_reference_has_exactly_the_public_names() -> None:
     documented = set(re.findall(r"^::: mesh\.\S*?(\w+)$", page, re.MULTILINE))
     packages = map(importlib.import_module, ("mesh", "mesh.testing"))
     assert documented == {name for package in packages for name in package.__all__}
-    assert documented == set(worknode_mesh.__all__) - {"FOLDER", "main", "offer"}
+    assert documented == set(worknode_mesh.__all__) - {"main"}
     named = documented - {"JsonValue"}  # A type alias does not know its name.
     assert {getattr(worknode_mesh, name).__name__ for name in named} == named
     assert worknode_mesh.JsonValue is importlib.import_module("mesh").JsonValue

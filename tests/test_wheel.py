@@ -1,4 +1,4 @@
-"""The installed wheel does not clash with other projects' package names."""
+"""The installed wheel runs the README, also beside folders and packages of its own names."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import configparser
 import importlib.util
 import json
 import os
-import pkgutil
 import re
 import shutil
 import subprocess
@@ -25,18 +24,6 @@ pytestmark = pytest.mark.full
 
 ROOT = Path(__file__).resolve().parent.parent
 OURS = ("mesh", "crdt", "capability", "cli", "simulations")
-# An editable install by setuptools: its finder is consulted after every path entry.
-EDITABLE = """
-import sys
-from importlib.machinery import PathFinder
-
-class Finder:
-    @staticmethod
-    def find_spec(name, path=None, target=None):
-        return None if path else PathFinder.find_spec(name, [{folder!r}])
-
-sys.meta_path.append(Finder)
-"""
 ON_LOOPBACK = """
 import functools, mesh
 mesh.init = functools.partial(mesh.init, listen=[("127.0.0.1", 0)], mdns=False)
@@ -109,21 +96,22 @@ def installed(wheel: Path, tmp_path: Path) -> Environment:
     return found
 
 
-def test_wheel_installs_no_generic_top_level_names(wheel: Path) -> None:
+def test_wheel_has_four_packages_and_no_start_up_hook(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
-        names = {Path(name).parts[0] for name in archive.namelist()}
-    assert all("worknode_mesh" in name for name in names)
+        names = {Path(name).parts[0] for name in archive.namelist() if ".dist-info/" not in name}
+    assert names == {*OURS, "_worknode_mesh", "worknode_mesh.py"} - {"cli"}
 
 
-def test_wheel_does_not_clash_with_another_projects_packages(installed: Environment) -> None:
+def test_wheel_does_not_clash_with_another_projects_cli(installed: Environment) -> None:
     packages(installed.site, "cli")
-    elsewhere = packages(installed.folder / "project", "simulations", "crdt")
-    (installed.site / "editable.py").write_text(EDITABLE.format(folder=str(elsewhere)))
-    (installed.site / "__editable__.project.pth").write_text("import editable")
-    theirs = "import cli, simulations, crdt; print(cli.WHOSE, simulations.WHOSE, crdt.WHOSE)"
-    assert installed.run("-c", theirs) == "theirs theirs theirs\n"
+    assert installed.run("-c", "import mesh, cli; print(cli.WHOSE)") == "theirs\n"
     assert "acme" in installed.mesh("init", "--name", "acme")
-    assert "virtual time" in installed.mesh("sim", "--help")
+
+
+def test_an_installed_backport_does_not_hide_the_standard_library(installed: Environment) -> None:
+    (installed.site / "uuid.py").write_text("raise SystemExit('a backport')")
+    (installed.site / "dataclasses.py").write_text("raise SystemExit('a backport')")
+    assert "acme" in installed.mesh("init", "--name", "acme")
 
 
 def test_a_folder_with_packages_of_these_names_does_not_break_the_command(
@@ -135,7 +123,7 @@ def test_a_folder_with_packages_of_these_names_does_not_break_the_command(
     assert "stopped" in installed.mesh("down", at=here)
 
 
-def test_short_package_names_resolve_to_ours_when_unused(installed: Environment) -> None:
+def test_the_libraries_and_the_simulator_are_installed(installed: Environment) -> None:
     code = "import crdt, capability, mesh; print(crdt.encode(1), mesh.open_node.__name__)"
     assert "open_node" in installed.run("-c", code)
     assert "virtual time" in installed.run("-m", "simulations", "--help")
@@ -145,7 +133,7 @@ def test_the_simulator_runs_without_its_tools(installed: Environment) -> None:
     contracts = configparser.ConfigParser()
     contracts.read(ROOT / ".importlinter")
     tools = contracts["importlinter:contract:tools"]["forbidden_modules"].split()
-    shipped = {path.name for path in (installed.site / "_worknode_mesh/simulations").glob("*.py")}
+    shipped = {path.name for path in (installed.site / "simulations").glob("*.py")}
     left_out = {path.name for path in (ROOT / "simulations").glob("*.py")} - shipped
     assert {f"simulations.{Path(name).stem}" for name in left_out} == set(tools)
 
@@ -197,13 +185,24 @@ def test_the_readmes_service_pays_once_as_pasted(installed: Environment) -> None
     assert ended == {("complaint", "done"): 4, ("refund", "done"): 1}
 
 
-def test_short_package_names_resolve_on_each_python_version() -> None:
-    # Python 3.15 and later read the second, which must name what the first calls.
-    name = (ROOT / "worknode_mesh.start").read_text().strip()
-    module, _, function = name.partition(":")
-    called = f"import {module}; {module}.{function}()\n"
-    assert (ROOT / "worknode_mesh.pth").read_text() == f"_worknode_mesh\n{called}"
-    assert callable(pkgutil.resolve_name(name))
+def test_a_target_folder_serves_a_program_and_the_command_beside_data(
+    installed: Environment, wheel: Path
+) -> None:
+    """`pip install --target` unpacks the wheel into a folder that is not a site directory."""
+    paste_from_readme(installed)
+    target = installed.folder / "target"
+    target.mkdir()
+    with zipfile.ZipFile(wheel) as archive:
+        for name in {Path(name).parts[0] for name in archive.namelist()}:
+            (installed.site / name).rename(target / name)
+    (installed.site / "z.pth").unlink()
+    (installed.folder / "mesh").mkdir()
+    (installed.folder / "mesh/cube.obj").touch()
+    start = f"import runpy, sys; sys.path.insert(1, {str(target)!r}); "
+    program = "import loopback; runpy.run_path('refunds.py', run_name='__main__')"
+    assert installed.run("-c", start + program) == "Refunded $30\n"
+    command = "import worknode_mesh; worknode_mesh.main()"
+    assert "refund" in installed.run("-c", start + command, "--home", "desk", "tree")
 
 
 @pytest.mark.parametrize("own_file", ["mesh/cube.obj", "mesh/__init__.py", "mesh.py"])
@@ -223,7 +222,7 @@ def test_a_folder_of_data_hides_nothing(installed: Environment, name: str) -> No
     (project / name / "cubes").mkdir(parents=True)
     (project / name / "cubes/cube.obj").touch()
     code = "import mesh, crdt, capability; print(mesh.init, crdt.__file__, capability.__file__)"
-    assert installed.run("-c", code, at=project).count("_worknode_mesh") == 2
+    assert installed.run("-c", code, at=project).count(str(installed.site)) == 2
 
 
 def test_a_home_called_mesh_opens_again(installed: Environment) -> None:
@@ -231,30 +230,6 @@ def test_a_home_called_mesh_opens_again(installed: Environment) -> None:
     installed.run("-c", code)
     packages(installed.folder / "mesh", "checkout")
     installed.run("-c", code)
-
-
-@pytest.mark.parametrize("is_editable", [False, True])
-@pytest.mark.parametrize("module", ["mesh/own.py", "mesh/own/deep/part.py"])
-def test_another_projects_package_wins_without_an_init_file(
-    installed: Environment, module: str, is_editable: bool
-) -> None:
-    folder = installed.folder / "elsewhere" if is_editable else installed.site
-    (folder / module).parent.mkdir(parents=True)
-    (folder / module).touch()
-    if is_editable:
-        (installed.site / "editable.py").write_text(EDITABLE.format(folder=str(folder)))
-        (installed.site / "z.pth").write_text("import editable")
-    code = "import mesh.own; print(hasattr(mesh, 'connect'))"
-    assert installed.run("-c", code) == "False\n"
-
-
-def test_type_checkers_find_the_packages(installed: Environment) -> None:
-    """Pyrefly takes the existing folders of the import path, and ty reads the .pth files."""
-    path = installed.run("-c", "import sys; print(*sys.path, sep='\\n')").splitlines()
-    assert any(Path(entry, "mesh/__init__.py").exists() for entry in path if entry)
-    folder = installed.site / (installed.site / "worknode_mesh.pth").read_text().split()[0]
-    assert (folder / "mesh/__init__.py").exists()
-    assert installed.run("-c", f"import sys; print({str(folder)!r} in sys.path)") == "False\n"
 
 
 def checker_command(checker: str, python: Path) -> list[str]:

@@ -1,5 +1,5 @@
 """
-The node's process, which `mesh up` and `mesh join` start (see `cli.daemon.prefork`).
+The node's process, which `mesh up` and `mesh join` start (see `cli.daemon.spawn`).
 
 Over a socket, the parent sends it the lock on the home, which it keeps, and the options as one JSON
 line. It replies with the outcome of the start, so that the parent can report an error with a
@@ -344,9 +344,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     gc.disable()  # See `run`.
     from mesh.storage.home import Home, HomeLock  # noqa: PLC0415 - only in this process
 
-    # Import while the parent does the same. A failure recurs in `run` and is reported there.
-    with suppress(Exception):
-        import_module("mesh.node.node")
     parent = socket.socket(fileno=int((sys.argv[1:] if arguments is None else arguments)[0]))
     locks = socket.recv_fds(parent, 1, 1)[1]
     with parent.makefile() as lines:

@@ -7,6 +7,7 @@ import os
 import select
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -15,12 +16,12 @@ from typing import Any, Final
 
 from cli.client.dispatch import BUSY_S_MAX
 from cli.daemon.main import Options
-from cli.daemon.prefork import launch
 from mesh.api.socket import client
 from mesh.api.socket.client import NodeError
 from mesh.core.errors import LocalError, Unknown
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home, HomeLock
+from worknode_mesh import PRELUDE
 
 #: The longest silence during a start. A start that reports progress has no limit.
 START_S_MAX: Final = 60.0
@@ -28,6 +29,9 @@ STOP_S_MAX: Final = 15.0
 #: The wait for a stopping node, which may be saving its state to a slow disk.
 CLOSING_S_MAX: Final = 300.0
 _POLL_S: Final = 0.02
+_RUN: Final = f"{PRELUDE}; from cli.daemon.main import main; sys.exit(main())"
+#: A supervised command may start the node, which must not end with that command's process tree.
+_TREE_MARKERS: Final = ("MESH_PROCESS", "MESH_WORKER")
 
 
 def lock_home(home: Home) -> HomeLock:
@@ -51,6 +55,27 @@ def lock_home(home: Home) -> HomeLock:
             if time.monotonic() >= deadline_s:
                 raise
         time.sleep(_POLL_S)
+
+
+def launch(home: str) -> tuple[subprocess.Popen[bytes], socket.socket]:
+    """
+    Start the node's process, and return it with the socket on which it waits for its options.
+
+    *home* is passed to it only so that `ps` shows it.
+    """
+    ours, theirs = socket.socketpair()
+    with theirs:
+        # A new session, so that the process survives the terminal.
+        process = subprocess.Popen(  # noqa: S603 - our own interpreter, a fixed list
+            [sys.executable, "-P", "-c", _RUN, str(theirs.fileno()), home],
+            env={name: value for name, value in os.environ.items() if name not in _TREE_MARKERS},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+            pass_fds=(theirs.fileno(),),
+        )
+    return process, ours
 
 
 def start(options: Options, progress: Callable[[str], None] = lambda _: None) -> dict[str, Any]:

@@ -22,7 +22,7 @@ def main() -> None:
         signal.signal(number, lambda *_: None)
     restored = (signal.SIGPIPE, signal.SIGXFSZ)
     command = os.posix_spawn(sys.argv[1], sys.argv[1:], os.environ, setsigdef=restored)
-    sys.path.insert(0, str(Path(__file__).parents[2]))
+    sys.path.append(str(Path(__file__).parents[2]))
     from mesh.observe.process_tree import ProcessTree  # noqa: PLC0415 - only now on the path
     from mesh.observe.processes import identity  # noqa: PLC0415
 

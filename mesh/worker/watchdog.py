@@ -18,6 +18,7 @@ from pathlib import Path
 
 from mesh.core.sessions import Process, read_process
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
+from worknode_mesh import PRELUDE
 
 
 class Watchdog:
@@ -65,8 +66,7 @@ class Watchdog:
 
 
 def _start() -> subprocess.Popen[bytes]:
-    root = str(Path(__file__).parents[2])
-    program = f"import sys; sys.path.insert(0, {root!r}); from {__name__} import main; main()"
+    program = f"{PRELUDE}; from {__name__} import main; main()"
     return subprocess.Popen(  # noqa: S603 - this module
         (sys.executable, "-P", "-c", program),
         bufsize=0,

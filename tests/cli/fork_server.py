@@ -37,16 +37,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NoReturn
 
-try:
-    from cli.daemon import prefork
-
-    PRELAUNCH = "prelaunch"
-except ImportError:
-    # Release 0.1.0.
-    from cli import launching as prefork
-
-    PRELAUNCH = "launch_ahead"
-
+#: The module and function with which a release launches its node early.
+_PRELAUNCHERS = {"cli.daemon.prefork": "prelaunch", "cli.launching": "launch_ahead"}
 #: Modules that run a program when imported, or that few processes need and are slow to import.
 NOT_PRELOADED = (
     *("__main__", "cli.commands.sim", "cli.demo", "mesh.api.http", "mesh.integrations"),
@@ -245,18 +237,46 @@ def run(command: Sequence[str]) -> None:
 
 
 def _run_mesh(main: Callable[[], object]) -> None:
-    prelaunch = getattr(prefork, PRELAUNCH)
-
-    def prelaunch_by_fork(argv: Sequence[str]) -> None:
-        # Only this early is the process still as clean as a new one.
-        subprocess.Popen = _ForkedNode
-        try:
-            prelaunch(argv)
-        finally:
-            subprocess.Popen = _ForkedNode.__base__
-
-    setattr(prefork, PRELAUNCH, prelaunch_by_fork)
+    """Run the command. Its node is forked first, while this process is as clean as a new one."""
+    for name, function in _PRELAUNCHERS.items():
+        if module := sys.modules.get(name):
+            setattr(module, function, partial(_by_fork, getattr(module, function)))
+            break
+    else:
+        _prelaunch(sys.argv[1:])
     main()
+
+
+def _by_fork(launch: Callable[..., Any], *arguments: Any) -> Any:
+    subprocess.Popen = _ForkedNode
+    try:
+        return launch(*arguments)
+    finally:
+        subprocess.Popen = _ForkedNode.__base__
+
+
+def _prelaunch(words: Sequence[str]) -> None:
+    """Fork the node that `mesh up` or `mesh join` will launch. A wrong guess only costs time."""
+    home = os.environ.get("MESH_HOME", "")
+    if "--home" in words[:-1]:
+        index = words.index("--home")
+        home, words = words[index + 1], [*words[:index], *words[index + 2 :]]
+    command = next((word for word in words if not word.startswith("-")), "")
+    if command not in {"up", "join"} or {"--foreground", "--help", "-h"} & set(words):
+        return
+    # If a standard stream were closed, the socket would take its descriptor.
+    if not (home and sys.stdin and sys.stdout and sys.stderr):
+        return
+    spawn = import_module("cli.daemon.spawn")
+    launch = spawn.launch
+    unused = [_by_fork(launch, os.path.realpath(home))]
+    spawn.launch = lambda home: unused.pop() if unused else launch(home)
+
+    @atexit.register
+    def kill_unused() -> None:
+        for process, channel in unused:
+            with process, channel:
+                process.kill()
 
 
 class _ForkedNode(subprocess.Popen):

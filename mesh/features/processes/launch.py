@@ -27,9 +27,10 @@ from mesh.node.node import Node
 from mesh.observe.logs import LOG_BYTES_MAX
 from mesh.observe.process_tree import GRACE_S, ProcessTree
 from mesh.observe.processes import inspect_process, is_running
+from worknode_mesh import FOLDER as PACKAGES
+from worknode_mesh import PRELUDE
 
 MARKER: Final = "MESH_PROCESS"
-_ROOT: Final = Path(__file__).parents[3]
 _TMP: Final = Path("/tmp")  # noqa: S108
 _POLL_S: Final = 0.05
 
@@ -112,7 +113,7 @@ def _wrapper_command(node: Node, spec: ProcessSpec) -> tuple[str, ...]:
             hint="change to another directory first",
         )
     # The empty /tmp must not hide `mesh` itself if it is installed there.
-    hidden = [folder for folder in (Path(sys.prefix), _ROOT) if _TMP in folder.parents]
+    hidden = [folder for folder in (Path(sys.prefix), Path(PACKAGES)) if _TMP in folder.parents]
     # The process can read the file system and write its own folder, but cannot see the node's key.
     mounts = (
         Mount(_TMP, "empty"),
@@ -128,7 +129,7 @@ def _wrapper_command(node: Node, spec: ProcessSpec) -> tuple[str, ...]:
 
 def _strict_sandbox(node: Node, spec: ProcessSpec) -> tuple[str, ...]:
     """Return the `mesh sandbox` command, whose process serves the socket and the proxy."""
-    program = f"import sys; sys.path.insert(0, {str(_ROOT)!r}); import cli.__main__"
+    program = f"{PRELUDE}; import cli.__main__"
     # These name folders that the sandbox does not have.
     names = (name for name in spec.environment if not name.startswith(("XDG_", "TMPDIR")))
     options = ("--home", str(node.home.path), "--wrap=", *(f"--env={name}" for name in names))

@@ -20,7 +20,10 @@ SYSTEM: Final = tuple(
 )
 #: These have thousands of programs, whose links stay within the system.
 _PACKAGED: Final = frozenset(map(Path, ("/bin", "/sbin", "/usr/bin", "/usr/sbin")))
-_PACKAGES: Final = ("capability", "cli", "crdt", "mesh", "simulations", "worknode_mesh.py")
+_PACKAGES: Final = (
+    *("capability", "cli", "crdt", "mesh", "simulations"),
+    *("worknode_mesh.py", "_worknode_mesh"),
+)
 _PROGRAM_FOLDERS: Final = ("bin", "sbin", "condabin", "shims")
 #: What `make install` or an unpacked release leaves, and a folder of personal scripts lacks.
 _BUILT: Final = tuple(

@@ -11,7 +11,7 @@ import pytest
 from cli.app import App
 from cli.daemon import spawn
 from cli.daemon.main import Options
-from cli.daemon.prefork import launch
+from cli.daemon.spawn import launch
 from mesh.core.progress import REPORT_EVERY
 from mesh.core.records import PutSnapshot
 from mesh.storage import SqliteStore
@@ -38,7 +38,7 @@ def test_command_and_service_manager_get_progress_and_the_next_start_is_fast(
         shown: list[str] = []
         launched = launch(str(home))
         monkeypatch.setattr(spawn, "launch", lambda _: launched)
-        with launched.process as node:
+        with launched[0] as node:
             try:
                 assert spawn.start(Options(str(home), mdns=False), shown.append)["pid"] == node.pid
             finally:

@@ -1,14 +1,14 @@
-"""The node's process is launched before the command knows whether it will be needed."""
+"""The node's process does not outlive a command that fails to start it."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from cli.daemon.prefork import launch
+from cli.daemon.spawn import launch
 from tests.cli.machine import LOOPBACK_ONLY, Machine, is_process_of
 
 
-def test_preforked_process_exits_with_a_killed_command_and_changes_nothing(tmp_path: Path) -> None:
+def test_the_process_exits_with_a_killed_command_and_changes_nothing(tmp_path: Path) -> None:
     process, channel = launch(str(tmp_path))
     channel.close()
     assert process.wait(60) == 0
