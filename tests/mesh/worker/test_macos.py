@@ -131,7 +131,7 @@ def test_an_untrusted_certificate_needs_a_person(monkeypatch):
     def refuse(*_, **__):
         raise URLError(ssl.SSLCertVerificationError("unable to get local issuer certificate"))
 
-    monkeypatch.setattr(http, "build_opener", lambda _: SimpleNamespace(open=refuse))
+    monkeypatch.setattr(http, "build_opener", lambda *_: SimpleNamespace(open=refuse))
     with pytest.raises(CertificateRefused, match="local issuer") as caught:
         http.Http("https://forge.invalid", {}, 1).get("/x", list)
     assert not caught.value.retryable
