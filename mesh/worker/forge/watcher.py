@@ -146,7 +146,6 @@ class Watcher:
         if not number or not visit.backoff.is_due(client.clock.now(), subject):
             return
         visit.wait = None
-        self.stacks.close_duplicate(task)
         pull = self.forge.pull(number)
         if pull.branch == branch and is_stack_branch(branch):
             pull = self.stacks.follow(client, task, pull)

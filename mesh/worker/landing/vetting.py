@@ -103,7 +103,7 @@ def _mergeable(
 
 
 def _violations(client: Client, task: str, files: list[str], deleted: set[str]) -> list[str]:
-    """Check the plans again: they may have changed, and the deliverer's node may be older."""
+    """Check the plans again: they may have changed since the deliverer's node has read them."""
     for at in range(0, len(files), ITEMS_MAX):
         names = files[at : at + ITEMS_MAX]
         arguments = {

@@ -119,7 +119,7 @@ class ServerRemote:
         return self.link.refusal(result)
 
     def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:  # noqa: ARG002
-        # Released workers fetch only branches, so a checkpoint cannot hide outside refs/heads.
+        # Workers fetch only branches, so a checkpoint cannot hide outside refs/heads.
         name = f"{branch}{CHECKPOINT}"
         head = self._without_ci(commit)
         link = self.link
