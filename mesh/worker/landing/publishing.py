@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
+from typing import Final, Literal
 
-from attrs import Factory, define, field
+from attrs import define, field
 
 from mesh.core.backoff import Backoff
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
-from mesh.worker.git.clones.reference_listing import ReferenceListing
-from mesh.worker.git.remotes.publishing import UNPUBLISHED
+from mesh.worker.git.remotes.publishing import UNPUBLISHED, last_left
 from mesh.worker.git.remotes.push_rate import RateReached
 from mesh.worker.git.remotes.remote import ChangeRefused, Remote, TargetVanished
 from mesh.worker.landing import waits
@@ -39,15 +38,8 @@ class Publisher:
 
     remote: Remote
     _retries: dict[str, Backoff] = field(factory=dict)
-    _pending: ReferenceListing = field(
-        init=False,
-        default=Factory(
-            lambda self: ReferenceListing(
-                self.remote.repository, f"{UNPUBLISHED}/{self.remote.via}/"
-            ),
-            takes_self=True,
-        ),
-    )
+    #: The value of `last_left` when nothing was pending; False while something may be.
+    _idle_at: bytes | Literal[False] | None = field(init=False, default=False)
     #: What has happened in the current step.
     _has_fetched: bool = field(init=False, default=False)
     _has_waited: bool = field(init=False, default=False)
@@ -55,14 +47,19 @@ class Publisher:
     def step(self, client: Client) -> None:
         """Publish what is due. A step waits for the rate only once, since landings wait for it."""
         repository = self.remote.repository
-        pending = self._pending.read()
+        # This comes first, so that a commit that is left during the listing is seen the next time.
+        if (signal := last_left(repository)) == self._idle_at:
+            return
+        folder = f"{UNPUBLISHED}/{self.remote.via}/"
+        pending = repository.references(folder)
+        self._idle_at = False if pending else signal
         self._retries = {
             commit: self._retries.get(commit, Backoff()) for commit in pending.values()
         }
         self._has_fetched = False
         self._has_waited = False
         for reference, commit in pending.items():
-            branch = reference.removeprefix(self._pending.folder)
+            branch = reference.removeprefix(folder)
             task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
             if not self._has_waited and self._retries[commit].is_due(client.clock.now()):
                 with suppress(MeshError), repository.lock(task, wait=False):

@@ -12,7 +12,6 @@ import pytest
 from mesh.core.errors import Unavailable
 from mesh.worker.clock import Clock
 from mesh.worker.git.clones.process import Git, Result
-from mesh.worker.git.clones.reference_listing import ReferenceListing
 from mesh.worker.git.clones.repository import Repository
 from mesh.worker.git.remotes import publishing, push_rate
 from mesh.worker.git.remotes.push_rate import PushRate, RateReached
@@ -393,18 +392,3 @@ def test_a_publishers_step_fetches_once_and_an_idle_one_runs_nothing(worker, ori
     commands.clear()
     publisher.step(member.client)
     assert not commands
-
-
-def test_a_listing_sees_every_change_of_loose_and_packed_references(origin):
-    repository = Repository.open(clone(origin, "one"))
-    listing = ReferenceListing(repository, "refs/mesh/x/")
-    for step in (
-        "true",
-        "git update-ref refs/mesh/x/a/b main",
-        f"git update-ref refs/mesh/x/a/b $({NEW_COMMIT})",
-        "git update-ref refs/mesh/x/c main; git pack-refs --all",
-        "git update-ref refs/mesh/x/d main; git pack-refs --all",
-        "git update-ref -d refs/mesh/x/c",
-    ):
-        sh(repository.top, step)
-        assert listing.read() == repository.references("refs/mesh/x/")
