@@ -79,7 +79,7 @@ def disputed_key(head: str) -> str:
 
 
 class Circumstance(StrEnum):
-    """What a lander knows about its run of the check on the target. A record of 0.4.0 has none."""
+    """What a lander knows about its run of the check on the target."""
 
     SET_UP = "set_up"
     #: The run had `start` or `[env]`.
@@ -90,11 +90,16 @@ class Circumstance(StrEnum):
     SEALED = "sealed"
     #: The set-up command has failed, so the check has not run.
     SETUP_FAILED = "setup_failed"
+    #: The run has failed, and a host that was out of reach or out of order may be the cause.
+    NEEDED_HOSTS = "needed_hosts"
 
 
 def environment_hint(branch: str, *, is_setup: bool = False) -> str:
     """Return the next step for a target whose check, or set-up, fails where it has passed."""
-    step = "look for what has changed on that machine, such as a database: mesh sandbox --as-check"
+    step = (
+        "look for what has changed for that machine, such as a database or a registry: "
+        "mesh sandbox --as-check"
+    )
     if is_setup:
         step = "if a registry is out of reach, the lander goes on by itself once it is back"
     repair = f"mesh create 'Repair {branch}' --set repairs={branch}"

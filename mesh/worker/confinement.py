@@ -58,6 +58,10 @@ class Cell:
         """Return why a coding agent could reach none of the hosts that it has tried, if so."""
         return None
 
+    def has_tried_hosts(self) -> bool:
+        """Whether a command is known to have connected to an allowed host, or tried to."""
+        return False
+
     def has_new_login(self) -> bool:
         """Whether the user's login has been renewed since this cell got its first copy."""
         return False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import threading
 from collections.abc import Callable, Mapping, Sequence
@@ -28,6 +29,15 @@ OUTPUT_BYTES_MAX: Final = 256 * 1024
 TIMEOUT_S: Final = 3_600
 #: What a probe may take beyond twice the time of a check that passes. A guess.
 PROBE_MARGIN_S = 30
+#: How the system, and the usual package managers, say that a host did not serve them.
+_UNREACHED: Final = re.compile(
+    r"(could ?n.?.?t|failed to|unable to) (resolve (host|proxy)|connect|download)"
+    r"|connection (refused|reset|timed out)|network is unreachable|no route to host|no such host"
+    r"|failure in name resolution|name or service not known|nodename nor servname|i/o timeout"
+    r"|bad gateway|service unavailable|gateway time-?out|too many requests|UnknownHostException"
+    r"|\b(ECONNREFUSED|ECONNRESET|ENOTFOUND|ETIMEDOUT|EAI_AGAIN)\b",
+    re.IGNORECASE,
+)
 
 
 def mask(text: str) -> str:
@@ -49,10 +59,22 @@ class ShellResult:
     output: str
     #: Whether it prepared a worktree for a check, which has therefore not run.
     is_setup: bool = field(default=False, kw_only=True)
+    #: Whether its sandbox has seen it connect to a host, or try to.
+    has_tried_hosts: bool = field(default=False, kw_only=True)
 
     @property
     def has_failed(self) -> bool:
         return self.code != 0
+
+    @property
+    def may_be_outage(self) -> bool:
+        """
+        Whether it has failed, and a host may be the cause.
+
+        A sandbox cannot read what a host answers over TLS, so every connection counts. Outside a
+        sandbox, only the output tells.
+        """
+        return self.has_failed and (self.has_tried_hosts or bool(_UNREACHED.search(self.output)))
 
     @property
     def name(self) -> str:
@@ -128,22 +150,24 @@ class Shell:
                 result_caches.turned_off() if gives_verdict else nullcontext("") as prelude,
                 services.around(argv, variables, self._watchdog, prelude) as served,
             ):
-                code, output = self._run(*own_code.redirect(*served, folder), folder, echo)
+                run = self._run(command, *own_code.redirect(*served, folder), folder, echo)
         else:
-            code, output = self._run(argv, environment, folder, echo)
+            run = self._run(command, argv, environment, folder, echo)
         if self.stopping.is_set():
             raise Unavailable(f"the command `{mask(command)}` was interrupted by a shutdown")
-        if code != 0 and (failure := services.failure_in(output)) is not None:
-            return ShellResult(str(services.start), code, mask(failure))
-        return ShellResult(command, code, mask(output))
+        if run.has_failed and (failure := services.failure_in(run.output)) is not None:
+            return evolve(run, command=str(services.start), output=mask(failure))
+        return evolve(run, output=mask(run.output))
 
     def _run(
         self,
+        command: str,
         argv: Sequence[str],
         environment: Mapping[str, str],
         folder: Path,
         echo: Callable[[str], object] | None,
-    ) -> tuple[int | None, str]:
+    ) -> ShellResult:
+        """Run *argv*, which stands for *command*. The result's output is not masked yet."""
         marker = f"shell-{os.getpid()}-{threading.get_ident()}"
         output = Tail(OUTPUT_BYTES_MAX)
 
@@ -166,7 +190,8 @@ class Shell:
             code = self._wait(process, marker)
             for line in cell.refusals():
                 on_output("stderr", f"mesh: {line}\n")
-        return code and cell.exit_code(code), output.text()
+        code = code and cell.exit_code(code)
+        return ShellResult(command, code, output.text(), has_tried_hosts=cell.has_tried_hosts())
 
     def _wait(self, process: SupervisedProcess, marker: str) -> int | None:
         deadline_s = self.clock.now() + self.timeout_s

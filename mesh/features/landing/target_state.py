@@ -7,7 +7,8 @@ target fails, until a later finding says that it passes.
 
 A tree that fails where it has passed points to that machine's environment. It gets no repair task,
 unless the check was sealed off from the machine, or fails on another one too. A failed set-up
-never gets one there, since a registry's outage reaches every machine.
+never gets one there, since a registry's outage reaches every machine. For the same reason, a check
+that may have failed for want of a host gets none if its tree has passed on any machine.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from mesh.core.errors import Denied, NotFound
 from mesh.core.workers import Circumstance
 from mesh.core.writes import SetRegister, Write
 from mesh.features.landing import repair
-from mesh.features.landing.receipts import receipt_of
+from mesh.features.landing.receipts import Receipt, receipt_of
 from mesh.features.landing.records import commit_in, mapping_at, require_commit, text_in
 from mesh.features.landing.role import FOLDER
 from mesh.operations.args import LandingTargetArgs, LandingTargetRecordArgs
@@ -182,8 +183,11 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
     branch = args["branch"]
     facts = args["circumstances"]
     has_changed = not args["passed"] and Circumstance.PASSED_HERE in facts
-    is_environment = has_changed and not _is_confirmed(context, args)
     passes_on = None if args["passed"] or has_changed else _passes_on(context, args)
+    if has_changed:
+        is_environment = not _is_confirmed(context, args)
+    else:
+        is_environment = passes_on is None and _is_outage_for_all(context, args)
     has_services = Circumstance.SERVICES in facts if Circumstance.SET_UP in facts else None
     blame = None if args["passed"] else "machine" if passes_on else "target"
     before = target_state(context, repository, branch)
@@ -225,10 +229,29 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
 def _is_confirmed(context: Context, args: LandingTargetRecordArgs) -> bool:
     """Whether a failure is the tree's fault, although the same tree has passed here before."""
     facts = args["circumstances"]
-    if Circumstance.SETUP_FAILED in facts:
+    if Circumstance.SETUP_FAILED in facts or Circumstance.NEEDED_HOSTS in facts:
         return False
     others = _others(context, args).values()
     return Circumstance.SEALED in facts or any(f["blame"] and not f["is_setup"] for f in others)
+
+
+def _is_outage_for_all(context: Context, args: LandingTargetRecordArgs) -> bool:
+    """Whether the check has needed a host, and its tree has passed in some other clone."""
+    if args["passed"] or Circumstance.NEEDED_HOSTS not in args["circumstances"]:
+        return False
+    others = _others(context, args).values()
+    return any(f["is_environment"] for f in others) or _passing_receipt(context, args) is not None
+
+
+def _passing_receipt(context: Context, args: LandingTargetRecordArgs) -> Receipt | None:
+    """Return the receipt with which this tree has landed, if it has passed this command then."""
+    replica = context.node.replica
+    passed = (args["tree"], args["command"], "passed")
+    with suppress(NotFound):
+        receipt = receipt_of(replica, resolve(replica, args["landed"])) if args["landed"] else None
+        if receipt and (receipt["tree"], receipt["command"], receipt["outcome"]) == passed:
+            return receipt
+    return None
 
 
 def _others(context: Context, args: LandingTargetRecordArgs) -> dict[str, Finding]:
@@ -245,20 +268,13 @@ def _others(context: Context, args: LandingTargetRecordArgs) -> dict[str, Findin
 
 def _passes_on(context: Context, args: LandingTargetRecordArgs) -> str | None:
     """Return another machine on which this tree passed the command, and has not failed it since."""
-    replica = context.node.replica
     own = context.node.node_key.hex()[:16]
-    run = (args["tree"], args["command"])
     findings = _others(context, args)
     served = _served_on(_findings_on(context, args["repository"], args["branch"]))
     if served and Circumstance.SET_UP not in args["circumstances"]:
         return served
     passes = [finding["by"] for finding in findings.values() if finding["blame"] is None]
-    with suppress(NotFound):
-        receipt = receipt_of(replica, resolve(replica, args["landed"])) if args["landed"] else None
-        if (
-            receipt is not None
-            and (receipt["tree"], receipt["command"], receipt["outcome"]) == (*run, "passed")
-            and receipt["node_id"][:16] not in {own, *findings}
-        ):
-            passes.append(receipt["by"])
+    receipt = _passing_receipt(context, args)
+    if receipt is not None and receipt["node_id"][:16] not in {own, *findings}:
+        passes.append(receipt["by"])
     return passes[0] if passes else None

@@ -77,7 +77,7 @@ class TargetBranch:
         name = trouble.setup or f"`{command}`"
         if trouble.blame is Blame.ENVIRONMENT:
             return TargetFails(
-                f"{name} now fails on {branch}{_where()}, though that commit has passed here",
+                f"{name} now fails on {branch}{_where()}, though that commit has passed before",
                 hint=environment_hint(branch, is_setup=trouble.setup is not None),
             )
         if trouble.blame is Blame.TARGET:
@@ -137,7 +137,7 @@ class TargetJudge:
             "under": target.selection.get("under"),
             "node": waiting,
             "landed": failure and trailers.landed_task(target.remote.repository, tip),
-            "circumstances": self._circumstances(tip, is_setup=setup is not None),
+            "circumstances": self._circumstances(tip, failure),
         }
         answer = self.client.call("landing_target_record", arguments)
         blame = Blame.ENVIRONMENT.value if answer.get("is_environment") else answer["blame"]
@@ -146,17 +146,17 @@ class TargetJudge:
                 tree, Blame(blame) if blame else None, self.client.clock.now(), setup=setup
             )
 
-    def _circumstances(self, tip: str, *, is_setup: bool) -> list[Circumstance] | None:
-        if not self.target.remote.repository.is_set_up:
-            return [Circumstance.SETUP_FAILED] if is_setup else None
-        facts = {
-            Circumstance.SET_UP: True,
-            Circumstance.SERVICES: bool(self.merger.shell.services),
-            Circumstance.PASSED_HERE: self.merger.outcomes(tip).has_passed,
+    def _circumstances(self, tip: str, failure: ShellResult | None) -> list[Circumstance]:
+        is_setup = failure is not None and failure.is_setup
+        needed_hosts = failure is not None and not is_setup and failure.may_be_outage
+        facts = {Circumstance.SETUP_FAILED: is_setup, Circumstance.NEEDED_HOSTS: needed_hosts}
+        if self.target.remote.repository.is_set_up:
+            facts[Circumstance.SET_UP] = True
+            facts[Circumstance.SERVICES] = bool(self.merger.shell.services)
             # A set-up downloads, so even a confined one depends on more than the tree.
-            Circumstance.SEALED: confinement.current().is_sealed and not is_setup,
-            Circumstance.SETUP_FAILED: is_setup,
-        }
+            facts[Circumstance.SEALED] = confinement.current().is_sealed and not is_setup
+        if self.target.remote.repository.is_set_up or needed_hosts:
+            facts[Circumstance.PASSED_HERE] = self.merger.outcomes(tip).has_passed
         return [fact for fact, holds in facts.items() if holds]
 
 

@@ -55,7 +55,7 @@ class Blame(Enum):
 
     TARGET = "target"
     MACHINE = "machine"
-    #: The same tree has passed here.
+    #: The same tree has passed before.
     ENVIRONMENT = "environment"
 
 

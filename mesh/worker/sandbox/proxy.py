@@ -68,6 +68,9 @@ class Proxy:
         failures = list(self._failures.values())
         return failures[0] if failures and all(failures) else None
 
+    def has_tried_hosts(self) -> bool:
+        return bool(self._failures)
+
     def handle(self, client: socket.socket) -> None:
         """Serve one connection that speaks the proxy protocol."""
         client.settimeout(_CONNECT_S_MAX)

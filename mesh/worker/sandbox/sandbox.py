@@ -103,6 +103,9 @@ class RoomCell(Cell):
     def outage(self) -> str | None:
         return self.room.proxy.outage() if self.room.seat and self.room.seat.resident else None
 
+    def has_tried_hosts(self) -> bool:
+        return self.room.proxy.has_tried_hosts()
+
     def has_new_login(self) -> bool:
         return self.room.has_new_login()
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from mesh.core.errors import Unavailable
 from mesh.runs.outcomes import Fault, Outcome
 from mesh.worker.git.attempts import rival_branches
 from mesh.worker.git.attempts.rival_branches import is_apart, tasks_of_rivals
@@ -101,6 +102,49 @@ def test_a_commit_that_breaks_the_set_up_is_told_from_an_outage(member, origin, 
     member.workspace.early_check.confirm_repair(member.client)
     outage.touch()
     with pytest.raises(Exception, match="may be an outage"):
+        member.workspace.early_check.confirm_repair(member.client)
+
+
+def downloading(worker, outage, *names):
+    """A worker without a set-up, whose check downloads what it needs."""
+    fetch = f"test ! -e {outage} || {{ echo 'Could not resolve host: registry.test'; exit 6; }}"
+    return worker(*names, branch="main", check=f"{fetch}; ! ls *.bad", stack=True)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_set_up", [True, False])
+def test_a_commit_that_has_passed_gets_no_repair_while_no_lander_reaches_a_host(
+    worker, nodes, origin, outage, is_set_up
+):
+    anna, ben = (
+        downloading(worker, outage, "one", "anna"),
+        downloading(worker, outage, "two", "ben"),
+    )
+    if is_set_up:
+        acceptance.accept(anna.lander.repository, {})
+        acceptance.accept(ben.lander.repository, {})
+    anna.do(anna.client.new("First"), "touch first")
+    anna.land()
+    outage.touch()
+    for member, name in ((anna, "a"), (ben, "b")):
+        member.do(member.client.new(name), f"touch {name}")
+        member.land()
+        assert target(member)["failing"]["is_environment"] and target(member)["repair"] is None
+    assert target(ben)["failing"]["by"] == "ben"
+    outage.unlink()
+    downloading(worker, outage, "one", "anna").land()
+    assert files_on(origin) == {"first", "a", "b"}
+
+
+@pytest.mark.full
+def test_a_new_commit_that_cannot_reach_a_host_is_told_from_an_outage(worker, origin, outage):
+    check = f"test ! -e {outage} -a ! -e bad-url || {{ echo 'Connection refused'; exit 7; }}"
+    member = worker(branch="main", check=check, stack=True)
+    as_set_up(member)
+    push(origin, "touch bad-url")
+    member.workspace.early_check.confirm_repair(member.client)
+    outage.touch()
+    with pytest.raises(Unavailable, match="may be an outage"):
         member.workspace.early_check.confirm_repair(member.client)
 
 

@@ -110,6 +110,15 @@ def test_a_command_reaches_its_own_servers_but_no_socket_of_the_machine(site):
     assert server.requests == []
 
 
+def test_a_silent_failure_may_be_an_outage_only_if_the_command_has_used_a_host(site):
+    server = site.serve(site.folder)
+    site.sh(f"git config mesh.allowHost {server.host}")
+    shell = site.confine()
+    assert not shell.run("false", site.clone).may_be_outage
+    quiet = f"{FETCH} http://{server.host}/missing > /dev/null 2>&1; false"
+    assert shell.run(quiet, site.clone).may_be_outage
+
+
 def test_a_tunnel_carries_any_bytes_and_the_workers_own_proxy_still_applies(site, monkeypatch):
     (site.folder / "large").write_bytes(bytes(3_000_000))
     server, outer = site.serve(site.folder), site.serve(site.folder, "127.0.0.1")
