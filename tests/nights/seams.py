@@ -131,7 +131,7 @@ class Seams:
             (Home, "find_socket", lambda home: home.path),
             (client, "_call_jsonl", self.call),
             (Git, "_run", lambda git, *command: self.git(git, *command)),  # noqa: PLW0108
-            (http, "build_opener", lambda _: SimpleNamespace(open=self.request)),
+            (http, "build_opener", lambda *_: SimpleNamespace(open=self.request)),
         ]
         return replacing(self.night, replaced)
 
