@@ -49,7 +49,7 @@ _NETWORK = {"fetch", "push", "ls-remote"}
 #: Commands that change nothing, and whose answer depends only on the repository.
 _READING = {
     *("cat-file", "check-ref-format", "config", "diff-tree", "for-each-ref", "log", "ls-tree"),
-    *("grep", "merge-base", "rev-list", "rev-parse", "var", "version"),
+    *("grep", "merge-base", "rev-list", "rev-parse", "symbolic-ref", "var", "version"),
 }
 _WRITING = {
     "add",

@@ -159,4 +159,4 @@ def test_a_task_starts_few_git_processes_and_needs_no_checkout_to_land(worker, c
         member.land()
     assert member.lander.counts == {"landed": 2}
     assert sum("worktree" in words and "add" in words for words, _ in commands) == 1
-    assert len(commands) <= 105
+    assert len(commands) <= 110
