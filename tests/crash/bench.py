@@ -21,6 +21,7 @@ from mesh.core.effects import Log, Reply
 from mesh.core.events import Event
 from mesh.core.inputs import Address, LinkOpened, Now, Received
 from mesh.core.records import PutEntry, PutMeta, PutPending, Record
+from mesh.core.version import SOFTWARE
 from mesh.engine.engine import Engine, EngineConfig
 from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.messages import Entries, Hello, Push
@@ -149,7 +150,7 @@ class Bench:
         put = self.driver.inbox.put
         await put(LinkOpened(LINK, self.peer.public, False, None, b"h" * 32))
         roots = self.driver.engine.replica.port.roots()
-        hello = Hello(1, 1, 0, "test", 1, *roots, (None, None), (), "", TODAY_MS)
+        hello = Hello(1, 1, 0, SOFTWARE, 1, *roots, (None, None), (), "", TODAY_MS)
         await put(Received(LINK, encode_message(hello)))
         await self.settle()
 

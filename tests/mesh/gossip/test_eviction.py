@@ -22,7 +22,7 @@ SMALL = {"ALL_PAIRS_MAX": 4, "VIEW_MIN": 2, "VIEW_MAX": 3, "DENSE_MIN": 3, "LINK
 
 
 def held(region: str, *, is_urgent: bool = False, since_ms: int = NOW_MS) -> LinkInfo:
-    return LinkInfo(b"", region, since_ms, is_closable=True, is_urgent=is_urgent)
+    return LinkInfo(b"", region, since_ms, is_urgent=is_urgent)
 
 
 def gone(*links: LinkInfo, needed: set[int] | None = None) -> list[int]:
