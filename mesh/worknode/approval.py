@@ -15,7 +15,7 @@ from mesh.worknode.gates import Gate, checked_task, gates_over
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.parts import part_of
 from mesh.worknode.record import Worknode
-from mesh.worknode.store import STATUS, Store
+from mesh.worknode.store import Store
 from mesh.worknode.task_state import TaskState
 
 
@@ -72,8 +72,8 @@ def _completion(record: Worknode, task_state: TaskState) -> tuple[int, Dot] | No
     """
     if task_state.result is not None:
         return task_state.result.hlc, task_state.result.at
-    cell = record.register(*STATUS)
-    if cell is None:
+    change = task_state.latest_status_change
+    if change is None:
         return None
-    is_history = any(cell.hlc <= creation.hlc for creation in record.creates.values())
-    return None if is_history else (cell.hlc, cell.dot)
+    is_history = any(change.hlc <= creation.hlc for creation in record.creates.values())
+    return None if is_history else (change.hlc, change.at)

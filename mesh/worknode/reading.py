@@ -113,6 +113,8 @@ class FieldReader:
     def cell_keys(self) -> list[CellKey]:
         """Return the keys of all non-empty cells, sorted, including those of pending writes."""
         keys = [key for key, cell in self.cells.items() if not cell.empty()]
+        if self.status is not None and _STATUS_KEY not in keys:
+            keys.append(_STATUS_KEY)
         return sorted({*keys, *(row.cell[1] for row in self.rows)} if self.rows else keys)
 
     def register(self, ns: int, name: str) -> Value:
@@ -175,6 +177,7 @@ class FieldReader:
         )
 
 
+_STATUS_KEY: Final[CellKey] = (*STATUS, REGISTER)
 _NO_CELLS: Final[Mapping[CellKey, Cell]] = {}
 
 

@@ -92,6 +92,9 @@ class TaskState:
     outcomes: dict[Dot, str] = field(factory=dict)
     #: Claims that arrived after the task had ended, and so never held it.
     late: list[Dot] = field(factory=list)
+    #: The latest step, and the latest that is a status change, whether or not they had an effect.
+    latest: Step | None = None
+    latest_status_change: Step | None = None
     last: tuple[object, ...] = ()
 
     @classmethod
@@ -118,6 +121,7 @@ class TaskState:
     def apply(self, step: Step) -> None:
         """Apply the next claim, release, result or status change, in timestamp order."""
         self.last = sort_key(step, self.order)
+        self.latest = step
         self.outcomes[step.at] = COUNTS
         if step.code == OP_CLAIM:
             self.outcomes[step.at] = self._claim(step)
@@ -126,6 +130,7 @@ class TaskState:
         elif step.code == OP_RESULT:
             self._result(step)
         else:
+            self.latest_status_change = step
             self._set_status(step, step.value if isinstance(step.value, str) else "")
 
     def _author(self, step: Step) -> NodeKey:

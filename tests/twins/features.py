@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial, wraps
 from itertools import count
 from typing import Any, NamedTuple
@@ -22,12 +23,13 @@ from mesh.api.embedded import Node
 from mesh.api.sdk.app.invocations import invocations_of
 from mesh.api.sdk.serving import Dispatcher
 from mesh.replica.state.eviction import prepare_snapshot
+from mesh.replica.write.plan import Planner
 from mesh.worknode.declared import handler_of
 from mesh.worknode.hosts import majority_of
 from mesh.worknode.locks import LOCK
 from mesh.worknode.parts import has_ever_restarted
 from mesh.worknode.steps import STEPS
-from mesh.worknode.store import Store
+from mesh.worknode.store import STATUS, Store
 from mesh.worknode.tenants import tenant_of
 from mesh.worknode.text import id_bytes
 
@@ -60,6 +62,10 @@ class Feature:
     may_differ: tuple[MayDiffer, ...] = ()
     #: The stage in which `make test-full` tries the writing operations. `make slow` tries all.
     stage = "ready"
+
+    def in_force(self) -> AbstractContextManager[object]:
+        """Return what holds for the whole life of the twin's mesh."""
+        return nullcontext()
 
     def prepare(self, m: Any, swarm: str) -> None:
         """Set up the swarm, before it has tasks."""
@@ -165,6 +171,24 @@ class Eviction(Feature):
 
     def has_touched(self, store: Store, task: WorknodeId) -> bool:
         return task in store.worknodes.finished
+
+
+class WithoutEcho(Feature):
+    """No status write follows a claim, release or result, as for a member that has only CLAIM."""
+
+    name = "without_echo"
+    may_differ = (MayDiffer("The log has fewer writes", "audit.entries.did.* history.*"),)
+    stage = "done"
+
+    def in_force(self) -> AbstractContextManager[object]:
+        def allow(planner: Planner, perms: int) -> None:
+            planner.task_ops.check_permission(perms)
+            planner.echoes = False
+
+        return patch.object(Planner, "allow", allow)
+
+    def has_touched(self, store: Store, task: WorknodeId) -> bool:
+        return store.register(task, *STATUS) is None
 
 
 class Streams(Feature):
@@ -409,6 +433,7 @@ PLAIN = Feature()
 FEATURES = (
     Restart(),
     Eviction(),
+    WithoutEcho(),
     Streams(),
     Linger(),
     Tenants(),

@@ -120,6 +120,7 @@ def open_twin(feature: Feature, *, rounds: int, round_s: float) -> Iterator[Twin
     logging.disable(logging.ERROR)
     try:
         with (
+            feature.in_force(),
             Cluster([NODE], virtual=True) as cluster,
             # On a busy machine, a slow import would let the clock run in only one of the twins.
             patiently(),

@@ -38,7 +38,6 @@ from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
 from mesh.worknode.steps import divide_steps, has_steps
-from mesh.worknode.store import STATUS
 from mesh.worknode.task import Row, row_of
 from mesh.worknode.task_state import COMPLETED, ENDED, Step, is_ok
 from mesh.worknode.text import Json
@@ -331,10 +330,10 @@ class ItemReader:
                 took_s=took_s(replica, task),
             )
         elif item.state is State.DONE:
-            cell = store.register(task, *STATUS)
-            assert cell is not None, "its status was set by hand"
-            actor = item.actor(replica.author_of(cell.dot), b"")
-            at_ms = milliseconds(cell.hlc)
+            change = store.task_state(task).latest_status_change
+            assert change is not None, "its status was set by hand"
+            actor = item.actor(replica.author_of(change.at), b"")
+            at_ms = milliseconds(change.hlc)
             item.completion = Completion(
                 actor, at_ms, is_claimed=False, is_agent=False, took_s=None
             )

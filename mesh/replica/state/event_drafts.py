@@ -77,13 +77,15 @@ class EventDrafts:
         elif isinstance(payload, Claim | Result):
             ended = "task.claimed" if isinstance(payload, Claim) else _ENDED[payload.ok]
             self._others.append((ended, op.node, payload.attempt))
+            self._note_field(op.node, "status")
         elif isinstance(payload, Release):
             self._others.append(("task.released", op.node, ()))
+            self._note_field(op.node, "status")
         elif (name := getattr(payload, "name", "")) not in BOOKKEEPING:
-            names = self._fields.get(op.node)
-            if names is None:
-                names = self._fields[op.node] = {}
-            names[name] = None
+            self._note_field(op.node, name)
+
+    def _note_field(self, node: WorknodeId, name: str) -> None:
+        self._fields.setdefault(node, {})[name] = None
 
     def note_fields(self, written: Iterable[tuple[WorknodeId, str]]) -> None:
         """Record plain writes, given as (item, field name)."""

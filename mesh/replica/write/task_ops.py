@@ -158,8 +158,8 @@ class TaskOpPlanner:
         """
         Return a write of a task's status field, to follow a claim, release or result of the task.
 
-        *index* is that operation's position in the same entry. Nodes of older versions read only
-        the status field, not claims and results.
+        *index* is that operation's position in the same entry. This release reads no such echo,
+        but 0.11.0 dates a task's end by it. Stop writing it once `OLDEST` has passed 0.11.0.
         """
         status = self.store.task_state(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))
