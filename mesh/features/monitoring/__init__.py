@@ -20,6 +20,7 @@ Health:
 - `alerts` is the state machine that turns problems into alerts, without repeats or flapping.
 - `open_alerts` keeps the alerts that have not ended across a restart.
 - `peer_down` decides that a member is down, and which of its peers reports that.
+- `versions` describes the members that work apart because a version is too old.
 
 Telling people:
 

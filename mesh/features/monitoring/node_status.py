@@ -97,7 +97,8 @@ class NodeStatus(TypedDict):
     inputs_waiting: int
     subscribers: int
     dials: NotRequired[list[DialStatus]]
-    outdated: NotRequired[list[MemberRef]]
+    #: The members that this node refuses for their version.
+    outdated: list[MemberRef]
     requests: NotRequired[list[JoinRequestStatus]]
     provisional: NotRequired[bool | None]
     #: Why this node was revoked; empty if it was not.
