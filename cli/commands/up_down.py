@@ -249,7 +249,7 @@ def down(app: App) -> None:
     def request_stop(_: float = 0.0) -> bool:
         """Ask the node to stop, and return whether it responded; a starting node cannot yet."""
         nonlocal data
-        socket_path = home.find_socket()
+        socket_path = home.find_socket() or home.find_socket_of_first_release()
         if socket_path is not None:
             with contextlib.suppress(client.NotRunning):
                 data = client.call(socket_path, "down", {}, warn=app.note)

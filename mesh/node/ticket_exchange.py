@@ -122,9 +122,7 @@ class _Search:
         try:
             outcome, text = await connection.receive(EXCHANGED)
         except HandshakeFailed:
-            raise HandshakeFailed(
-                "it is busy, is older than 0.5.0, or has not received the ticket's record"
-            ) from None
+            raise HandshakeFailed("it is busy, or has not received the ticket's record") from None
         scope = self.nursery.cancel_scope
         if outcome == Exchanged.TICKET:
             fresh, _ = read_ticket(str(text))

@@ -271,12 +271,6 @@ class Home:
         with suppress(FileExistsError):
             (self._short_folder / self._hashed).symlink_to(self._run_path)
 
-    def _legacy_sockets(self) -> list[Path]:
-        """Return where version 0.1 put the node's socket if the home's path was long."""
-        runtime = (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}")
-        folders = [Path(candidate) / NAME for candidate in runtime if Path(candidate).is_absolute()]
-        return [folder / f"{self._hashed}.sock" for folder in (*folders, self._short_folder)]
-
     def seed(self) -> bytes:
         """
         Return the node's 32-byte private key seed.
@@ -320,11 +314,17 @@ class Home:
                 return self.socket_path
         except OSError as error:
             raise _folder_error(self._run_path, "look for the socket", error) from error
-        for path in () if self._is_short else self._legacy_sockets():
+        return None
+
+    def find_socket_of_first_release(self) -> Path | None:
+        """Return the socket of a node of 0.1.0 in a home with a long path, for `mesh down`."""
+        runtime = (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}")
+        folders = [Path(candidate) / NAME for candidate in runtime if Path(candidate).is_absolute()]
+        for folder in (*folders, self._short_folder):
             # Skip another user's folder, such as XDG_RUNTIME_DIR after `su`.
             with suppress(OSError):
-                if path.is_socket():
-                    _refuse_exposed_folder(path.parent)
+                if (path := folder / f"{self._hashed}.sock").is_socket():
+                    _refuse_exposed_folder(folder)
                     return path
         return None
 

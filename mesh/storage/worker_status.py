@@ -137,8 +137,7 @@ class StatusWriter:
 def parse_status(text: bytes) -> WorkerStatus | None:
     """Return None for an invalid text, as of a file that is being written. Ignore unknown keys."""
     try:
-        # A worker of 0.10.0 has no groups.
-        fields = {"paused_groups": [], "takes_other_groups": False, **json.loads(text)}
+        fields = json.loads(text)
         status = WorkerStatus(*(fields[name] for name in WorkerStatus._fields))
         steps = tuple(RunningStep(*step) for step in status.steps)
     except (ValueError, LookupError, TypeError):

@@ -10,6 +10,8 @@ and one that advances in other long work sends an empty text now and then. An er
 `status`. Requests on one connection are answered in order. This protocol exists because HTTP costs
 several times as much as most operations.
 
+A request may name its program's `version`, and is refused if that is too old.
+
 The request `confine` limits all later ones on its connection; see `mesh.operations.attempt_scope`.
 """
 
@@ -37,7 +39,7 @@ from mesh.core.progress import report_activity_to, report_progress_to
 from mesh.operations.attempt_scope import AttemptToken, attempt_token
 from mesh.operations.envelope import dump, failure, status_of, success
 from mesh.operations.spec import Operation
-from mesh.operations.version import CONFINE, VERSION
+from mesh.operations.version import CONFINE, VERSION, require_supported_program
 
 _READ_BYTES: Final = 64 * 1024
 #: How often a long call shows that it is advancing; far less than its client waits in silence.
@@ -96,6 +98,7 @@ class JsonLinesConnection:
                 "the request is not a JSON object",
                 hint='send one per line, such as {"op": "status"}',
             )
+        require_supported_program(request.get("version"))
         if request.get("op") == CONFINE and self._token is None:
             self._token = attempt_token(self.calls.node.replica, request.get("arguments"))
             await self._send(success({"under": self._token.under}), 200)

@@ -170,7 +170,7 @@ async def step_question(context: Context, args: StepsQuestionArgs) -> StepQuesti
                 text += ASKED_AGAIN
             await _ask(context, task_id, text, own.attempt, terms)
         await node.settled()
-        # A worker of 0.7.0 does not say which questions are its line's.
+        # A line with too many open questions names none, and then none is closed.
         own_questions = {f"{args['era']} {key}" for key in args["own_questions"] or ()}
         await step_questions.withdraw_other_lines(context, task_id, own_questions or None)
     return {**result, "is_open": True}

@@ -89,10 +89,7 @@ async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
             state = claim_state(context, *run)
             found = _status(context, task, state)
             if state is ClaimState.HELD and (why := stop_reason(context, task)):
-                # A worker of an earlier release ignores `stop`, so report the claim as withdrawn.
-                # That worker then ends the command, and gives the claim up when its next request
-                # for a task returns the same claim.
-                found = {"state": ClaimState.WITHDRAWN, "stop": why}
+                found["stop"] = why
             if found != told:
                 told = found
                 await context.emit(found)

@@ -3,33 +3,28 @@
 from __future__ import annotations
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
-from crdt.cells import REGISTER
 from mesh.core.errors import NotFound, Precondition, UsageError
-from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
+from mesh.core.writes import AddToSet, RemoveFromSet, Write
 from mesh.features.index.service import index_of
 from mesh.operations.args import RedactArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.names import short_id
-from mesh.worknode.reading import read_fields
 from mesh.worknode.redaction import (
     POINTER,
-    REDACTED,
     REDACTIONS,
     REDACTIONS_MAX,
     SECRET_CHARS_MIN,
     redactions,
 )
 from mesh.worknode.resolve import resolve
-from mesh.worknode.view import HIDDEN, WorknodeSummary
+from mesh.worknode.view import WorknodeSummary
 
 
 class Redaction(WorknodeSummary):
-    """The response of `mesh redact`: whether the secret is hidden, and the fields rewritten."""
+    """The response of `mesh redact`: the item, and whether the secret is hidden."""
 
     redacted: bool
-    overwritten: list[str]
 
 
 async def redact(context: Context, args: RedactArgs) -> Redaction:
@@ -47,8 +42,7 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
     redacted = redactions(replica)
     root = replica.store.root
     existing = [pointer for pointer, text in redacted.items() if text == secret]
-    overwrites = [] if args["undo"] else _overwrites(replica, item, secret)
-    writes: list[Write] = [*overwrites]
+    writes: list[Write] = []
     if args["undo"]:
         if not existing:
             raise NotFound(
@@ -70,7 +64,6 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
     return {
         **context.views().brief(item),
         "redacted": not args["undo"],
-        "overwritten": [write.name for write in overwrites],
     }
 
 
@@ -84,20 +77,3 @@ def _pointer(replica: Replica, item: WorknodeId, secret: str) -> bytes:
         f"the text does not occur in the history of {short_id(replica, item)}",
         hint="find the item with `mesh search`; for an attached file or log use `mesh file delete`",
     )
-
-
-def _overwrites(replica: Replica, item: WorknodeId, secret: str) -> list[SetRegister]:
-    """
-    Return writes that replace a secret in an item's text fields with a placeholder.
-
-    Nodes of version 0.1.0 do not support redaction, but they apply these ordinary writes.
-    """
-    fields = read_fields(replica, item)
-    return [
-        SetRegister(item, ns, name, text.replace(secret, REDACTED))
-        for ns, name, type_code in fields.cell_keys()
-        if (ns, type_code) == (NS_PLAIN, REGISTER)
-        and not name.startswith(HIDDEN)
-        and isinstance(text := fields.register(ns, name), str)
-        and secret in text
-    ]

@@ -34,7 +34,7 @@ from mesh.worknode.store import Store
 FOLD_VERSION: Final = 9
 #: The format in which only tasks are evicted. It is read, but no longer written.
 FOLD_VERSION_TASKS_ONLY: Final = 8
-#: The format of 0.1.0, which lacks the last part. It is still written if there are no stored pages.
+#: The format of 0.1.0, which lacks the last part. It is read, but no longer written.
 FOLD_VERSION_UNPAGED: Final = 7
 _DEPTH_MAX: Final = 8
 #: An extra verdict value: valid under an authority other than the author's.
@@ -70,15 +70,14 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
     for n in entry_store.table.adopted:
         verdicts[n] = _ADOPTED
     parked = tuple(sorted(entry_store.table.parked))
-    version = FOLD_VERSION if store.pages else FOLD_VERSION_UNPAGED
-    labels = (version, rules, (bytes(verdicts), bytes(entry_store.table.required)), parked)
+    labels = (FOLD_VERSION, rules, (bytes(verdicts), bytes(entry_store.table.required)), parked)
     entry_store.claims.refresh()
     rows = (births, worknodes, waiting, tuple(sorted(entry_store.claims.open)))
     table, pages = snapshot_index.dump(entry_store)
     moves = tuple((move.key, move.child, move.parent, move.meta) for move in store.tree.moves())
     unapproved = tuple(sorted(store.maybe_unapproved))
     on_disk = (bytes(store.pages.checksums), store.worknodes.finished.dump(), unapproved)
-    data = encode_trusted((*labels, *rows, moves, table, *([on_disk] if store.pages else [])))
+    data = encode_trusted((*labels, *rows, moves, table, on_disk))
     return PutSnapshot(entry_store.table.last, data, pages + store.pages.for_snapshot())
 
 

@@ -281,7 +281,7 @@ def test_a_running_node_of_version_0_1_is_found(
     folder.mkdir(mode=0o700, parents=True)
     hashed = hashlib.blake2b(os.fsencode(home.path), digest_size=10).hexdigest()
     bind(folder / f"{hashed}.sock")
-    assert home.find_socket() == folder / f"{hashed}.sock"
+    assert home.find_socket_of_first_release() == folder / f"{hashed}.sock"
 
 
 @pytest.mark.parametrize("trap", ["open", "link", "foreign"])

@@ -158,7 +158,7 @@ def test_inaccessible_runtime_folder_is_tolerated(
     runtime.mkdir()
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
     with inaccessible(runtime), unprivileged():
-        assert Home(folder / ("a-long-name" * 10)).find_socket() is None
+        assert Home(folder / ("a-long-name" * 10)).find_socket_of_first_release() is None
 
 
 # ---- obstructing files

@@ -322,7 +322,7 @@ class Eligibility:
         if is_takeover and (obstacle := node.tasks.held_back(task_id, node.now().wall_ms)):
             return obstacle
         if row is not None and row.part is not None and not self.task_filter.parts:
-            why = "is a part of a restarted task, for Python loops of 0.10.0 or later"
+            why = "is a part of a restarted task, which only Python loops run"
             return Obstacle(WaitReason.ROLE, why)
         return (
             self._role(task_id)

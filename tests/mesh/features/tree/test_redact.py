@@ -46,7 +46,7 @@ async def test_every_view_hides_the_secret_until_it_is_undone(tmp_path):
         assert leaks >= {"show", "history", "list", "export"}
 
         result = await anna.do("redact", node=task, secret=f"{SECRET}\n")
-        assert (result["redacted"], result["overwritten"]) == (True, ["description"])
+        assert result["redacted"]
         await mesh.agree(anna, ben)
         for member in (anna, ben):
             assert not [
@@ -57,7 +57,8 @@ async def test_every_view_hides_the_secret_until_it_is_undone(tmp_path):
         assert fields["description"] == "Use (redacted) to log in"
 
         await anna.do("redact", node=task, secret=SECRET, undo=True)
-        assert SECRET in (await anna.do("show", node=task))["fields"]["comments"][0]["text"]
+        fields = (await anna.do("show", node=task))["fields"]
+        assert SECRET in fields["description"] and SECRET in fields["comments"][0]["text"]
 
 
 async def test_refusals_change_nothing(tmp_path):

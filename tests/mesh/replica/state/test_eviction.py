@@ -25,7 +25,7 @@ from mesh.replica.state import entry_index, eviction, paged_index
 from mesh.replica.state.compare import difference
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.load import load_entry_store
-from mesh.replica.state.snapshot import FOLD_VERSION, FOLD_VERSION_UNPAGED
+from mesh.replica.state.snapshot import FOLD_VERSION
 from mesh.worknode import finished_tasks, origin_index
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.file_index import FileIndex
@@ -294,11 +294,11 @@ def test_pages_stay_in_memory_until_their_snapshot_is_committed():
     assert len(list(harness.node.replica.table.ids)) == harness.node.replica.table.last + 1
 
 
-@pytest.mark.parametrize(("count", "version"), [(0, FOLD_VERSION_UNPAGED), (1, FOLD_VERSION)])
-def test_snapshot_without_stored_pages_keeps_the_released_format(count, version):
+@pytest.mark.parametrize("count", [0, 1])
+def test_a_snapshot_has_one_format_with_or_without_stored_pages(count):
     harness, _ = with_finished(count)
     save(harness)
-    assert harness.node.store.snapshot()[1][1] == version
+    assert harness.node.store.snapshot()[1][1] == FOLD_VERSION
 
 
 @pytest.mark.parametrize("damage", [b"", b"other bytes"])
