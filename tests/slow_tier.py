@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.released.release import COMMITS, LATEST, RELEASE
+from tests.released.release import COMMITS, FIRST, LATEST
 
-OTHER_RELEASES = tuple(release for release in COMMITS if release not in {RELEASE, LATEST})
+OTHER_RELEASES = tuple(release for release in COMMITS if release not in {FIRST, LATEST})
 
 
 # This runs before pytest applies `-m` and `-k`.

@@ -16,7 +16,7 @@ from statistics import median
 
 import mesh
 from tests.cli.machine import LOOPBACK_ONLY, Machine
-from tests.released.release import RELEASE, ReleasedMachine, release_python
+from tests.released.release import LATEST, ReleasedMachine, release_python
 
 ROUNDS = 7
 CLAIMS = 200
@@ -88,7 +88,7 @@ def main(tasks):
             for name, measure in measures.items():
                 rounds = [(measure(old), measure(new)) for _ in range(ROUNDS)]
                 before, now = map(median, zip(*rounds, strict=True))
-                print(f"{name}: {RELEASE} {before:.2f} ms, now {now:.2f} ms ({now / before:.2f}x)")
+                print(f"{name}: {LATEST} {before:.2f} ms, now {now:.2f} ms ({now / before:.2f}x)")
         finally:
             old.end()
             new.end()

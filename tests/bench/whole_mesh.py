@@ -41,7 +41,7 @@ from tests.bench.capacity.nodes import CURRENT, Node, wait_until
 from tests.bench.capacity.report import markdown
 from tests.bench.measure import cpu_s, machine
 from tests.bench.wan import SOURCES, Wan, launcher
-from tests.released.release import COMMITS
+from tests.released.release import LATEST
 
 #: One heartbeat interval.
 _IDLE_S: Final = 15
@@ -200,7 +200,7 @@ def main() -> None:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--nodes", nargs="+", type=int, default=(5, 30))
-    parser.add_argument("--version", choices=(CURRENT, *COMMITS), default=CURRENT)
+    parser.add_argument("--version", choices=(CURRENT, LATEST), default=CURRENT)
     parser.add_argument("--tasks", type=int, default=_BURST_TASKS, help="tasks in each burst")
     options, load = parser.parse_args(), os.getloadavg()[0]
     rows = [row for size in options.nodes for row in run(size, options.version, options.tasks)]

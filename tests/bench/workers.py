@@ -22,7 +22,7 @@ from mesh.storage import Home
 from tests.acceptance.machine import Caller
 from tests.bench.measure import Results, Row
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
-from tests.released.release import RELEASE, ReleasedMachine, release_environment
+from tests.released.release import LATEST, ReleasedMachine, release_environment
 
 PROCESSES, JOBS = 4, 25
 EDITS, EDIT_S = 50, 0.2
@@ -89,7 +89,7 @@ def _measure(machine: Machine, name: str) -> Iterator[Row]:
 def run_benchmark() -> Results:
     rows: list[Row] = []
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-        for name, kind in (("mesh", Machine), (f"mesh {RELEASE}", ReleasedMachine)):
+        for name, kind in (("mesh", Machine), (f"mesh {LATEST}", ReleasedMachine)):
             machine = kind(Path(folder) / kind.__name__)
             try:
                 rows += _measure(machine, name)

@@ -103,6 +103,8 @@ def _queries_since_0_6(ids):
         yield from _queries_since_0_9(ids)
     if "counting" in ids:
         yield from _queries_since_0_10(ids)
+    if "Billing" in ids:
+        yield from _queries_since_0_11(ids)
 
 
 def _queries_since_0_7(ids):
@@ -123,6 +125,15 @@ def _queries_since_0_9(ids):
 def _queries_since_0_10(ids):
     yield "show", {"node": ids["Translations"]}
     for name in ("counting", "counted", "on trial", "digest", "translated", "untranslated"):
+        yield "history", {"node": ids[name]}
+        yield "why", {"node": ids[name]}
+
+
+def _queries_since_0_11(ids):
+    for name in ("Billing", "Letters"):
+        yield "show", {"node": ids[name]}
+        yield "budget_show", {"node": ids[name]}
+    for name in ("sold", "sale unknown", "sale killed", "lock second"):
         yield "history", {"node": ids[name]}
         yield "why", {"node": ids[name]}
 

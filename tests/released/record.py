@@ -13,6 +13,7 @@ The keys, token and passphrase belong to a throwaway mesh.
 
 import contextlib
 import json
+import lzma
 import os
 import re
 import shlex
@@ -28,7 +29,14 @@ from pathlib import Path
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
-from tests.released import lasting_agents, refund_agent, release, replaying_agents, waiting_agents
+from tests.released import (
+    lasting_agents,
+    refund_agent,
+    release,
+    replaying_agents,
+    service_agents,
+    waiting_agents,
+)
 from tests.released.home import HERE, IMPORTED, archived_file
 from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
@@ -719,6 +727,14 @@ def _leave_lasting_agents(laptop, ids):
     _require_stages(laptop, ids, **lasting_agents.STAGES)
 
 
+def _leave_a_service(laptop, ids):
+    # A failed run's log has the path of this file.
+    program = shutil.copy(HERE / "service_agents.py", RECORDED_IN.parent)
+    ids |= json.loads(run_python(program, HOME))
+    wait_until(lambda: laptop.ok("show", ids["sale killed"])["stage"] != "running")
+    _require_stages(laptop, ids, **service_agents.STAGES)
+
+
 def _race_on_stops(laptop, ids):
     """Leave a pause that a resume had not seen, and a machine that is revoked with its ticket."""
     _create(laptop, ids, "metered", "contested")
@@ -857,6 +873,7 @@ def _write_home():
         _leave_replaying_agents(laptop, ids)
         _leave_waiting_agents(laptop, ids)
         _leave_lasting_agents(laptop, ids)
+        _leave_a_service(laptop, ids)
         _run_script(laptop, LIMITS, ids)
         _race_on_stops(laptop, ids)
         _change_the_check(laptop, ids)
@@ -940,14 +957,15 @@ def _record(name, write, answers):
     with tarfile.open(SAMPLES / f"{name}.tar.xz", "w:xz") as archive:
         archive.add(RECORDED_IN, ".", filter=_relocatable)
     for file, results in json.loads(run_python("-c", answers, HERE / "queries.py")).items():
-        lines = [f"{json.dumps(query)}: {json.dumps(result)}" for query, result in results.items()]
-        (SAMPLES / f"{file}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+        (SAMPLES / f"{file}.json.xz").write_bytes(lzma.compress(json.dumps(results).encode()))
     os.chdir(SAMPLES)
     shutil.rmtree(RECORDED_IN)
 
 
 def main():
     SAMPLES.mkdir(exist_ok=True)
+    for surface in HERE.glob("*/surface.json"):
+        surface.unlink()
     # The samples contain the path of the release's code.
     release.RELEASES = RECORDED_IN.with_name("releases")
     # The home stores the environment of the processes that it supervises.

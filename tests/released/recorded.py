@@ -1,6 +1,7 @@
 """Comparing today's output with what a release has recorded."""
 
 import json
+import lzma
 
 from tests.released.home import HERE
 from tests.released.sample import RECORDED_IN
@@ -12,7 +13,7 @@ INSTALLATION = ("version", "home", "free_bytes", "disk")
 
 
 def recorded(release, name):
-    return json.loads((HERE / release / f"{name}.json").read_text())
+    return json.loads(lzma.decompress((HERE / release / f"{name}.json.xz").read_bytes()))
 
 
 def relocated(results, folder):

@@ -22,8 +22,6 @@ HARNESS = (
 )
 #: The same for these helpers, which find the processes that a test has to end.
 HARNESS_NAMES = {"_has_children", "_is_node_of", "is_process_of"}
-#: The same for these helpers of the last release, which only wait. A release empties the set.
-REWRITTEN_WAITS = set()
 #: The same for these markers. With any of them, a test still runs in CI.
 HARNESS_MARKERS = ("pytest.mark.full", "pytest.mark.new_interpreter", "pytest.mark.quick")
 #: A test is the same after a name that it imports has moved within one of these packages.
@@ -75,7 +73,7 @@ def _lost(old, new, path):
         lost -= _gained(old, new)
     if path == MAIN_CONFTEST:
         lost = {statement for statement in lost if "fixture'" in statement.code}
-    return {statement.name for statement in lost} - HARNESS_NAMES - REWRITTEN_WAITS
+    return {statement.name for statement in lost} - HARNESS_NAMES
 
 
 @cache

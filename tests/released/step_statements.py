@@ -1,8 +1,8 @@
 """
-Handlers that each rely on one statement of the page on steps, as 0.8.0 has published it.
+Handlers that each rely on one statement of the page on steps.
 
 `python step_statements.py FOLDER begin` serves their tasks until each has asked or failed. With
-`resume`, it says yes to all questions, and prints how the tasks have ended. Any release since 0.8.0
+`resume`, it says yes to all questions, and prints how the tasks have ended. The last release
 can run either half.
 """
 

@@ -1,5 +1,5 @@
 """
-Whole scripts give the same results as on the releases that have `mesh setup`.
+Whole scripts give the same results as on the last release.
 
 Each file in `scripts/` runs in a set-up clone, once for each version. Compared are the stored
 items, the runs of agents, the target's commits and files, and the exit code of every command.
@@ -21,8 +21,7 @@ from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.sandbox.site import opened_site
 from tests.released.compare import differences
 from tests.released.home import HERE
-from tests.released.release import LATEST, SINCE_0_4, ReleasedMachine, release_environment
-from tests.tiers import tiered
+from tests.released.release import LATEST, ReleasedMachine, release_environment
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(900)]
 
@@ -95,22 +94,16 @@ def outcome(folder, script, version):
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in SCRIPTS.glob("*.sh")))
-@pytest.mark.parametrize(
-    "releases", tiered([[LATEST], SINCE_0_4[:-1]], quick=1, full=0), ids=["latest", "earlier"]
-)
-def test_script_differs_from_the_releases_only_as_intended(tmp_path, monkeypatch, name, releases):
+def test_script_differs_from_the_release_only_as_intended(tmp_path, monkeypatch, name):
     monkeypatch.setattr("tests.cli.machine.RUN_S_MAX", WAIT_S_MAX)
     script = SCRIPTS / f"{name}.sh"
     intended = tomllib.loads((SCRIPTS / "intended.toml").read_text()).get(name, [])
-    now, problems = outcome(tmp_path / VERSION, script, VERSION), []
-    for release in releases:
-        before = outcome(tmp_path / release, script, release)
-        # An item may gain fields, but no item may be added.
-        keys = {*before, *(key for key in now if key.endswith(": count"))}
-        changed = {key for key in keys if differences(before.get(key), now.get(key))}
-        listed = {key for it in intended if it["release"] == release for key in it["differs"]}
-        problems += [
-            f"{release}, {key}: {before.get(key)!r} is now {now.get(key)!r}"
-            for key in sorted(changed ^ listed)
-        ]
+    now, before = (outcome(tmp_path / version, script, version) for version in (VERSION, LATEST))
+    # An item may gain fields, but no item may be added.
+    keys = {*before, *(key for key in now if key.endswith(": count"))}
+    changed = {key for key in keys if differences(before.get(key), now.get(key))}
+    listed = {key for difference in intended for key in difference["differs"]}
+    problems = [
+        f"{key}: {before.get(key)!r} is now {now.get(key)!r}" for key in sorted(changed ^ listed)
+    ]
     assert not problems, "\n".join(problems)

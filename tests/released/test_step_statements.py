@@ -1,4 +1,4 @@
-"""What the page on steps of 0.8.0 says holds for tasks that pass between it and this version."""
+"""What the page on steps says holds for tasks that pass from the last release to this version."""
 
 import json
 import os
@@ -9,7 +9,7 @@ import pytest
 
 from tests.cli.machine import ROOT
 from tests.released import step_statements
-from tests.released.release import release_environment
+from tests.released.release import LATEST, release_environment
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -23,10 +23,10 @@ def run(version, folder, half):
 @pytest.mark.parametrize(
     ("first", "second"),
     [
-        pytest.param("0.8.0", "current", marks=pytest.mark.full),
+        pytest.param(LATEST, "current", marks=pytest.mark.full),
         pytest.param("current", "current", marks=pytest.mark.slow),
         # This shows that the handlers expect what the release has done.
-        pytest.param("0.8.0", "0.8.0", marks=pytest.mark.slow),
+        pytest.param(LATEST, LATEST, marks=pytest.mark.slow),
     ],
 )
 def test_each_statement_holds(tmp_path, first, second):
@@ -37,7 +37,4 @@ def test_each_statement_holds(tmp_path, first, second):
         found, reason = outcomes[name]
         if (found, bool(reason)) != (promised, bool(fails)) or fails not in reason:
             broken[name] = (found, reason)
-    if second == "0.8.0":
-        # That release has no stored order, so it raises the errors before the result is read.
-        del broken["a_task_group_gets_its_results_and_errors"]
     assert not broken, json.dumps(broken, indent=1)

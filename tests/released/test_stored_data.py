@@ -6,6 +6,7 @@ import re
 import sqlite3
 from collections import Counter
 from contextlib import closing
+from decimal import Decimal
 
 import pytest
 
@@ -18,6 +19,7 @@ from mesh.worknode.text import id_bytes
 from tests.mesh.integrations.conftest import model  # noqa: F401 - a fixture
 from tests.mesh.integrations.desk import results as tool_results
 from tests.mesh.integrations.frameworks import FRAMEWORKS
+from tests.released import service_agents
 from tests.released.compare import differences
 from tests.released.home import HERE
 from tests.released.lasting_agents import counter_agent, digest_agent, trial_agent
@@ -32,9 +34,11 @@ from tests.released.release import (
     SINCE_0_8,
     SINCE_0_9,
     SINCE_0_10,
+    SINCE_0_11,
 )
 from tests.released.replaying_agents import credit_agent, framework_agent
 from tests.released.sample import stop_clock, unpack
+from tests.released.service_agents import Receipt, order_of
 from tests.released.waiting_agents import (
     CUBES,
     SLEEP_DAYS,
@@ -158,7 +162,9 @@ def test_home_gives_the_released_results(tmp_path, facts, release):
 
 
 @pytest.mark.every_release
-@pytest.mark.parametrize("release", [path.parent.name for path in HERE.glob("*/lifecycles.json")])
+@pytest.mark.parametrize(
+    "release", [path.parent.name for path in HERE.glob("*/lifecycles.json.xz")]
+)
 async def test_every_task_reads_as_in_the_release(tmp_path, release):
     results = relocated(await read_lifecycles(tmp_path / "home"), tmp_path)
     expected = corrected(release, recorded(release, "lifecycles"))
@@ -439,3 +445,47 @@ def test_a_swarm_with_shares_by_region_waits_for_its_absent_member(m, facts):
     m.update(ids["Translations"], set={"when_apart": "continue"})
     m.serve(lambda task: served.append(task.id), under=ids["Translations"], until_empty=True)
     assert served == [ids["untranslated"]]
+
+
+@pytest.mark.parametrize("release", SINCE_0_11)
+def test_typed_tasks_resume_and_only_a_yes_repeats_a_payment(m, facts):
+    ids, effects = facts["ids"], []
+    service = service_agents.shop(effects.append)
+    assert service.sell.result(m, ids["sold"]) == Receipt("sold", Decimal("24.90"))
+    assert service.sell.submit(m, order_of("sold"), tenant="initech", key="sold") == ids["sold"]
+    m.answer(ids["sale paid"], "yes")
+    service.app.serve(m, service.sell, until_empty=True, linger=0)
+    assert service.sell.result(m, ids["sale paid"]) == Receipt("paid", Decimal("24.90"))
+    assert (effects, m.show(ids["sale unknown"]).stage) == (["ship paid"], "needs_answer")
+
+
+@pytest.mark.parametrize("release", SINCE_0_11)
+def test_a_payment_without_a_result_is_not_made_again(tmp_path, monkeypatch, facts):
+    ids, effects = facts["ids"], []
+    # A later run waits until the call is two minutes old.
+    stop_clock(monkeypatch, {"now_ms": facts["now_ms"] + 600_000})
+    service = service_agents.shop(effects.append)
+    with mesh.init(home=tmp_path / "home", listen=(), mdns=False) as m:
+        service.app.serve(m, service.sell, until_empty=True, linger=0)
+        assert (effects, m.show(ids["sale killed"]).stage) == ([], "needs_answer")
+
+
+@pytest.mark.parametrize("release", SINCE_0_11)
+def test_a_locks_line_keeps_its_order(m, facts):
+    ids, effects = facts["ids"], []
+    service = service_agents.shop(effects.append)
+    service.app.serve(m, service.edit, jobs=3, until_empty=True, linger=0)
+    assert effects == []
+    m.send(ids["lock holder"], "now")
+    service.app.serve(m, service.edit, jobs=3, until_empty=True, linger=0)
+    assert effects == ["write holder", "write second", "write third"]
+
+
+@pytest.mark.parametrize("release", SINCE_0_11)
+def test_steps_that_were_stored_without_replay_are_not_repeated(m, facts):
+    ids, effects = facts["ids"], []
+    m.answer(ids["plain steady"], "yes")
+    m.serve(
+        service_agents.plain_agent(effects.append, run=2), under=ids["Letters"], until_empty=True
+    )
+    assert (effects, m.show(ids["plain steady"]).stage) == (["send"], "done")

@@ -36,7 +36,7 @@ from tests.bench.capacity.homes import aged_home
 from tests.bench.capacity.nodes import CURRENT, MODES
 from tests.bench.capacity.trial import Plan, run_trial
 from tests.bench.measure import machine
-from tests.released.release import COMMITS, LATEST
+from tests.released.release import LATEST
 
 
 def main(arguments: Sequence[str]) -> None:
@@ -46,7 +46,7 @@ def main(arguments: Sequence[str]) -> None:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("--versions", nargs="+", choices=(CURRENT, *COMMITS), default=(CURRENT, LATEST))
+    add("--versions", nargs="+", choices=(CURRENT, LATEST), default=(CURRENT, LATEST))
     add("--modes", nargs="+", choices=MODES, default=("kilobyte", "serve"))
     add("--tasks", type=int, default=100_000, help="finished tasks in each home")
     add("--keep", type=Path, metavar="FOLDER", help="keep recordings and homes, and reuse them")

@@ -36,7 +36,7 @@ from tests.bench.capacity.nodes import (
 )
 from tests.bench.capacity.replay import Recording
 from tests.bench.capacity.workload import AGENTS, SERVE, TASK_S
-from tests.released.release import COMMITS
+from tests.released.release import LATEST
 
 #: The limit on the CPU time for writing a home's history.
 BUILD_S_MAX: Final = 1_200.0
@@ -116,7 +116,7 @@ if __name__ == "__main__":
     parser.add_argument("folder", type=Path)
     parser.add_argument("--mode", choices=MODES, default="plain")
     parser.add_argument("--tasks", type=int, default=100_000)
-    parser.add_argument("--version", choices=(CURRENT, *COMMITS), default=CURRENT)
+    parser.add_argument("--version", choices=(CURRENT, LATEST), default=CURRENT)
     options = parser.parse_args()
     aged = aged_home(options.folder, options.version, options.mode, options.tasks)
     print(f"{aged.path}: {aged.tasks:,} tasks of {aged.recording.entries_per_task:.2f} entries")

@@ -30,7 +30,7 @@ from tests.bench.capacity.workload import (
 from tests.bench.measure import cpu_s
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
-from tests.released.release import SINCE_0_4, release_environment
+from tests.released.release import release_environment
 
 CURRENT: Final = "current"
 _LAZY: Final = "lazy_index = true\n"
@@ -255,7 +255,7 @@ class Project:
         options, script, *_ = MODES[self._mode]
         script = f"echo >> {shlex.quote(str(self._starts))}\n{script}"
         words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
-        words += ("--no-keep-awake",) if self._node.version in {CURRENT, *SINCE_0_4} else ()
+        words += ("--no-keep-awake",)
         return self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone)
 
     def wait_until_done(self) -> None:

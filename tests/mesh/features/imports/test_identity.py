@@ -8,7 +8,7 @@ import pytest
 
 from tests.cli.machine import Machine
 from tests.mesh.features.imports.importing import exported, import_text, offline_member
-from tests.released.release import ReleasedMachine
+from tests.released.release import FIRST, ReleasedMachine
 
 LOGIN = "# Login\n- [ ] Write tests\n"
 PAYMENT = "# Payment\n- [ ] Write tests\n"
@@ -76,7 +76,11 @@ async def test_the_tree_and_the_backlog_have_the_order_of_the_file(tmp_path: Pat
 @pytest.mark.full
 @pytest.mark.integration
 def test_a_list_that_the_last_release_imported_is_recognized(tmp_path: Path) -> None:
-    old, new, file = ReleasedMachine(tmp_path / "a"), Machine(tmp_path / "a"), tmp_path / "a.md"
+    old, new, file = (
+        ReleasedMachine(tmp_path / "a", FIRST),
+        Machine(tmp_path / "a"),
+        tmp_path / "a.md",
+    )
     file.write_text(f"{LOGIN}- [ ] ~~Drop it~~\n{PAYMENT}- [ ] T001 [P] Model\n")
     old.ok("init", "--name", "acme")
     assert old.ok("import", str(file))["created"] == 6
