@@ -69,6 +69,11 @@ class Hiccups:
         hiccup = self._current
         return hiccup if hiccup is not None and now.mono_ms < hiccup.ends_ms else None
 
+    def has_whole_allowance(self, now: Now) -> bool:
+        """Whether there is no hiccup, and no earlier one would shorten the next."""
+        is_whole = self._allowance_ms(now) == WAIT_BEATS_MAX * self.beats.beat_ms
+        return is_whole and self._current is None
+
     def review(self, now: Now) -> None:
         had_contact = self.has_contact
         self.has_contact = bool(self.beats.links) and not self.is_stalled()

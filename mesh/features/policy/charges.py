@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache, partial
 from heapq import merge
+from itertools import islice
 from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import WorknodeId
@@ -149,3 +151,17 @@ def room_at_ms(node: Node, spending: Spending) -> int | None:
             if all(used[unit] < limit for unit, limit in budget.limits.items()):
                 return charge.at_ms + period_ms
     return now_ms + period_ms
+
+
+def next_relief_ms(node: Node, spending: Spending) -> float:
+    """Return when a run or a machine's share next leaves a budget's period; infinite if never."""
+    if not spending.budget.period_s:
+        return math.inf
+    period_ms = 1_000 * spending.budget.period_s
+    since_ms = node.now().wall_ms - period_ms
+    times_ms = [
+        *(it.at_ms for it in PrunedSpending.of(node).charges(spending.subtree, since_ms)),
+        *(it.at_ms for it in islice(_charges(node, spending.subtree, since_ms, INT_MAX), 1)),
+        *(it.since_ms for it in spending.shares if it.since_ms > since_ms),
+    ]
+    return min(times_ms, default=math.inf) + period_ms

@@ -12,5 +12,6 @@ sleep or a descriptor.
 | `outside` | Knows when another process owes an answer, for which the clock must wait |
 | `holdings` | Frees the sockets and SQLite locks of a killed program |
 | `patches` | Connects the process's clocks, waits and chance to `turns`, during a block |
+| `sleeps` | Lets the sleeps of programs follow the wall clock, and so its leaps |
 | `leaps` | Finds the time to which the wall clocks of an idle mesh may leap |
 """

@@ -9,6 +9,7 @@ a module has kept works in later blocks too, and does what the original does bet
 from __future__ import annotations
 
 import _thread
+import asyncio
 import logging
 import math
 import os
@@ -44,7 +45,7 @@ from mesh.api.sdk.spending import free_models
 from mesh.api.socket import server
 from mesh.core.errors import Precondition
 from mesh.features.agents import prices
-from mesh.testing.virtual import holdings
+from mesh.testing.virtual import holdings, sleeps
 from mesh.testing.virtual.outside import Outside
 from mesh.testing.virtual.turns import GROUP, MEMBERS, REAL, Group, Member, ProgramEnded, Turns
 from mesh.testing.virtual.watchdog import watch
@@ -54,7 +55,6 @@ _UNWINDINGS_MAX: Final = 10
 _UNWINDING_S: Final = 10.0
 #: These modules keep the originals: those that define them, and pytest's stopwatch.
 _UNTOUCHED: Final = frozenset({"_thread", "_queue", "posix", "_pytest.timing", __name__})
-_OWN_PACKAGES: Final = frozenset({"mesh", "capability", "crdt"})
 #: The attributes of a pool that belong to its threads.
 _POOL_STATE: Final = ("_work_queue", "_idle_semaphore", "_threads", "_shutdown_lock")
 #: The names that the patches rely on, although no manual promises them, by module.
@@ -104,15 +104,6 @@ def _nanoseconds(real: Callable[[], int]) -> int:
     return real() if me is None else (me.turns.now_us - me.lag_us) * 1_000
 
 
-def _sleep(real: Callable[[float], None], seconds: Any) -> None:
-    me = MEMBERS.get(get_ident())
-    # The original raises the errors for bad input.
-    if me is None or not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
-        real(seconds)
-    else:
-        me.turns.wait(me, bool, seconds)
-
-
 def _urandom(real: Callable[[int], bytes], size: int) -> bytes:
     me = MEMBERS.get(get_ident())
     return real(size) if me is None else me.turns.entropy(_consumer()).randbytes(size)
@@ -128,7 +119,7 @@ def _consumer() -> str:
     for frame, _ in traceback.walk_stack(sys._getframe(2)):  # noqa: SLF001 - it is documented
         package = str(frame.f_globals.get("__name__")).partition(".")[0]
         if package not in sys.stdlib_module_names:
-            return "" if package in _OWN_PACKAGES else f" {package}"
+            return "" if package in sleeps.OWN_PACKAGES else f" {package}"
     return ""
 
 
@@ -199,7 +190,9 @@ _FUNCTIONS: Final = tuple(
         (time.perf_counter, _seconds),
         (time.monotonic_ns, _nanoseconds),
         (time.perf_counter_ns, _nanoseconds),
-        (time.sleep, _sleep),
+        (time.sleep, sleeps.sleep),
+        (asyncio.sleep, sleeps.sleep_in_asyncio),
+        (trio.sleep, sleeps.sleep_in_trio),
         (os.urandom, _urandom),
         (select.select, _select),
         (sqlite3.connect, holdings.connect),

@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from random import Random
 from types import SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 #: The real clock, sleep and lock. They are in a namespace, since `patches` would replace them if
 #: they were globals of this module.
@@ -55,6 +55,14 @@ class Group:
 
 #: The program that the calling code belongs to. A thread inherits it from the one that starts it.
 GROUP: Final[ContextVar[Group | None]] = ContextVar("mesh program", default=None)
+
+
+class Alarm(NamedTuple):
+    """A program's sleep until the wall time *end_ns*. *ring* makes it read the clock again."""
+
+    group: Group
+    end_ns: int
+    ring: Callable[[], object]
 
 
 class Member:
@@ -113,6 +121,7 @@ class Turns:
         shared: What each program has in place of a process-wide object. `closing` closes those.
         real_s: For how long the clock has run at real speed, by cause.
         waits: How many waits have begun.
+        alarms: The sleeps that a leap shortens; see `sleeps`.
         has_bytes_in_flight: A member has sent something over loopback TCP since the last jump.
     """
 
@@ -129,6 +138,7 @@ class Turns:
         self.now_us = math.ceil(REAL.monotonic() * 1e6) if is_from_now else _START_US
         self.real_s: dict[str, float] = defaultdict(float)
         self.waits = 0
+        self.alarms: list[Alarm] = []
         self.shared: dict[tuple[Group | None, object], Any] = {}
         self.closing = ExitStack()
         self.has_bytes_in_flight = False
@@ -158,8 +168,18 @@ class Turns:
         return self._entropy[consumer]
 
     def leap(self, seconds: float) -> None:
-        """Set the wall clock forward, but not the monotonic clock."""
+        """Set the wall clock forward, but not the monotonic clock, and ring the alarms."""
         self._wall_offset_us += max(0, math.ceil(seconds * 1e6))
+        for alarm in self._live_alarms():
+            alarm.ring()
+
+    def next_alarm_s(self) -> float:
+        """Return the time until the first sleep of a program ends; infinite if none sleeps."""
+        end_ns = min((alarm.end_ns for alarm in self._live_alarms()), default=math.inf)
+        return (end_ns - self.wall_ns()) / 1e9
+
+    def _live_alarms(self) -> list[Alarm]:
+        return [alarm for alarm in self.alarms.copy() if not alarm.group.is_killed]
 
     # -- the members ----------------------------------------------------------------------------
 
