@@ -6,8 +6,9 @@ of the new text, followed by the ids of the versions that it was edited from. Se
 mean concurrent edits. Only then does a reader fetch their texts and common ancestor from the log.
 
 The merge happens on read, and the next edit stores it. Nodes that wrote merges by themselves would
-keep answering each other. A text written without a version, as by an import or by 0.1.0, replaces
-earlier ones like any register value.
+keep answering each other. A text written without a version, as at an item's creation, replaces
+earlier ones like any register value. An import merges with edits, but not with another import: of
+those, the register has the one that is the latest in their source.
 """
 
 from __future__ import annotations
@@ -34,6 +35,8 @@ VERSION_CELLS: Final[Mapping[str, CellKey]] = {
     for name in ("description", "notes", "design", "acceptance_criteria", "body")
 }
 _DIGEST_BYTES: Final = 16
+#: Ends the version of an import, in the place of a further parent.
+_IMPORTED: Final = bytes(_DIGEST_BYTES)
 #: Levels of merging several common ancestors with each other. Below them, the first one is used.
 _DEPTH_MAX: Final = 4
 
@@ -69,7 +72,10 @@ def live_versions(cells: Mapping[CellKey, Cell], name: str, stored: Value) -> li
     )
     versions = list(dict.fromkeys(version for _, version in stamped))
     digest = _digest(stored or None)
-    return versions if any(version.startswith(digest) for version in versions) else []
+    own = [version for version in versions if version.startswith(digest)]
+    if any(version.endswith(_IMPORTED) for version in own):
+        return [it for it in versions if it in own or not it.endswith(_IMPORTED)]
+    return versions if own else []
 
 
 def new_version(
@@ -85,6 +91,15 @@ def new_version(
     parents = live_versions(cells, name, stored) or [_digest(stored or None)]
     version = _digest(text or None) + b"".join(map(_digest, parents))
     return SetMulti(node, *VERSION_CELLS[name][:2], version)
+
+
+def imported_version(
+    node: WorknodeId, name: str, text: Value, cells: Mapping[CellKey, Cell], stored: Value
+) -> SetMulti:
+    """Like `new_version`, for a text that has changed in an import's source."""
+    write = new_version(node, name, text, cells, stored)
+    assert isinstance(write.value, bytes)
+    return SetMulti(node, write.ns, write.name, write.value + _IMPORTED)
 
 
 class TextHistory:

@@ -57,6 +57,7 @@ from mesh.worknode.pruned import is_spent, was_created
 from mesh.worknode.reading import Readable, log, members, read_fields, register
 from mesh.worknode.schema import Field
 from mesh.worknode.text import instant_value, node_of, node_value, parse_decimal, parse_nanoseconds
+from mesh.worknode.text_versions import VERSION_CELLS, imported_version
 from mesh.worknode.view import comment_key
 
 #: Issues between two yields to the event loop, so that an import does not stall the node.
@@ -297,6 +298,11 @@ class ImportPlan:
                     has_changed &= before.get(name) != digest("pending")
             if (has_changed and not is_stored) or (is_stored and name in state):
                 writes.append(self._set(issue, ns, name, value))
+                if last is not None and ns == NS_PLAIN and name in VERSION_CELLS:
+                    # Without a version, it would replace an edit that this node has not seen.
+                    replaced = reader.stored(ns, name)
+                    item_id = self.node(issue.id)
+                    writes.append(imported_version(item_id, name, value, reader.cells, replaced))
         return writes
 
     def _typed_value(self, issue: Issue, name: str) -> Value:
