@@ -12,8 +12,9 @@ from typing import Final
 import click
 
 from cli.app import App
-from cli.parsing.addresses import LISTEN, Address
+from cli.parsing.addresses import LISTEN
 from cli.parsing.options import command
+from mesh.core.address_forms import Address
 from mesh.core.addresses import is_local, is_private, text_of
 from mesh.core.errors import LocalError, MeshError, UsageError
 from mesh.core.relays import TOKEN, TOKEN_PREFIX, RelayUrl, relay_url, without_tokens

@@ -12,9 +12,10 @@ import click
 
 from cli import interrupts
 from cli.app import App, format_error
-from cli.parsing.addresses import HTTP, HTTP_DEFAULT, LISTEN, LISTEN_DEFAULT, PEER, Address
+from cli.parsing.addresses import HTTP, LISTEN, PEER
 from cli.parsing.options import command
 from cli.parsing.parameter_types import RegionType, SecondsType
+from mesh.core.address_forms import HTTP_DEFAULT, LISTEN_DEFAULT, Address
 from mesh.core.errors import LocalError, MeshError, Unknown
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 

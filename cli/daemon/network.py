@@ -9,7 +9,8 @@ from typing import Any, Final
 from cli.app import App
 from cli.daemon import settings
 from cli.output import reach
-from cli.parsing.addresses import PEER, Address
+from cli.parsing.addresses import PEER
+from mesh.core.address_forms import Address
 from mesh.core.addresses import CONNECTING
 
 NAMES: Final[tuple[str, ...]] = ("peers", "advertise", "relays")

@@ -24,5 +24,6 @@ A node inside a program:
 - `joining` splits a text into tickets and undoes a failed join, also for `mesh join`, which reads
   its ticket in `cli.commands.join`.
 - `connection_warnings` warns the program when its node has lost a relay or all of its peers.
+- `settings` has the table of a node's settings, and reads `config.toml`, also for `mesh up`.
 - `background` lists a node's background services and restarts one that fails, also for `mesh up`.
 """

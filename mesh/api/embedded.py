@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-import tomllib
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
@@ -14,6 +13,7 @@ from attrs import evolve
 
 from capability.errors import CapabilityError
 from crdt.classes import frozen
+from mesh.api import settings
 from mesh.api.background import run_with_restart, services
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import BackgroundTasks
@@ -22,7 +22,6 @@ from mesh.api.sdk.session import Session
 from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.termination import TERMINATION
 from mesh.core.addresses import is_ssh
-from mesh.core.decoding import encoding_of
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
@@ -36,8 +35,6 @@ from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
-from mesh.storage import options_file
-from mesh.storage.home import OPTIONS_FILE
 from mesh.storage.mounts import shared_mount_warning
 from mesh.transport.routes import TCP_ONLY, Routes
 
@@ -49,19 +46,6 @@ if TYPE_CHECKING:
 #: A program is warned when it blocks its node for a heartbeat, within these bounds. Guesses.
 _BLOCKED_S_MIN: Final = 1.0
 _BLOCKED_S_MAX: Final = 5.0
-#: The settings that the node and its background services read, with their types in the file.
-_TYPES: Final = {
-    "access_log": bool,
-    "alerts": list,
-    "backup_folder": str,
-    "backup_passphrase_file": str,
-    "files_quota_mb": int,
-    "lazy_index": bool,
-    "mail_server": str,
-    "programs": list,
-    "relays": list,
-    "spawn_user": str,
-}
 
 
 class Node(plain.Node, Session):
@@ -257,12 +241,12 @@ async def _embedded(running: plain.Node) -> AsyncIterator[tuple[Node, TaskGroup]
 async def _start_services(
     node: Node, group: TaskGroup, *, housekeeping: bool, programs: bool, alerts: bool
 ) -> None:
-    settings = SavedSettings(node.home.path)
+    saved = SavedSettings(node.home.path)
     with collector_paused():
         found = services(
             node,
-            settings,
-            settings().get("backup_folder", ""),
+            saved,
+            saved().get("backup_folder", ""),
             housekeeping=housekeeping,
             programs=programs,
             alerts=alerts,
@@ -301,38 +285,31 @@ class SavedSettings:
     """
     The current settings of `config.toml`, and the saved options, that apply to an embedded node.
 
-    `cli` writes and validates them. A file is ignored while it is invalid.
+    An invalid setting or file is ignored with a warning, since it must not stop the program.
     """
 
     def __init__(self, home: Path, warn: Callable[[str], None] = log_warning) -> None:
         self._home = home
         self._warn = warn
-        self._last_problems: dict[Path, str] = {}
+        self._last_problems: list[str] = []
 
     def __call__(self) -> dict[str, Any]:
-        settings = self._valid(self._home / "config.toml")
-        if options_file.is_ignored(self._home):
-            return settings
-        return settings | self._valid(self._home / OPTIONS_FILE)
-
-    def _valid(self, path: Path) -> dict[str, Any]:
-        try:
-            return self._read(path)
-        except FileNotFoundError:
-            return {}
-        except (OSError, ValueError) as error:
-            if str(error) != self._last_problems.get(path):
-                self._last_problems[path] = str(error)
-                self._warn(f"{path} is ignored: {error}; correct it with `mesh config set`")
-            return {}
-
-    def _read(self, path: Path) -> dict[str, Any]:
-        data = path.read_bytes()
-        saved = tomllib.loads(data.decode(encoding_of(data)))
-        found = {name: value for name, value in saved.items() if name in _TYPES}
-        for name, value in found.items():
-            if type(value) is not _TYPES[name]:
-                raise ValueError(f"{name} must be of type {_TYPES[name].__name__}")
-            if name.startswith("backup_") and value:
-                found[name] = str(Path(str(value)).expanduser())
-        return found
+        values: dict[str, Any] = {}
+        problems: list[str] = []
+        for path in settings.files(self._home):
+            try:
+                found = settings.read_file(path)
+            except UsageError as error:
+                problems.append(f"{path} is ignored: {error.__cause__}")
+                continue
+            for name, setting in settings.SETTINGS.items():
+                try:
+                    if setting.is_embedded and name in found:
+                        values[name] = setting.read(found[name])
+                except (ValueError, TypeError) as error:
+                    problems.append(f"{name} in {path} is ignored: {error}")
+        for problem in problems:
+            if problem not in self._last_problems:
+                self._warn(f"{problem}; correct it with `mesh config set`")
+        self._last_problems = problems
+        return values

@@ -18,6 +18,7 @@ Names:
 - `step_keys`: the keys of the records in a line that are not steps, such as errors and questions.
 - `agent_steps`: the names of an agent's steps without what differs between two runs.
 - `addresses` and `relays`: how the addresses of peers, SSH hosts and relays are written.
+- `address_forms`: reading the addresses in options and settings.
 - `regions` and `file_names`: the normal form of a region, and a safe local name for an attachment.
 - `version`: the program's name and version.
 

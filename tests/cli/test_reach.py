@@ -12,10 +12,13 @@ from cli.daemon import settings
 from cli.daemon.main import Options
 from cli.output import reach
 from cli.output.diagnostics import check_addresses
-from cli.parsing.addresses import PEER, RELAY
+from cli.parsing.addresses import PEER, ReaderType
 from mesh.core.addresses import ssh_host, text_of
 from mesh.core.errors import UsageError
+from mesh.core.relays import read_relay
 from mesh.observe.masking import Masker
+
+RELAY = ReaderType("URL", read_relay)
 
 
 @pytest.mark.parametrize(

@@ -82,7 +82,7 @@ def test_options_move_into_a_file_that_has_replaced_the_link(home):
 def test_an_embedded_node_gets_the_saved_relays(home, common):
     common.write_text("access_log = true\n")
     save(home, relays=["ssh://ann@example.org"])
-    assert SavedSettings(home)() == {"access_log": True, "relays": ["ssh://ann@example.org"]}
+    assert SavedSettings(home)() == {"access_log": True, "relays": ("ssh://ann@example.org",)}
 
 
 @pytest.mark.parametrize("text", ["region = [", 'beat_s = "soon"'])

@@ -5,9 +5,7 @@ from __future__ import annotations
 import click
 import pytest
 
-from cli.parsing.addresses import AddressType
-
-ADDRESS = AddressType("0.0.0.0")
+from cli.parsing.addresses import PEER
 
 
 @pytest.mark.parametrize(
@@ -21,10 +19,10 @@ ADDRESS = AddressType("0.0.0.0")
     ],
 )
 def test_addresses_are_parsed(text: str, address: tuple[str, int]) -> None:
-    assert ADDRESS.convert(text, None, None) == address
+    assert PEER.convert(text, None, None) == address
 
 
 @pytest.mark.parametrize("text", ["", "host", "host:", "host:x", "host:65536", "::1:80", "h:-1"])
 def test_invalid_address_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
-        ADDRESS.convert(text, None, None)
+        PEER.convert(text, None, None)

@@ -107,9 +107,17 @@ def test_settings_are_read_as_editors_save_them(tmp_path, encoding):
     assert SavedSettings(tmp_path)() == {"spawn_user": "é"}
 
 
-@pytest.mark.parametrize("text", ["programs = [", 'programs = ["/bin/true"]\nspawn_user = 7'])
+@pytest.mark.parametrize("text", ["programs = [", 'programs = "/bin/true"'])
 def test_invalid_settings_allow_nothing_and_warn_once(tmp_path, caplog, text):
     (tmp_path / "config.toml").write_text(text)
     settings = SavedSettings(tmp_path)
     assert settings() == settings() == {}
     assert caplog.text.count("config.toml is ignored") == 1
+
+
+def test_a_program_reads_a_setting_as_the_commands_do_and_skips_only_an_invalid_one(
+    tmp_path, caplog
+):
+    (tmp_path / "config.toml").write_text('access_log = "yes"\nalerts = ["pager"]\nlater = 1')
+    assert SavedSettings(tmp_path)() == {"access_log": True}
+    assert "'pager' is not an alert channel" in caplog.text
