@@ -32,8 +32,6 @@ PUBLIC_MODULES = (
     "mesh",
     "mesh.api.sdk.documents",
     "mesh.core.errors",
-    "mesh.core.inputs",
-    "mesh.core.writes",
     "mesh.testing",
     "worknode_mesh",
 )
@@ -44,6 +42,8 @@ PUBLIC_OBJECTS = (
     "mesh.api.sdk.verbs:Verbs",
     "mesh.api.sdk.work:Snooze",
     "mesh.api.sdk.work:Task",
+    "mesh.core.writes:Create",
+    "mesh.core.writes:SetRegister",
     "mesh.node.node:Node",
     "mesh.node.node:open_node",
     "mesh.node.subscriptions:Reset",
