@@ -44,6 +44,7 @@ Which tasks can start:
 - `locks`: which of the sibling tasks with one lock may go on.
 - `urgency`: how waiting and due dates raise a priority.
 - `obstacles`: the reasons why a task cannot start.
+- `merged_tasks`: what a task waits for if it depends on a duplicate.
 - `step_order`: what a step of an imported plan waits for if the one before it is skipped.
 - `stops`: what pauses, the brake and questions bar, and how they are lifted. `cancelled_swarms`
   stores the stop of a cancelled swarm.
@@ -77,7 +78,6 @@ Work that missed a person's decision:
 
 - `cancellation`: the decisions in spite of which a task is done.
 - `withdrawals`: work that was finished although it was archived, or its project cancelled.
-- `orphans`: work that was put into a folder which was already archived.
 
 Files:
 

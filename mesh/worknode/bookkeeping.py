@@ -18,6 +18,8 @@ RESPONSES: Final = "_responses"
 #: Of `mesh.worknode.withdrawals`.
 ARCHIVED_UNFINISHED: Final = "_archived_unfinished"
 CANCELLED_UNFINISHED: Final = "_cancelled_unfinished"
+#: Of `mesh.worknode.merged_tasks`.
+DUPLICATE_OF: Final = "_duplicate_of"
 #: Of `mesh.features.agents.questions`.
 APPROVALS: Final = "_confirmed"
 #: Of `mesh.worknode.suspension`.
@@ -28,6 +30,6 @@ WORKER_VERSIONS: Final = "_worker_versions"
 BOOKKEEPING: Final = frozenset(
     {
         *(STOPS, STOP_MARKS, KEPT_CAPACITY, RESPONSES, WORKER_VERSIONS),
-        *(ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED, APPROVALS, SUSPENSION),
+        *(ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED, APPROVALS, SUSPENSION, DUPLICATE_OF),
     }
 )

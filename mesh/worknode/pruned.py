@@ -13,11 +13,12 @@ from capability.ops import NS_PLAIN, NS_WORK, OP_REGISTER, OP_RESULT
 from capability.pruning import Manifest
 from crdt.cells import LOG, SET, CellKey, Dot, DotCell, RegisterCell, dot_entry
 from crdt.classes import define, field
+from crdt.tree import Move
 from mesh.core.errors import NotFound, Pruned
 from mesh.core.writes import SetRegister
 from mesh.worknode.gates import lineage
 from mesh.worknode.mailbox import MAILBOX
-from mesh.worknode.names import ancestors_of, is_archived
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.record import STUB, Worknode
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import FREE, STARTED, is_ok
@@ -99,12 +100,26 @@ def late_dependencies(store: Store, item: WorknodeId) -> Iterator[WorknodeId]:
 
 def needs_review(store: Store, item: WorknodeId) -> bool:
     """Whether *item* is a stub with writes that no person has dismissed."""
-    if not is_stub(store, item) or (is_archived(store, item) and not erased_above(store, item)):
+    if not is_stub(store, item) or _is_put_away(store, item):
         return False
     cell = store.register(item, *_REVIEWED)
     if cell is not None and cell.value == review_write(store, item).value:
         return False
     return any(late_writes(store.worknodes[item])) or erased_above(store, item) == item
+
+
+def _is_put_away(store: Store, stub: WorknodeId) -> bool:
+    """Whether a stub was archived since the pruning. An earlier archiving knew no late write."""
+    top = next((it for it in (stub, *ancestors_of(store, stub)) if store.parent(it) == TRASH), None)
+    if top is None or erased_above(store, stub):
+        return False
+    moves = store.worknodes[top].moves.values()
+    return any(move.parent == TRASH and not is_restated(move) for move in moves)
+
+
+def is_restated(move: Move[WorknodeId]) -> bool:
+    """Whether a move only repeats a pruned archiving, for which it has the timestamp 0."""
+    return not move.key[0]
 
 
 def erased_above(store: Store, item: WorknodeId) -> WorknodeId | None:

@@ -62,6 +62,7 @@ class Machine(Node):
     is_overloaded = False
     pruner = property(lambda _: SimpleNamespace(after_swap=[], files=SimpleNamespace(lock=None)))
     meters = SimpleNamespace(heard={})
+    hiccups = SimpleNamespace(current=lambda _: None, has_contact=True)
 
     def __init__(self, name, more_grants=()):
         signer = _SIGNERS[name]
@@ -103,7 +104,7 @@ class Machine(Node):
     def hellos(self):
         return {}
 
-    peer_names = hellos
+    peer_names = skews_ms = hellos
 
     def expects_peer(self):
         return False
@@ -114,7 +115,7 @@ class Machine(Node):
     async def settled(self):
         return
 
-    durable = settled
+    durable = seal = settled
 
     async def submit(self, writes, *, session="", level=None):
         reply = self.memory.write(*writes, session=session)

@@ -67,7 +67,8 @@ def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Com
     notes |= yield from activity_notes(node.replica, choice.items)
     keys = choice.keys | (yield from spent_imports(node.replica, choice.items))
     keys |= yield from spent_tenants(node.replica, choice.items)
-    return (yield from compose(node.replica.entry_store, evolve(choice, notes=notes, keys=keys)))
+    choice = evolve(choice, notes=notes, keys=keys, sighted=node.astray.entries())
+    return (yield from compose(node.replica.entry_store, choice))
 
 
 def _objection(

@@ -40,6 +40,7 @@ Finished work:
 - `remarks` extracts the gist of a summary, the agents' assumptions and the reviewers' notes.
 - `incident_kinds` declares the flags that need a person, and `incidents` finds the tasks with one.
 - `responses` is the guard that records to which incidents a person has responded.
+- `archived_work` lists the open tasks that an archiving has hidden without having seen them.
 - `late_writes` lists the stubs that a person has yet to look at.
 - `commits` finds the task behind a commit.
 

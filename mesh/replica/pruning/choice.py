@@ -60,6 +60,8 @@ class Choice:
     keys: AbstractSet[WorknodeId] = frozenset()
     #: Items that stay, but lose the register writes that were overwritten before the horizon.
     thinned: AbstractSet[WorknodeId] = frozenset()
+    #: The numbers of the entries, besides those of gates, of which it records who had seen them.
+    sighted: AbstractSet[int] = frozenset()
     #: Texts to erase from the entries that stay, longest first.
     secrets: tuple[str, ...] = field(default=(), repr=False)
     #: Notes for the manifest. They replace the last pruning's notes of the same names.

@@ -33,7 +33,7 @@ class Composed:
 
 def compose(entry_store: EntryStore, choice: Choice) -> Generator[None, None, Composed]:
     """Work out the manifest for *choice*. Cost: reads the whole log."""
-    sightings = Sightings(entry_store, choice.floors)
+    sightings = Sightings(entry_store, choice.floors, choice.sighted)
     walk = _Walk(entry_store, choice, Blanking(entry_store, choice), sightings)
     yield from walk.blanking.prepare()
     for stored in entry_store.reader.entries():

@@ -2,7 +2,8 @@
 Sightings: from which seq on each data lane had seen each definition of a gate.
 
 A gate binds only work that causally follows it. The entries that prove this may be pruned, so the
-manifest records the answers (`mesh.replica.state.causality` reads them).
+manifest records the answers (`mesh.replica.state.causality` reads them). It does the same for the
+writes that an archiving has missed, which thus stay known as such.
 
 A late entry may list a head that is already pruned. Its author then counts as having seen every
 earlier gate, since a result in doubt stays in review.
@@ -11,6 +12,7 @@ earlier gate, since a result in doubt stays in review.
 from __future__ import annotations
 
 from collections.abc import Generator
+from collections.abc import Set as AbstractSet
 
 from capability.data_body import Data
 from capability.entry import LANE_DATA, Entry
@@ -27,6 +29,8 @@ class Sightings:
 
     entry_store: EntryStore
     floors: Floors
+    #: The entries that are treated like those of gates.
+    sighted: AbstractSet[int] = frozenset()
     #: The timestamp, local number and heads of each entry.
     _entries: list[tuple[int, int, tuple[bytes, ...]]] = field(factory=list)
     _seen: dict[bytes, dict[NodeKey, int]] = field(factory=dict)
@@ -37,7 +41,7 @@ class Sightings:
         is_new = earlier is None or header.seq > earlier.manifest.floor(header.author, header.lane)
         if data.nheads and is_new:
             self._entries.append((header.hlc, n, data.refs[: data.nheads]))
-        if stays and any(name.startswith(gates.PREFIX) for name in data.names):
+        if stays and (n in self.sighted or any(it.startswith(gates.PREFIX) for it in data.names)):
             known = earlier.manifest.seen.get(entry.id, {}) if earlier else {}
             self._seen[entry.id] = {**known, header.author: header.seq}
 

@@ -22,6 +22,7 @@ if it is on a losing branch of a fork, or if it follows the end of its lane.
   (`index_page`) stay on disk until they are needed (`paged_index`).
 - Start-up: `load` rebuilds everything from a snapshot and the entries after it. `compare` verifies
   the result against a full replay.
+- `orphans` finds the work that an archiving has hidden without having seen it.
 - `parked_runs` finds the claims and results among the entries that are too far ahead to apply.
 - `open_claims` tracks this node's claims, so that a lost one is released and cannot become valid
   again.

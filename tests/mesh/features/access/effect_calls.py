@@ -53,13 +53,13 @@ def calls_at(scene: Scene, *, only_tools: bool) -> list[tuple[Call, str]]:
     """
     calls = [*_tool_calls(), *_tool_changes(scene)]
     if not only_tools:
-        calls += [*_operation_calls(), *_operation_changes(scene)]
+        calls += [*operation_calls(), *_operation_changes(scene)]
     aimed = [(call, it) for it in (scene.task, scene.other or scene.project) for call in calls]
     return aimed if only_tools else [*aimed, *((it, scene.task) for it in _whole_documents(scene))]
 
 
 @cache
-def _operation_calls() -> list[Call]:
+def operation_calls() -> list[Call]:
     return [call for operation in tried_operations() for call in _calls_of(operation)]
 
 
