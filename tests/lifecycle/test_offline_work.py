@@ -49,7 +49,7 @@ class Scene:
 
     async def prepare(self):
         ana = self.ana
-        self.project = await self.new(ana, "Launch", kind="project")
+        self.project = await self.new(ana, "Launch", kind="project", description=SECRET)
         self.elsewhere = await self.new(ana, "Elsewhere", kind="project")
         await ana.call("archive", node=await self.new(ana, "Old", kind="project"))
         self.epic = await self.new(ana, "epic", under=self.project, description=SECRET)
